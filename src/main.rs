@@ -2,6 +2,10 @@
 
 use std::process::ExitCode;
 
+/// The C library's allocator took an eighth of a node's time under single records.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     ottla::cli::main()
 }
