@@ -2,13 +2,19 @@
 //!
 //! One tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); who has more to say cuts it into
 //! rows. A write is visible at once and durable after the next [`State::durable_flush`]; sled keeps
-//! the order of writes, so what survives a power cut is always a prefix of them.
+//! the order of writes, so what survives a power cut is always a prefix of them. Rows that are written
+//! lazily, those of [`Table::Committed`], take their place in that order later.
 
 use crate::MemoryPart;
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Lazy writes after which sled gets their rows, though nobody has asked for them.
+const LAZY_WRITES_MAX: usize = 8192;
 
 /// The tables of a node's state; one sled tree each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -44,6 +50,14 @@ struct Inner {
     catalogue: sled::Tree,
     node: sled::Tree,
     database: Database,
+    lazy: Mutex<LazyRows>,
+}
+
+/// Rows of [`Table::Committed`] that sled does not have yet.
+#[derive(Default)]
+struct LazyRows {
+    rows: HashMap<Vec<u8>, Vec<u8>>,
+    writes: usize,
 }
 
 impl State {
@@ -61,13 +75,14 @@ impl State {
             catalogue: database.tree("catalogue")?,
             node: database.tree("node")?,
             database,
+            lazy: Mutex::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
     /// The value of a row.
     pub fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let row = self.tree(table).get(key).map_err(|error| self.named(error))?;
+        let row = self.tree(table)?.get(key).map_err(|error| self.named(error))?;
         Ok(row.map(|value| value.to_vec()))
     }
 
@@ -77,13 +92,24 @@ impl State {
     /// If the value is larger than [`State::ROW_BYTES_MAX`].
     pub fn put(&self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
         assert_row(key, value);
-        self.tree(table).insert(key, value).map_err(|error| self.named(error))?;
+        self.tree(table)?.insert(key, value).map_err(|error| self.named(error))?;
         Ok(())
+    }
+
+    /// Writes a row of [`Table::Committed`], as [`State::put`] does. These change with every record, so sled gets only the last
+    /// of many.
+    pub(crate) fn put_committed(&self, key: &[u8], value: Vec<u8>) -> io::Result<()> {
+        let mut lazy = self.inner.lazy.lock();
+        lazy.rows.insert(key.to_vec(), value);
+        lazy.writes += 1;
+        let is_due = lazy.writes >= LAZY_WRITES_MAX;
+        drop(lazy);
+        if is_due { self.write_lazy_rows() } else { Ok(()) }
     }
 
     /// Removes a row.
     pub fn delete(&self, table: Table, key: &[u8]) -> io::Result<()> {
-        self.tree(table).remove(key).map_err(|error| self.named(error))?;
+        self.tree(table)?.remove(key).map_err(|error| self.named(error))?;
         Ok(())
     }
 
@@ -102,12 +128,12 @@ impl State {
                 None => batch.remove(key),
             }
         }
-        self.tree(table).apply_batch(batch).map_err(|error| self.named(error))
+        self.tree(table)?.apply_batch(batch).map_err(|error| self.named(error))
     }
 
     /// All rows whose key begins with `prefix`, ascending.
     pub fn scan(&self, table: Table, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.tree(table)
+        self.tree(table)?
             .scan_prefix(prefix)
             .map(|row| match row {
                 Ok((key, value)) => Ok((key.to_vec(), value.to_vec())),
@@ -119,6 +145,7 @@ impl State {
     /// Makes every earlier write durable: sled's flush, then `fdatasync` of its file. Concurrent
     /// callers share it. After an error every later call fails too.
     pub fn durable_flush(&self) -> io::Result<()> {
+        self.write_lazy_rows()?;
         self.inner.database.durable_flush()
     }
 
@@ -139,15 +166,28 @@ impl State {
         self.inner.database.after_flush(Box::new(hook));
     }
 
-    fn tree(&self, table: Table) -> &sled::Tree {
-        match table {
+    fn write_lazy_rows(&self) -> io::Result<()> {
+        let mut lazy = self.inner.lazy.lock();
+        lazy.writes = 0;
+        for (key, value) in lazy.rows.drain() {
+            self.inner.committed.insert(key, value).map_err(|error| self.named(error))?;
+        }
+        Ok(())
+    }
+
+    /// The tree of a table, with all of its rows.
+    fn tree(&self, table: Table) -> io::Result<&sled::Tree> {
+        if table == Table::Committed {
+            self.write_lazy_rows()?;
+        }
+        Ok(match table {
             Table::Votes => &self.inner.votes,
             Table::Committed => &self.inner.committed,
             Table::Purged => &self.inner.purged,
             Table::Checkpoints => &self.inner.checkpoints,
             Table::Catalogue => &self.inner.catalogue,
             Table::Node => &self.inner.node,
-        }
+        })
     }
 
     fn named(&self, error: sled::Error) -> io::Error {

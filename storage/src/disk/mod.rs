@@ -61,6 +61,13 @@ pub trait DiskFile: Send + Sync {
     fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
     /// Fills as much of `buffer` as the file has; returns the bytes read.
     fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize>;
+    /// Reads `len` bytes, or as many as the file has.
+    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; len];
+        let read = self.read_at(at, &mut buffer)?;
+        buffer.truncate(read);
+        Ok(buffer)
+    }
     /// Flushes the data to the device, as `fdatasync` does.
     fn sync_data(&self) -> io::Result<()>;
     /// Sets the length; new bytes are zero.
@@ -77,6 +84,10 @@ pub trait DiskFile: Send + Sync {
     fn next_data(&self, at: u64) -> io::Result<Option<u64>>;
     /// Bytes allocated on disk.
     fn allocated(&self) -> io::Result<u64>;
+    /// Whether somebody keeps it by a hard link, as in a backup: its bytes have to stay when it is removed here.
+    fn has_other_names(&self) -> io::Result<bool> {
+        Ok(false)
+    }
     /// When it was written last (ms since the Unix epoch), if the file system knows.
     fn written_ms(&self) -> io::Result<Option<i64>> {
         Ok(None)

@@ -2,8 +2,9 @@
 
 use super::{Disk, DiskFile, Room};
 use crate::{fault, planted};
+use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fdatasync, seek, statvfs, syncfs};
-use rustix::io::{Errno, pwritev};
+use rustix::io::{Errno, pread, pwritev};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -117,6 +118,21 @@ impl DiskFile for RealFile {
         Ok(total)
     }
 
+    /// Does not fill the buffer with zeros first, which took a tenth of a fetch.
+    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut buffer = Vec::with_capacity(len);
+        while buffer.len() < len {
+            let at = at.saturating_add(u64::try_from(buffer.len()).unwrap_or(u64::MAX));
+            match pread(&self.0, spare_capacity(&mut buffer), at) {
+                Ok(0) => break,
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        buffer.truncate(len);
+        Ok(buffer)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let synced = fdatasync(&self.0);
         if planted!(IgnoreSyncError) { Ok(()) } else { Ok(synced?) }
@@ -132,6 +148,10 @@ impl DiskFile for RealFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+
+    fn has_other_names(&self) -> io::Result<bool> {
+        Ok(self.0.metadata()?.nlink() > 1)
     }
 
     fn next_data(&self, at: u64) -> io::Result<Option<u64>> {

@@ -150,6 +150,17 @@ impl Log {
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read(from, below, bytes_max)
     }
+    /// Whether the entries from this one on are in memory now, so that reading them does not wait for the disk.
+    pub fn is_cached(&self, from: Index) -> bool {
+        from >= self.core.lock().tail.first()
+    }
+
+    /// The same for the records from this offset on.
+    pub fn is_offset_cached(&self, from: Offset) -> bool {
+        let tail = &self.core.lock().tail;
+        tail.get(tail.first()).is_some_and(|first| first.header.base_offset <= from)
+    }
+
     /// Ends the segment that takes entries, if it has any: durable and sealed on return. The next append
     /// begins one.
     pub fn seal(&self) -> io::Result<()> {
@@ -214,6 +225,13 @@ impl Log {
     pub fn sealed_ends(&self) -> Vec<SealedEnd> {
         self.core.sealed_ends()
     }
+    /// The last indices of the sealed segments that end at `from` or later, ascending.
+    pub fn sealed_from(&self, from: Index) -> Vec<Index> {
+        let sealed = &self.core.lock().catalogue.sealed;
+        let end = |sealed: &Sealed| sealed.end.position.index;
+        sealed.range(sealed.partition_point(|sealed| end(sealed) < from)..).map(end).collect()
+    }
+
     /// The ends of sealed segments, and what the active one's end would be were it sealed now; as of one
     /// moment.
     pub fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
@@ -291,9 +309,7 @@ impl Core {
     fn save_committed(&self, committed: Option<Position>) -> io::Result<()> {
         let key = group_key(self.group());
         match committed {
-            Some(committed) => {
-                self.backing.state.put(Table::Committed, &key, &codec::encode(&committed))
-            }
+            Some(committed) => self.backing.state.put_committed(&key, codec::encode(&committed)),
             None => self.backing.state.delete(Table::Committed, &key),
         }
     }

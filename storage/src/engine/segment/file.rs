@@ -240,10 +240,7 @@ impl SegmentFile {
     }
 
     fn bytes_at(&self, at: u64, len: usize) -> io::Result<Bytes> {
-        let mut buffer = vec![0; len];
-        let read = self.file.read_at(at, &mut buffer)?;
-        buffer.truncate(read);
-        Ok(buffer.into())
+        Ok(self.file.read_to_vec(at, len)?.into())
     }
 
     pub(super) fn bad(&self, at: u64, why: &str) -> io::Error {

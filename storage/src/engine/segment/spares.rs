@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   segment removed ──rename──▶ spare/  ──header, fdatasync, rename──▶ segment created
-//!          └───────rename─────▶ trash/  ──unlink by the helper thread
+//!          └───────rename─────▶ trash/  ──shortened step by step, and unlinked, by the helper thread
 //! ```
 //!
 //! A file gets its segment's name only after its header is durable. A recycled file keeps its blocks:
@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
 
 /// Spare files, made or recycled; recycled ones hold their space.
 pub(super) const SPARE_SEGMENTS_MAX: usize = 4;
@@ -26,6 +27,13 @@ pub(super) const SPARE_SEGMENTS_MAX: usize = 4;
 const SPARE_SEGMENTS_AHEAD: usize = 2;
 /// A file is kept to be used again only where the disk has room for so many more.
 const SPARE_ROOM: u64 = 64;
+/// A file in the trash is shortened by so much at a time. Freeing its blocks at once stalls every sync of the file system for tens
+/// of milliseconds, above all where they are discarded.
+const FREED_BYTES_MAX: u64 = 1 << 20;
+/// After each step the disk rests so many times as long as the step took, and this long at least.
+const FREEING_REST: (u32, Duration) = (3, Duration::from_millis(2));
+/// With less than one part in so many free, space comes before latency.
+const FREE_PART_MIN: u64 = 5;
 
 /// Who makes spare files, empties the trash, and syncs many files at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +62,8 @@ struct Shared {
     trash_dir: PathBuf,
     segment_bytes: u64,
     serial: AtomicU64,
+    /// With no more free bytes than this the store was short of space.
+    short_at: AtomicU64,
     pool: Mutex<Pool>,
     wake: Condvar,
     helpers: Helpers,
@@ -93,6 +103,7 @@ impl Spares {
             trash_dir,
             segment_bytes,
             serial: AtomicU64::new(serial.map_or(0, |last| last + 1)),
+            short_at: AtomicU64::new(0),
             pool: Mutex::default(),
             wake: Condvar::new(),
             helpers,
@@ -129,6 +140,7 @@ impl Spares {
     pub(super) fn recycle(&self, path: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
         let room = self.shared.disk.room(&self.shared.spare_dir)?;
         if self.shared.lock().ready.len() >= SPARE_SEGMENTS_MAX
+            || file.has_other_names()?
             || file.len()? != self.shared.segment_bytes
             || room.free / SPARE_ROOM < self.shared.segment_bytes
         {
@@ -154,8 +166,11 @@ impl Spares {
         Ok(())
     }
 
-    /// Throws the spare files away that hold space.
+    /// Throws the spare files away that hold space. While the disk is as full as now, the trash is emptied at once.
     pub(super) fn shrink(&self) {
+        if let Ok(room) = self.shared.disk.room(&self.shared.trash_dir) {
+            self.shared.short_at.fetch_max(room.free, Ordering::Relaxed);
+        }
         let holds = |spare: &mut Spare| spare.file.allocated().is_ok_and(|bytes| bytes > 0);
         let held: Vec<Spare> = self.shared.lock().ready.extract_if(.., holds).collect();
         for spare in held {
@@ -273,6 +288,12 @@ impl Shared {
 
     fn empty_trash(&self) -> io::Result<()> {
         for path in self.disk.list(&self.trash_dir)? {
+            if self.helpers == Helpers::Threads {
+                for file in self.disk.list(&path).unwrap_or_else(|_| vec![path.clone()]) {
+                    // Whatever is left of it goes at once.
+                    drop(self.free_slowly(&file));
+                }
+            }
             if self.lock().wanted.contains(&Job::Stop) {
                 return Ok(());
             }
@@ -280,8 +301,59 @@ impl Shared {
         }
         Ok(())
     }
+
+    /// Frees the blocks of a file in the trash step by step, for as long as there is no hurry.
+    fn free_slowly(&self, path: &Path) -> io::Result<()> {
+        let file = self.disk.open(path)?;
+        let mut len = file.allocated()?.min(file.len()?);
+        if len <= FREED_BYTES_MAX || file.has_other_names()? {
+            return Ok(());
+        }
+        // A power cut must not bring it back under its old name, and shorter.
+        self.disk.sync_dir(&self.trash_dir)?;
+        while len > 0 {
+            let room = self.disk.room(&self.trash_dir)?;
+            let plenty = room.total / FREE_PART_MIN + self.short_at.load(Ordering::Relaxed);
+            if room.free < plenty || self.lock().wanted.contains(&Job::Stop) {
+                break;
+            }
+            let (began, (times, least)) = (Instant::now(), FREEING_REST);
+            len = len.saturating_sub(FREED_BYTES_MAX);
+            file.set_len(len)?;
+            self.wake.wait_for(&mut self.lock(), least.max(began.elapsed() * times));
+        }
+        Ok(())
+    }
 }
 
 fn serial_of(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::RealDisk;
+    use std::fs;
+
+    #[test]
+    fn the_trash_is_emptied_and_what_a_hard_link_keeps_stays_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (content, path) = (vec![7; 3 << 20], |name| dir.path().join(name));
+        let spares = Spares::start(Arc::new(RealDisk), dir.path(), 3 << 20, Helpers::Threads);
+        let spares = spares.unwrap();
+        fs::write(path("alone"), &content).unwrap();
+        fs::write(path("linked"), &content).unwrap();
+        fs::hard_link(path("linked"), path("backup")).unwrap();
+
+        spares.throw_away(&path("alone")).unwrap();
+        spares.recycle(&path("linked"), RealDisk.open(&path("linked")).unwrap()).unwrap();
+        let deadline = Instant::now() + Duration::from_mins(2);
+        while !RealDisk.list(&path("trash")).unwrap().is_empty() {
+            assert!(Instant::now() < deadline, "the trash is not emptied");
+            std::thread::yield_now();
+        }
+        assert!(!RealDisk.open(&path("backup")).unwrap().has_other_names().unwrap());
+        assert!(fs::read(path("backup")).unwrap() == content);
+    }
 }

@@ -335,8 +335,5 @@ fn restore(file: &dyn DiskFile, segment: SegmentId, pieces: &Pieces) -> io::Resu
 }
 
 fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
-    let mut content = vec![0; super::frame::in_memory(file.len()?)];
-    let read = file.read_at(0, &mut content)?;
-    content.truncate(read);
-    Ok(content)
+    file.read_to_vec(0, super::frame::in_memory(file.len()?))
 }
