@@ -23,7 +23,7 @@ use crate::broker::routing::Target;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
 use crate::stages::{self, TRACE_PARENT};
-use futures::future::join_all;
+use futures::future::{FutureExt, join_all};
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::partitioner::{Murmur2, Partitioner};
 use protocol::{PartitionId, TopicName};
@@ -74,8 +74,8 @@ pub struct Append<'a> {
     keyless: Keyless,
     /// The trace that the request belongs to, which its records name to their consumers.
     trace: Option<Arc<str>>,
-    /// By partition; `None` where no record went yet.
-    lanes: Vec<Option<Lane>>,
+    /// Of the partitions that have records, ascending: a request costs the same however many others there are.
+    lanes: Vec<(u32, Lane)>,
     placed: Vec<Place>,
 }
 
@@ -115,7 +115,7 @@ pub struct RecordResult<'a> {
 /// What became of a load.
 pub struct AppendResult {
     /// By partition, then by batch.
-    lanes: Vec<Vec<Result<Produced, Error>>>,
+    lanes: Vec<(u32, Vec<Result<Produced, Error>>)>,
     placed: Vec<Place>,
     /// How many records came and how many bytes their batches have.
     pub bytes: usize,
@@ -144,7 +144,6 @@ impl<'a> Append<'a> {
                 Keyless::default()
             }
         };
-        let lanes = usize::try_from(partitions).expect("at most a thousand");
         Ok(Self {
             replicas,
             // What the leader would encode anew is encoded so at once.
@@ -156,7 +155,7 @@ impl<'a> Append<'a> {
             keyless,
             trace: stages::named_trace(),
             now_ms: jiff::Timestamp::now().as_millisecond(),
-            lanes: std::iter::repeat_with(|| None).take(lanes).collect(),
+            lanes: Vec::new(),
             placed: Vec::new(),
         })
     }
@@ -172,7 +171,7 @@ impl<'a> Append<'a> {
             Err(error)
                 if error.kind == ErrorKind::RecordTooLarge && self.trace.take().is_some() =>
             {
-                self.lanes.iter_mut().flatten().for_each(Lane::remove_traces);
+                self.lanes.iter_mut().for_each(|(_, lane)| lane.remove_traces());
                 self.add(record, headers)
             }
             added => added,
@@ -198,8 +197,7 @@ impl<'a> Append<'a> {
         let trace = trace.map(|trace| (TRACE_PARENT, Some(trace.as_bytes())));
         #[expect(clippy::map_identity, reason = "it lets them live as shortly as the trace does")]
         let headers = headers.clone().map(|(name, value)| (name, value)).chain(trace);
-        let lane = usize::try_from(partition).ok().and_then(|at| self.lanes.get_mut(at));
-        let lane = lane.expect("the partition was checked").get_or_insert_default();
+        let lane = lane_of(&mut self.lanes, partition);
         let timestamp = record.timestamp.unwrap_or(self.now_ms);
         let with_it = |batch: &BatchBuilder| {
             batch.len_bytes_with(timestamp, record.key, record.value, headers.clone())
@@ -260,10 +258,7 @@ impl<'a> Append<'a> {
             }
             self.placed.push(Place { partition, batch: number, delta: 0 });
         }
-        let at = usize::try_from(partition).expect("at most a thousand");
-        if let Some(lane) = self.lanes.get_mut(at) {
-            lane.get_or_insert_default().sealed = batches;
-        }
+        lane_of(&mut self.lanes, partition).sealed = batches;
         Ok(())
     }
 
@@ -277,36 +272,33 @@ impl<'a> Append<'a> {
                 "no records: at least one is needed",
             ));
         }
-        let mut bytes = 0;
-        let lanes: Vec<Vec<RecordBatch>> = lanes
-            .into_iter()
-            .map(|lane| match lane {
-                Some(lane) => lane.seal(compression, &idempotence, batch_bytes_max),
-                None => Vec::new(),
-            })
-            .inspect(|lane| bytes += lane.iter().map(|batch| batch.bytes().len()).sum::<usize>())
-            .collect();
-        let sizes = lanes.iter().flatten().map(|batch| batch.bytes().len());
+        let seal = |lane: Lane| lane.seal(compression, &idempotence, batch_bytes_max);
+        let lanes: Vec<_> =
+            lanes.into_iter().map(|(partition, lane)| (partition, seal(lane))).collect();
+        let sizes = lanes.iter().flat_map(|(_, lane)| lane).map(|batch| batch.bytes().len());
+        let bytes = sizes.clone().sum();
         if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
             let what = format!("a batch of {bytes} bytes, compressed, that cannot be split");
             return Err(too_large(&name, &what, batch_bytes_max));
         }
-        if terms.expected_end.is_some() && lanes.iter().any(|lane| lane.len() > 1) {
+        if terms.expected_end.is_some() && lanes.iter().any(|(_, lane)| lane.len() > 1) {
             let message = "a conditional append takes one batch; these records are more than the \
                            topic's batch holds";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
-        let sending = lanes.into_iter().zip(&topic.partitions).zip(0..);
-        let sending = sending.map(|((batches, placed), partition)| {
-            let target = Target::placed(format!("{name}-{}", PartitionId(partition)), placed);
-            replicas.append_lane(&topic, target, batches, terms)
+        let sending = lanes.into_iter().map(|(partition, batches)| {
+            let placed = usize::try_from(partition).ok().and_then(|at| topic.partitions.get(at));
+            let placed = placed.expect("the partition was checked");
+            let target = Target::placed(format!("{name}-{partition}"), placed);
+            let answers = replicas.append_lane(&topic, target, batches, terms).boxed();
+            answers.map(move |answers| (partition, answers))
         });
         Ok(AppendResult { lanes: join_all(sending).await, placed, bytes })
     }
 
     /// Where a record goes: where the request says, where it says, where its key says, to the others without a key.
     fn partition_of(&mut self, record: NewRecord<'_>) -> Result<u32, Error> {
-        let partitions = u32::try_from(self.lanes.len()).expect("at most a thousand");
+        let partitions = self.topic.partition_count();
         match (self.fixed, record.partition) {
             (Some(fixed), None) if planted!(WrongPartition) && self.now_ms % 64 == 0 => {
                 Ok((fixed.0 + 1) % partitions)
@@ -327,6 +319,16 @@ impl<'a> Append<'a> {
             }
         }
     }
+}
+
+/// The lane of a partition, which is added in its place if it is new.
+fn lane_of(lanes: &mut Vec<(u32, Lane)>, partition: u32) -> &mut Lane {
+    let found = lanes.binary_search_by_key(&partition, |(partition, _)| *partition);
+    let at = found.unwrap_or_else(|at| {
+        lanes.insert(at, (partition, Lane::default()));
+        at
+    });
+    &mut lanes.get_mut(at).expect("it was found or added").1
 }
 
 impl Keyless {
@@ -419,7 +421,7 @@ impl AppendResult {
 
     /// The error that all of them met, if all met errors of one kind.
     pub fn failed(&self) -> Option<&Error> {
-        let mut answers = self.lanes.iter().flatten();
+        let mut answers = self.answers();
         let first = answers.next()?.as_ref().err()?;
         answers
             .all(|answer| answer.as_ref().err().is_some_and(|error| error.kind == first.kind))
@@ -433,7 +435,7 @@ impl AppendResult {
 
     /// Whether some met an error.
     pub fn is_mixed(&self) -> bool {
-        self.lanes.iter().flatten().any(Result::is_err)
+        self.answers().any(Result::is_err)
     }
 
     /// The weakest promise given.
@@ -450,14 +452,19 @@ impl AppendResult {
 
     /// What was appended, batch by batch.
     pub fn produced(&self) -> impl Iterator<Item = &Produced> {
-        self.lanes.iter().flatten().filter_map(|answer| answer.as_ref().ok())
+        self.answers().filter_map(|answer| answer.as_ref().ok())
+    }
+
+    fn answers(&self) -> impl Iterator<Item = &Result<Produced, Error>> {
+        self.lanes.iter().flat_map(|(_, answers)| answers)
     }
 
     fn answer(&self, place: Place) -> &Result<Produced, Error> {
-        let lane = usize::try_from(place.partition).ok().and_then(|at| self.lanes.get(at));
+        let lane = self.lanes.binary_search_by_key(&place.partition, |(partition, _)| *partition);
+        let lane = lane.ok().and_then(|at| self.lanes.get(at));
         let batch = usize::try_from(place.batch).ok();
         lane.zip(batch)
-            .and_then(|(lane, batch)| lane.get(batch))
+            .and_then(|((_, lane), batch)| lane.get(batch))
             .expect("each batch that was placed was answered")
     }
 }
