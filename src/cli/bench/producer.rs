@@ -94,7 +94,10 @@ impl Producer {
             if is_over {
                 break;
             }
-            sleep_until(due).await;
+            // A timer takes up to a millisecond even if it is due.
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
             let request = self.writer.request(partition, self.schedule.us(due));
             records = request.tally.records;
             self.send(&request, partition, due, &mut connections).await?;
