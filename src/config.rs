@@ -242,7 +242,7 @@ pub struct Config {
     /// Bytes of the disk held in reserve for trims and starts on a full disk [default: 1 %, 4 to 16 MiB]
     #[arg(long, env = "OTTLA_DISK_RESERVE_BYTES", value_name = "BYTES", hide_short_help = true)]
     pub disk_reserve_bytes: Option<u64>,
-    /// Milliseconds between heartbeats of a leader, while its partition is in use
+    /// Milliseconds between rounds of heartbeats, in which the partitions of a node take turns
     #[arg(long = "heartbeat-ms", env = "OTTLA_HEARTBEAT_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "150", hide_short_help = true)]
     pub heartbeat: Duration,

@@ -4,12 +4,16 @@
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::thread::available_parallelism;
 use std::time::Duration;
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+
+/// The nice value of background threads: beside a busy thread they get a tenth of a core.
+const BACKGROUND_NICE: i32 = 10;
 
 /// Runs what takes long, or waits for a disk, off the async threads. A runtime of one thread is that of a simulation, where
 /// other threads would make chance of the order of things, or of a test: there it runs as a task like any other.
@@ -19,6 +23,26 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
         return tokio::spawn(async move { work() });
     }
     tokio::task::spawn_blocking(work)
+}
+
+/// Runs work on threads of a lower priority, which are started when they are first needed. The work ends with its handle.
+pub fn in_background<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> AbortOnDropHandle<T> {
+    static THREADS: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+        let lower_priority = || {
+            // On Linux it is that of the calling thread.
+            if let Err(error) = rustix::process::nice(BACKGROUND_NICE) {
+                tracing::debug!(%error, "a background thread keeps its priority");
+            }
+        };
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(available_parallelism().map_or(1, usize::from).div_ceil(2));
+        builder.thread_name("background").on_thread_start(lower_priority).enable_all().build().ok()
+    });
+    // Without descriptors for another runtime the work is done all the same.
+    let threads = THREADS.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
+    AbortOnDropHandle::new(threads.spawn(work))
 }
 
 /// The tasks of a process; clones own the same tasks.
@@ -127,5 +151,13 @@ mod tests {
         tasks.spawn_to_end("stubborn", pending());
         tasks.close(Duration::from_millis(1)).await;
         assert_eq!(tasks.running(), ["stubborn"]);
+    }
+
+    #[tokio::test]
+    async fn work_in_the_background_has_a_lower_priority_and_other_work_keeps_its_own() {
+        let nice = || rustix::process::getpriority_process(None).unwrap();
+        let before = nice();
+        let there = in_background(async move { nice() }).await.unwrap();
+        assert_eq!((there, nice()), ((before + BACKGROUND_NICE).min(19), before));
     }
 }

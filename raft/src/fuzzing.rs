@@ -2,6 +2,7 @@
 
 use crate::adapter::codec::{Marker, decode_append, decode_reply, encode_append, encode_reply};
 use crate::adapter::config::{Membership, Types, Vote};
+use crate::quiescence::Claim;
 use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
@@ -25,6 +26,8 @@ pub const MESSAGES: &[(&str, Reread)] = &[
     ("marker reply", reply::<SnapshotResponse<Types>>),
     ("stored vote", value::<Vote>),
     ("stored membership", value::<Membership>),
+    ("claims", value::<Vec<Claim>>),
+    ("claims reply", reply::<Vec<bool>>),
 ];
 
 fn value<T: Serialize + DeserializeOwned>(bytes: Bytes) -> io::Result<Vec<u8>> {

@@ -4,12 +4,13 @@ use crate::adapter::log_store::blocking;
 use crate::adapter::machine::Raft;
 use crate::adapter::replica::Replica;
 use crate::announcer::Announcer;
-use crate::heartbeat::{Heartbeat, beat};
+use crate::heartbeat::{Heartbeat, beat, wake};
 use crate::loss::Loss;
 use crate::pace::CatchUpPaces;
 use crate::proposal::{
     Ordered, Payload, Proposal, ProposalProgress, Room, leading_term, propose, propose_sequence,
 };
+use crate::quiescence::Quiescence;
 use crate::tally::Tally;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Timing, Watermark};
 use openraft::async_runtime::WatchReceiver;
@@ -108,6 +109,7 @@ pub(crate) struct Inner {
     /// Who may append data: many, or one that knows the end.
     pub(crate) turns: Arc<RwLock<()>>,
     pub(crate) heartbeat: Heartbeat,
+    pub(crate) quiescence: Quiescence,
     pub(crate) loss: Loss,
     pub(crate) tally: Arc<Tally>,
     pub(crate) announcer: Arc<Announcer>,
@@ -121,6 +123,31 @@ impl Inner {
             Some(why) => GroupHealth::Broken(why),
             None => GroupHealth::Running,
         }
+    }
+
+    /// Whether this replica leads and a majority answered its core within that time.
+    pub(crate) fn is_followed_within(&self, time: Duration) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_alone = || metrics.membership_config.voter_ids().eq([self.member.raft_id()]);
+        metrics.state == ServerState::Leader
+            && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_alone())
+    }
+
+    /// Whether this replica leads and nobody can have succeeded it (`Timing::lease`).
+    pub(crate) fn has_lease(&self) -> bool {
+        self.is_followed_within(self.timing.lease())
+    }
+
+    /// Waits for the lease that a round of heartbeats brings; returns whether it came in time.
+    pub(crate) async fn gets_lease(&self, until: Instant) -> bool {
+        let mut metrics = self.raft.metrics();
+        while !self.has_lease() {
+            if !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
+                return self.has_lease();
+            }
+        }
+        true
     }
 
     /// Notes why it does not work any more; the first reason stays.
@@ -187,40 +214,34 @@ impl Group {
 
     /// Whether a majority answered this leader within `Timing::election_max`, so that it can commit.
     pub fn has_quorum(&self) -> bool {
-        self.is_followed_within(self.inner.timing.election_max)
+        let lately = self.inner.timing.election_max;
+        let leads = matches!(self.role(), Role::Leading { .. });
+        (leads && self.inner.quiescence.is_confirmed_within(lately))
+            || self.inner.is_followed_within(lately)
     }
 
-    /// Whether this replica leads and a majority answered it within that time.
-    fn is_followed_within(&self, time: Duration) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if metrics.state != ServerState::Leader {
-            return false;
-        }
-        let mut voters = metrics.membership_config.voter_ids();
-        let alone = voters.next() == Some(self.inner.member.raft_id()) && voters.next().is_none();
-        let acked = metrics.last_quorum_acked;
-        alone || acked.is_some_and(|at| at.elapsed() < time)
+    /// Whether this replica leads a group that is idle, and sends no heartbeats of its own.
+    pub fn is_quiescent(&self) -> bool {
+        self.inner.quiescence.is_on()
     }
 
     /// Confirms, where the lease is over (`Timing::lease`), that a majority still follows this leader. One that was cut off from the
     /// others is refused after `LEASE_PATIENCE`, so that it does not go on to serve what is out of date.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
-        let has_lease = || self.is_followed_within(self.inner.timing.lease());
-        if has_lease() || planted!(ServeDeposed) {
+        let group = &*self.inner;
+        group.quiescence.end();
+        if group.has_lease() || planted!(ServeDeposed) {
             return Ok(());
         }
-        let until = deadline.min(Instant::now() + LEASE_PATIENCE);
-        let mut metrics = self.inner.raft.metrics();
-        beat(&self.inner);
-        loop {
-            let changed = timeout_at(until, metrics.changed()).await;
-            if has_lease() {
-                return Ok(());
-            }
-            if !matches!(changed, Ok(Ok(()))) {
-                return Err(ReadRefused::NotLeader { leader: None });
-            }
+        // Nothing speaks against a leader that has just woken up, and a thousand may do so at once.
+        let lately = group.timing.election_max;
+        let has_woken = group.quiescence.is_confirmed_within(lately);
+        let patience = if has_woken { lately } else { LEASE_PATIENCE };
+        beat(group);
+        if group.gets_lease(deadline.min(Instant::now() + patience)).await {
+            Ok(())
+        } else {
+            Err(ReadRefused::NotLeader { leader: None })
         }
     }
 
@@ -346,6 +367,7 @@ impl Group {
         if leads && (planted!(NoReadIndex) || planted!(ServeDeposed)) {
             return Ok(self.watermark());
         }
+        self.inner.quiescence.end();
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(_read_log_id)) => Ok(self.watermark()),
@@ -369,8 +391,9 @@ impl Group {
             return Ok(Vec::new());
         }
         let log = self.inner.log.clone();
-        let payloads =
-            blocking(move || log.read(from, watermark.high_watermark, bytes_max)).await?;
+        let is_cached = log.is_offset_cached(from);
+        let read = move || log.read(from, watermark.high_watermark, bytes_max);
+        let payloads = if is_cached { read()? } else { blocking(read).await? };
         let stored = |payload| RecordBatch::stored(payload).map_err(io::Error::other);
         payloads.into_iter().map(stored).collect()
     }
@@ -396,12 +419,15 @@ impl Group {
         let Some(successor) = replicas.iter().find(can) else {
             return Err(ReadRefused::TimedOut);
         };
+        self.inner.quiescence.forbid_in(self.role().term());
+        wake(&self.inner);
         let asked = self.inner.raft.trigger().transfer_leader(successor.member.raft_id()).await;
         asked.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
     }
 
     /// The followers, as this leader sees them; `None` if this replica does not lead.
     pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
+        let confirming = self.inner.quiescence.confirming(self.inner.timing.election_max);
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
@@ -417,7 +443,7 @@ impl Group {
             followers
                 .map(|(node, matching)| {
                     let matching = matching.map(|matching| Index::new(matching.index));
-                    let alive = heard(node);
+                    let alive = heard(node) || confirming.contains(&Member::of(*node));
                     let committed = Index::new(committed);
                     ReplicaProgress {
                         member: Member::of(*node),

@@ -1,23 +1,25 @@
 //! The heartbeats of a node's groups: when a leader sends heartbeats, and whose election clock runs.
 //!
 //! Each heartbeat and each tick of openraft's clock wakes a core, used or not, and a node has thousands of
-//! them. So at rest there are few of either:
+//! them. So there are few of either:
 //!
 //! | a group that | does, in a round |
 //! |---|---|
-//! | leads and has applied something since the last round | send a heartbeat: its followers learn what is committed |
-//! | leads and is at rest | send a heartbeat in every n-th round, in turn with others |
+//! | leads | send a heartbeat in every n-th round, in turn with others |
+//! | leads and is idle | have a claim sent in its place (see `quiescence`) |
 //! | follows and has heard its leader lately (see `patience`) | nothing: no election can be due |
 //! | follows and has not | let openraft's clock run, and stand when that says so; many of them in batches |
 //!
-//! Two heartbeats at rest are at most three quarters of `election_min` apart, and openraft's lease on a leader
+//! Two heartbeats are at most three quarters of `election_min` apart, and openraft's lease on a leader
 //! lasts `election_max`: one may be lost or late without an election. None of this is needed for safety.
 
 use crate::election_queue::{ElectionQueue, Leaderless};
 use crate::group::Inner;
 use crate::patience::Patience;
+use crate::quiescence::Claims;
 use crate::succession::Silences;
 use crate::tally::Tally;
+use crate::transport::Transport;
 use crate::{Group, Role, Timing};
 use futures::future::FutureExt;
 use std::sync::{Arc, Mutex};
@@ -26,6 +28,7 @@ use storage::{GroupId, Index, Term, planted};
 use tokio::task::{coop, yield_now};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// Groups that are looked at before other tasks of the thread have their turn.
 const GROUPS_PER_POLL: usize = 256;
@@ -43,8 +46,8 @@ struct Signs {
     heard: Option<Instant>,
     /// Until when it leaves a new group to the preferred leader.
     waits_until: Option<Instant>,
-    /// What was applied in the last round.
-    applied: Option<Index>,
+    /// When it last confirmed a claim of its leader, unless it has heard more of that leader or given it up since.
+    confirmed: Option<Instant>,
     /// What was applied a while ago, and lately.
     settled: Option<Index>,
     settling: Option<(Instant, Index)>,
@@ -52,6 +55,8 @@ struct Signs {
     doubted: Option<Instant>,
     /// The term whose leader asked this replica to take over.
     asked_in: Option<Term>,
+    /// Whether the election clock of its core runs.
+    clock_runs: bool,
 }
 
 /// What a group does in a round.
@@ -71,7 +76,24 @@ impl Heartbeat {
 
     /// Its leader spoke, and was accepted as such.
     pub(crate) fn hear(&self) {
-        self.signs().heard = Some(Instant::now());
+        let mut signs = self.signs();
+        (signs.heard, signs.confirmed) = (Some(Instant::now()), None);
+    }
+
+    /// It confirms a claim of its quiescent leader.
+    pub(crate) fn confirm(&self, now: Instant) {
+        let mut signs = self.signs();
+        (signs.heard, signs.confirmed) = (Some(now), Some(now));
+    }
+
+    /// Whether it has confirmed a claim within that time, and stands by it.
+    pub(crate) fn has_confirmed_within(&self, time: Duration) -> bool {
+        self.signs().confirmed.is_some_and(|confirmed| confirmed.elapsed() < time)
+    }
+
+    /// It gives up the leader whose claim it has confirmed.
+    pub(crate) fn retract(&self) {
+        self.signs().confirmed = None;
     }
 
     /// When its leader was heard last.
@@ -104,12 +126,16 @@ impl Heartbeat {
         self.signs().settled
     }
 
-    fn act(&self, role: Role, applied: Option<Index>, is_turn: bool, since: Instant) -> Act {
-        let mut signs = self.signs();
-        let moved = signs.applied != applied;
-        signs.applied = applied;
+    /// Whether it follows a quiescent leader that it has heard after that moment, and so has nothing to do.
+    fn rests_beyond(&self, moment: Instant) -> bool {
+        let signs = self.signs();
+        !signs.clock_runs && signs.confirmed > Some(moment)
+    }
+
+    fn act(&self, role: Role, is_turn: bool, since: Instant) -> Act {
+        let signs = self.signs();
         match role {
-            Role::Leading { .. } | Role::Taking { .. } if moved || is_turn => Act::Beat,
+            Role::Leading { .. } | Role::Taking { .. } if is_turn => Act::Beat,
             Role::Leading { .. } | Role::Taking { .. } => Act::Rest,
             Role::Following { .. } | Role::Electing { .. } => match signs.heard {
                 Some(heard) if heard >= since => Act::Rest,
@@ -150,6 +176,13 @@ pub(crate) fn beat(group: &Inner) {
     }
 }
 
+/// Notes that a leader's group is used. If it was quiescent, its heartbeats go on at once.
+pub(crate) fn wake(group: &Inner) {
+    if group.quiescence.end() {
+        beat(group);
+    }
+}
+
 /// In how many rounds a group at rest sends heartbeats once.
 fn rounds_at_rest(timing: Timing) -> u64 {
     let rounds = (timing.election_min * 3 / 4).as_millis() / timing.heartbeat.as_millis().max(1);
@@ -162,9 +195,11 @@ pub(crate) async fn run(
     groups: impl Fn() -> Vec<Group>,
     timing: Timing,
     tally: Arc<Tally>,
-    silences: Silences,
+    (transport, tasks): (Transport, TaskTracker),
     closing: CancellationToken,
 ) {
+    let silences = Silences::new(transport.clone(), tasks.clone());
+    let mut claims = Claims::new(transport, tasks);
     let mut rounds = interval(timing.heartbeat);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let at_rest = rounds_at_rest(timing);
@@ -185,20 +220,31 @@ pub(crate) async fn run(
             if count % GROUPS_PER_POLL == GROUPS_PER_POLL - 1 {
                 yield_now().await;
             }
-            let applied = group.inner.replica.watermark.borrow().applied;
+            let Inner { heartbeat, replica, .. } = &*group.inner;
             let is_turn = is_turn(round, group.id(), at_rest)
                 && !(planted!(SilentAtRest) && group.id().get() % 64 == 63);
-            group.inner.heartbeat.settle(applied, now);
+            // Most groups of a large node end here, at the cost of one look at each.
+            if heartbeat.rests_beyond(since + timing.heartbeat)
+                || (!is_turn && group.is_quiescent())
+            {
+                continue;
+            }
             silences.look(&group, silence, now + timing.heartbeat);
-            match group.inner.heartbeat.act(group.role(), applied, is_turn, since) {
-                Act::Beat => {
-                    group.inner.raft.runtime_config().tick(false);
-                    beat(&group.inner);
-                }
-                Act::Rest => group.inner.raft.runtime_config().tick(false),
-                Act::RunClock => silent.push(group),
+            let act = heartbeat.act(group.role(), is_turn, since);
+            // openraft waits as long after a heartbeat, but it has not seen the claims.
+            if act == Act::RunClock
+                && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)
+            {
+                silent.push(group);
+                continue;
+            }
+            run_clock(&group.inner, false);
+            if act == Act::Beat && !claims.stand_in_for(&group, now) {
+                heartbeat.settle(replica.watermark.borrow().applied, now);
+                beat(&group.inner);
             }
         }
+        claims.send(timing.election_max);
         run_clocks(&silent, &mut queue, now);
     }
 }
@@ -210,7 +256,14 @@ fn run_clocks(silent: &[Group], queue: &mut ElectionQueue, now: Instant) {
     let waiting: Vec<Leaderless> = silent.iter().map(waiting).collect();
     let standing = queue.admit(&waiting, now);
     for group in silent {
-        group.inner.raft.runtime_config().tick(standing.contains(&group.id()));
+        run_clock(&group.inner, standing.contains(&group.id()));
+    }
+}
+
+/// Starts or stops the election clock of a group's core.
+fn run_clock(group: &Inner, runs: bool) {
+    if std::mem::replace(&mut group.heartbeat.signs().clock_runs, runs) != runs {
+        group.raft.runtime_config().tick(runs);
     }
 }
 
@@ -234,20 +287,12 @@ mod tests {
     const FOLLOWS: Role = Role::Following { term: TERM, leader: Some(NodeId(2)) };
 
     #[test]
-    fn a_leader_beats_in_its_turn_and_whenever_something_was_applied() {
-        let heartbeat = Heartbeat::default();
-        let now = Instant::now();
-        let applied = Some(Index::new(7));
-        for (applied, is_turn, expected) in [
-            (None, false, Act::Rest),
-            (None, true, Act::Beat),
-            (applied, false, Act::Beat),
-            (applied, false, Act::Rest),
-            (applied, true, Act::Beat),
-        ] {
-            assert_eq!(heartbeat.act(LEADS, applied, is_turn, now), expected);
+    fn a_leader_beats_in_its_turn() {
+        let (heartbeat, now) = (Heartbeat::default(), Instant::now());
+        for role in [LEADS, Role::Taking { term: TERM }] {
+            assert_eq!(heartbeat.act(role, false, now), Act::Rest);
+            assert_eq!(heartbeat.act(role, true, now), Act::Beat);
         }
-        assert_eq!(heartbeat.act(Role::Taking { term: TERM }, None, false, now), Act::Beat);
     }
 
     #[test]
@@ -255,28 +300,24 @@ mod tests {
         let heartbeat = Heartbeat::default();
         let before = Instant::now();
         for role in [FOLLOWS, Role::Electing { term: TERM }] {
-            assert_eq!(heartbeat.act(role, None, true, before), Act::RunClock);
+            assert_eq!(heartbeat.act(role, true, before), Act::RunClock);
         }
         heartbeat.hear();
-        assert_eq!(heartbeat.act(FOLLOWS, None, true, before), Act::Rest);
+        assert_eq!(heartbeat.act(FOLLOWS, true, before), Act::Rest);
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(heartbeat.act(FOLLOWS, None, true, later), Act::RunClock);
+        assert_eq!(heartbeat.act(FOLLOWS, true, later), Act::RunClock);
     }
 
     #[test]
     fn a_replica_of_a_new_group_leaves_it_to_the_preferred_leader_for_a_while() {
         let now = Instant::now();
-        let act = |heartbeat: &Heartbeat| heartbeat.act(FOLLOWS, None, true, now);
+        let act = |heartbeat: &Heartbeat| heartbeat.act(FOLLOWS, true, now);
         assert_eq!(act(&Heartbeat::waiting(Duration::ZERO)), Act::RunClock);
         let waiting = Heartbeat::waiting(Duration::from_hours(1));
         assert_eq!(act(&waiting), Act::Rest);
         waiting.hear();
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(
-            waiting.act(FOLLOWS, None, true, later),
-            Act::RunClock,
-            "it had one, and lost it"
-        );
+        assert_eq!(waiting.act(FOLLOWS, true, later), Act::RunClock, "it had one, and lost it");
     }
 
     #[test]

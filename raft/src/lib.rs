@@ -6,6 +6,7 @@
 //!     │     ├── Role ── Following → Electing → Taking → Leading
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
 //!     │     └── Machine ── what the floor above does with committed commands
+//!     ├── quiescence ── idle groups share one message in place of their heartbeats
 //!     ├── offline ── a group's log while no node has it open
 //!     ├── adapter ── openraft's traits over `storage::Log`
 //!     └── transport ── framed TCP, a connection per lane and pair of nodes
@@ -30,6 +31,7 @@ mod pace;
 mod patience;
 mod proposal;
 mod purge;
+mod quiescence;
 mod role;
 mod succession;
 mod supervisor;

@@ -164,6 +164,8 @@ impl Group {
                     ChangeMembers::ReplaceAllVoters(ids(voters))
                 }
             };
+            // Without a lease openraft refuses the change, and says so below.
+            drop(self.renew_lease(deadline).await);
             // Planned from a membership that is no more, it changes nothing.
             let unless_changed =
                 [Precondition::LastMembershipLogId { last_membership_log_id: as_of }];

@@ -13,7 +13,8 @@ use crate::loss::Loss;
 use crate::offline::{found, take_over};
 use crate::pace::CatchUpPaces;
 use crate::proposal::Room;
-use crate::succession::{self, Silences};
+use crate::quiescence::{self, Quiescence};
+use crate::succession;
 use crate::supervisor::{START_AFTER, supervise};
 use crate::tally::{GroupCounters, Tally};
 use crate::transport::{
@@ -156,6 +157,9 @@ impl Handler for GroupRegistry {
             return Arc::clone(&self.upper).handle(request);
         }
         async move {
+            if request.kind == Kind::CLAIMS {
+                return quiescence::answer(request.from, &request.body, |id| self.group(id));
+            }
             let Some(kind) = Kind::of(request.kind) else {
                 return Ok(refuse(format!("unknown request {}", request.kind)));
             };
@@ -227,7 +231,7 @@ impl Node {
             move || registry.groups(),
             node.inner.options.timing,
             Arc::clone(&node.inner.tally),
-            Silences::new(node.inner.transport.clone(), node.inner.tasks.clone()),
+            (node.inner.transport.clone(), node.inner.tasks.clone()),
             node.inner.closing.clone(),
         ));
         let registry = Arc::clone(&node.inner.registry);
@@ -343,6 +347,7 @@ impl Node {
                 room: room.clone(),
                 turns: Arc::default(),
                 heartbeat,
+                quiescence: Quiescence::default(),
                 loss,
                 tally: Arc::clone(&self.inner.tally),
                 announcer: Arc::clone(&self.inner.announcer),

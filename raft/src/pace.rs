@@ -10,6 +10,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// What is smaller passes at once: it fills no disk, and may be the metadata, which others wait for.
 const SMALL_BYTES: usize = 64 << 10;
+/// How much lateness is made up for: timers end up to a millisecond late, which would cost a fifth of the rate.
+const LATE_MAX: Duration = Duration::from_millis(2);
 
 /// Lets so many bytes a second pass, first come, first served.
 #[derive(Debug)]
@@ -24,14 +26,16 @@ pub(crate) struct Pace {
 #[derive(Debug)]
 pub(crate) struct Turn<'a> {
     next: MutexGuard<'a, Instant>,
-    rest: Duration,
+    /// When it was due, and how long its bytes take at the rate.
+    due: Instant,
+    takes: Duration,
     since: Instant,
 }
 
 impl Turn<'_> {
     /// It is written. The next turn comes after as long a time as this one took, or as the rate says.
     pub(crate) fn end(mut self) {
-        *self.next = Instant::now() + self.rest.max(self.since.elapsed());
+        *self.next = self.due + self.takes.max(2 * self.since.elapsed());
     }
 }
 
@@ -58,8 +62,7 @@ impl Pace {
             return;
         }
         let mut next = self.next.lock().await;
-        sleep_until(*next).await;
-        *next = Instant::now() + self.takes(bytes);
+        *next = wait_until(*next).await + self.takes(bytes);
     }
 
     /// Waits until nothing else is written, and enough time has gone by since. Nothing, if these bytes need not wait.
@@ -68,8 +71,8 @@ impl Pace {
             return None;
         }
         let next = self.next.lock().await;
-        sleep_until(*next).await;
-        Some(Turn { next, rest: self.takes(bytes), since: Instant::now() })
+        let due = wait_until(*next).await;
+        Some(Turn { next, due, takes: self.takes(bytes), since: Instant::now() })
     }
 
     fn rate(&self) -> u64 {
@@ -82,6 +85,14 @@ impl Pace {
         let micros = bytes.saturating_mul(1_000_000).checked_div(self.rate());
         Duration::from_micros(micros.unwrap_or(0))
     }
+}
+
+/// Waits for a moment. Returns the moment from which the next wait counts: that one, unless it is long past.
+async fn wait_until(due: Instant) -> Instant {
+    if due > Instant::now() {
+        sleep_until(due).await;
+    }
+    Instant::now() - due.elapsed().min(LATE_MAX)
 }
 
 impl CatchUpPaces {
@@ -102,7 +113,7 @@ impl CatchUpPaces {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn bytes_pass_one_after_the_other() {
         let pace = Pace::new(1 << 20);
         assert_eq!(pace.takes(3 << 19), Duration::from_millis(1500));
@@ -125,5 +136,16 @@ mod tests {
         turn.since = now.checked_sub(wrote).unwrap();
         turn.end();
         assert!(*pace.next.lock().await >= now + wrote);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_disk_takes_the_whole_rate() {
+        let (pace, began) = (Pace::new(64 << 20), Instant::now());
+        for _ in 0..=256 {
+            let turn = pace.turn(256 << 10).await.unwrap();
+            tokio::time::advance(Duration::from_millis(1)).await;
+            turn.end();
+        }
+        assert!((1000..1005).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
     }
 }

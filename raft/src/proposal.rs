@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How long a proposal waits for room before it is told `Busy`.
 const BUSY_AFTER: Duration = Duration::from_millis(100);
-/// Between two tries while the leader's lease is stale (right after an election, or its disk stalled).
+/// The most time between two tries while the leader's lease is stale (its group was quiescent, it was just elected, or its disk stalled).
 const LEASE_RETRY: Duration = Duration::from_millis(20);
 
 /// What a proposal appends.
@@ -234,6 +234,9 @@ async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, Refused>
     if group.closing.is_cancelled() {
         return Err(Refused(NotAppended::ShuttingDown));
     }
+    if let Role::Leading { term } = *group.role.borrow() {
+        return Ok(term);
+    }
     let mut roles = group.role.subscribe();
     let settled = roles.wait_for(|role| !matches!(role, Role::Taking { .. }));
     let role = match timeout_at(deadline, settled).await {
@@ -396,17 +399,18 @@ async fn append(
     mut held: Held,
     deadline: Instant,
 ) -> Outcome {
+    group.quiescence.end();
     loop {
         match attempt(group, &write, term, held, deadline).await {
             Ended::For(outcome) => return outcome,
             Ended::LeaseStale(back) => held = back,
         }
-        // A heartbeat that a majority answers renews it; at rest the next one may be far.
+        // A heartbeat that a majority answers renews it; the next one may be far.
         beat(group);
-        if Instant::now() + LEASE_RETRY >= deadline {
+        group.gets_lease(deadline.min(Instant::now() + LEASE_RETRY)).await;
+        if Instant::now() >= deadline {
             return not_leader(None).into();
         }
-        sleep_until(Instant::now() + LEASE_RETRY).await;
     }
 }
 

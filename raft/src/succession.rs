@@ -115,6 +115,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
             .collect();
         (metrics.vote, voters)
     };
+    group.heartbeat.retract();
     // Said to be for somebody else, it only ends our lease on this leader of this term.
     let released = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
     if group.raft.handle_transfer_leader(released).await.is_err() {

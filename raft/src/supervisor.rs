@@ -144,6 +144,9 @@ fn step(group: &Inner, event: Event) {
         return;
     }
     let now = *group.role.borrow();
+    // Claims were about the leader before.
+    group.quiescence.end();
+    group.heartbeat.retract();
     if now.is_campaign() && !(before.is_campaign() && before.term() == now.term()) {
         let asked = group.heartbeat.was_asked_to_lead(now.term());
         let count = if asked { &group.tally.transfers } else { &group.tally.elections };

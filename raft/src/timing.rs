@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Raft's clock. `heartbeat < election_min < election_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats of a leader whose group is in use; at rest they are rarer, see `heartbeat`.
+    /// Between two rounds of heartbeats of a node. Its groups take turns in them, see `heartbeat`.
     pub heartbeat: Duration,
     /// The shortest silence after which a follower stands for election.
     pub election_min: Duration,
@@ -15,7 +15,7 @@ pub struct Timing {
 
 impl Timing {
     /// How long a leader answers reads after a majority answered it. No follower gives it up before [`Timing::election_min`],
-    /// unless its process is gone; and at rest its heartbeats are less than that apart.
+    /// unless its process is gone; and its heartbeats are less than that apart.
     pub(crate) fn lease(&self) -> Duration {
         self.election_min * 5 / 6
     }

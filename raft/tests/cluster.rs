@@ -466,3 +466,52 @@ async fn a_leader_that_was_cut_off_has_no_lease() {
     let next = cluster.group(next, 1);
     until("whoever leads now has one", async || next.renew_lease(soon()).await.ok()).await;
 }
+
+/// The leader of group 1, once it is quiescent.
+async fn quiescent(cluster: &Cluster) -> NodeId {
+    let is_quiescent = |node: &NodeId| cluster.group(*node, 1).is_quiescent();
+    until("the group is quiescent", async || cluster.running().into_iter().find(is_quiescent)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_group_stays_in_sync_without_heartbeats_and_a_write_wakes_it() {
+    let cluster = Cluster::three().await;
+    cluster.produce(1, &["before"]).await;
+    let mut last = None;
+    let group = until("all are in sync long after the last heartbeat", async || {
+        let leader = quiescent(&cluster).await;
+        let sent = (leader, cluster.node(leader).group_counters().heartbeats);
+        last.take_if(|(before, _)| *before != sent);
+        let (_, since) = *last.get_or_insert((sent, Instant::now()));
+        let group = cluster.group(leader, 1);
+        let is_well = group.has_quorum() && group.replicas()?.iter().all(|it| it.in_sync);
+        (is_well && since.elapsed() > cluster.timing.election_max * 2).then_some(group)
+    })
+    .await;
+    let outcome = group.propose(records(&["after"]), soon()).await;
+    assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
+    cluster.settle(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiescent_leader_that_is_cut_off_is_succeeded_and_serves_no_read() {
+    let cluster = Cluster::three_on_wires().await;
+    let leader = quiescent(&cluster).await;
+    cluster.isolate(leader, true);
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
+    cluster.leader_among(1, &others).await;
+    let deposed = cluster.group(leader, 1);
+    until("it has lost its quorum", async || (!deposed.has_quorum()).then_some(())).await;
+    assert_eq!(deposed.renew_lease(soon()).await, Err(ReadRefused::NotLeader { leader: None }));
+    cluster.isolate(leader, false);
+    cluster.settle(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiescent_leader_whose_replica_closes_is_succeeded_though_its_node_lives() {
+    let cluster = Cluster::three().await;
+    let leader = quiescent(&cluster).await;
+    cluster.node(leader).close(GroupId::new(1)).await;
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
+    assert_ne!(cluster.leader_among(1, &others).await, leader);
+}

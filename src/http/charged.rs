@@ -1,5 +1,8 @@
 //! Bodies that count in what their caller may write or read in a second. One that ends comes at once, however large it is, and
 //! the next request waits for it; a stream has to keep to the limit while it goes on.
+//!
+//! A body counts as soon as its length is known. Requests that wait for the quota then go on one after the other, each at its own
+//! time, and not in a burst that other callers would feel.
 
 use crate::broker::Meter;
 use axum::body::{Body, Bytes, HttpBody};
@@ -8,17 +11,31 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::time::{Instant, Sleep, sleep_until};
 
+/// The most that counts before it has come: a length that is only announced holds up little.
+const PREPAID_BYTES_MAX: usize = 1 << 20;
+
 /// A body whose frames come no faster than its caller may have them.
 struct Charged {
     body: Body,
     meter: Meter,
+    /// Bytes that count already and have not come yet.
+    prepaid: usize,
     goes_on: bool,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
 /// Has a body count.
 pub(super) fn charged(body: Body, meter: Meter, goes_on: bool) -> Body {
-    Body::new(Charged { body, meter, goes_on, pause: None })
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let prepaid = announced.min(PREPAID_BYTES_MAX);
+    meter.take(prepaid);
+    Body::new(Charged { body, meter, prepaid, goes_on, pause: None })
+}
+
+impl Drop for Charged {
+    fn drop(&mut self) {
+        self.meter.put_back(self.prepaid);
+    }
 }
 
 impl HttpBody for Charged {
@@ -37,7 +54,8 @@ impl HttpBody for Charged {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            self.meter.take(data.len());
+            self.meter.take(data.len().saturating_sub(self.prepaid));
+            self.prepaid = self.prepaid.saturating_sub(data.len());
             if self.goes_on {
                 self.pause = Some(Box::pin(sleep_until(Instant::now() + self.meter.owed())));
             }

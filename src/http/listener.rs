@@ -197,9 +197,8 @@ async fn secured(
     match &state.tls {
         Some(tls) if is_tls => {
             let (wire, stream) = Wire::of(stream);
-            let handshake = tls.http().accept(stream);
-            let stream = tokio::time::timeout(HANDSHAKE_MAX, handshake).await??;
-            Ok((wire, Secured::Tls(Box::new(stream.into()))))
+            let handshake = tls.accept(tls.http(), stream);
+            Ok((wire, tokio::time::timeout(HANDSHAKE_MAX, handshake).await??))
         }
         Some(tls) if !tls.takes_plain() => {
             let length = PLAIN_REFUSED.len();

@@ -206,7 +206,8 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
         (1..=LONGEST).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     });
     own.cloned().unwrap_or_else(|| {
-        let id = uuid::Uuid::new_v4().to_string();
+        // `Uuid::new_v4` makes a system call.
+        let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
         HeaderValue::from_str(&id).expect("a UUID is visible ASCII")
     })
 }

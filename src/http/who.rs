@@ -179,13 +179,18 @@ pub(super) async fn admit(
     let measured = need.measured(&parts.method);
     let metered = |measured| access.meter((who.identity.user.as_str(), ""), measured);
     let (time, meter) = (metered(Measured::Busy), measured.and_then(metered));
+    let mut wait = Duration::ZERO;
     for meter in time.iter().chain(&meter) {
-        wait_for(meter).await?;
+        wait = wait.max(throttle(meter)?);
     }
     let (body, meter) = match (meter, measured) {
         (Some(meter), Some(Measured::Produced)) => (charged(body, meter, false), None),
         (meter, _) => (body, meter),
     };
+    if !wait.is_zero() {
+        let _held_back = stages::begin(Stage::Quota, None);
+        tokio::time::sleep(wait).await;
+    }
     let audited = need.is_audited() && access.is_audited();
     let permit = Permit {
         action: audited.then(|| action(&parts)),
@@ -200,13 +205,11 @@ pub(super) async fn admit(
     Ok((Request::from_parts(parts, body), Some(permit)))
 }
 
-/// Lets a caller wait a little for what he has had too much, or tells him when to come again.
-async fn wait_for(meter: &Meter) -> Result<(), Error> {
+/// How long a caller waits who has had too much; if that is long, the error says when to come again.
+fn throttle(meter: &Meter) -> Result<Duration, Error> {
     let owed = meter.owed();
     if owed <= THROTTLE_MAX {
-        let _held_back = stages::begin(Stage::Quota, None);
-        tokio::time::sleep(owed).await;
-        return Ok(());
+        return Ok(owed);
     }
     let message = format!("this user has had more than the {} of his quota", meter.limit());
     Err(Error::new(ErrorKind::Busy, message).with_retry_after(owed))

@@ -138,8 +138,7 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
 async fn secured(stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
     let Some(tls) = &state.options.tls else { return Ok(Secured::Plain(stream)) };
     if begins_with_tls(&stream).await? {
-        let stream = tls.kafka().accept(stream).await?;
-        return Ok(Secured::Tls(Box::new(stream.into())));
+        return tls.accept(tls.kafka(), stream).await;
     }
     if tls.takes_plain() {
         return Ok(Secured::Plain(stream));

@@ -237,6 +237,16 @@ impl Bucket {
         self.left -= number(u64::try_from(amount).unwrap_or(u64::MAX));
     }
 
+    /// Takes so much out if anything is left; else says how long that takes.
+    pub fn claim(&mut self, amount: usize, rate: Rate, now: Instant) -> Result<(), Duration> {
+        let owed = self.owed(rate, now);
+        if !owed.is_zero() {
+            return Err(owed);
+        }
+        self.take(amount, rate, now);
+        Ok(())
+    }
+
     /// Puts back what was taken and not used.
     pub fn put_back(&mut self, amount: usize, rate: Rate, now: Instant) {
         self.fill(rate, now);

@@ -4,10 +4,12 @@
 use super::certificate::{self, Holder};
 use super::folder::{AUTHORITY, CERTIFICATE, KEY, REVOKED};
 use super::mapping::NameMapping;
+use super::quota::{Bucket, Rate};
 use super::user::UserName;
-use parking_lot::RwLock;
+use crate::tasks::in_background;
+use parking_lot::{Mutex, RwLock};
 use raft::NodeId;
-use raft::transport::PeerTls;
+use raft::transport::{PeerTls, Secured};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
@@ -15,17 +17,21 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
 /// The files, in the order in which they are read. The last one need not be there.
 const FILES: [&str; 4] = [AUTHORITY, CERTIFICATE, KEY, REVOKED];
+/// Handshakes of clients that are made beside the requests, which is about 2 % of a core.
+const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
 
 /// The files of a node, and what follows from them.
 #[derive(Debug)]
@@ -36,6 +42,7 @@ pub struct Tls {
     takes_plain: bool,
     names: NameMapping,
     current: RwLock<Arc<Current>>,
+    handshakes: Mutex<Bucket>,
 }
 
 /// What new connections get.
@@ -56,7 +63,8 @@ impl Tls {
         let (cluster, current) = Current::of(files, node).map_err(|why| wrong(folder, &why))?;
         let current = RwLock::new(Arc::new(current));
         let (folder, names) = (folder.to_owned(), NameMapping::default());
-        Ok(Self { folder, node, cluster, takes_plain, names, current })
+        let handshakes = Mutex::new(Bucket::full(HANDSHAKES, Instant::now()));
+        Ok(Self { folder, node, cluster, takes_plain, names, current, handshakes })
     }
 
     /// Has users of other authorities called by these rules.
@@ -103,6 +111,16 @@ impl Tls {
     /// For clients by Kafka's protocol.
     pub fn kafka(&self) -> TlsAcceptor {
         Arc::clone(&self.current().kafka).into()
+    }
+
+    /// Makes the handshake with a client. In a storm of new connections, the clients that are connected go first.
+    pub async fn accept<S>(&self, acceptor: TlsAcceptor, socket: S) -> io::Result<Secured<S>>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let handshake = Box::pin(Secured::accept(acceptor, socket));
+        let is_calm = self.handshakes.lock().claim(1, HANDSHAKES, Instant::now()).is_ok();
+        if is_calm { handshake.await } else { in_background(handshake).await? }
     }
 
     /// The user whose certificate this is; nobody if it is that of a node or of another cluster. Users of other authorities
@@ -258,7 +276,10 @@ fn server(
     reason = "the other one takes twice as long to build; see docs/architecture.md"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // AES-128 first, as browsers have it: it is faster, and as strong as the keys of the certificates.
+    provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]

@@ -47,6 +47,9 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// The byte of the one request that is for a node and not for a group: see [`crate::quiescence`].
+    pub(crate) const CLAIMS: u8 = 6;
+
     pub(crate) fn byte(self) -> u8 {
         match self {
             Self::Vote => 1,

@@ -176,9 +176,9 @@ impl Guard {
 fn works(group: &Inner) -> bool {
     let leads = matches!(*group.role.borrow(), Role::Leading { .. } | Role::Taking { .. });
     if leads {
-        let metrics = group.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < MISSED_AFTER)
+        let acked = group.raft.metrics().borrow_watched().last_quorum_acked;
+        acked.is_some_and(|at| at.elapsed() < MISSED_AFTER)
+            || group.quiescence.is_confirmed_within(MISSED_AFTER)
     } else {
         group.heartbeat.heard_within(MISSED_AFTER)
     }

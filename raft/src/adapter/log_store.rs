@@ -28,8 +28,6 @@ use tokio::sync::oneshot;
 const REPLICATION_BYTES_MAX: usize = 1 << 20;
 /// Headers read at a time for apply.
 const HEADERS_MAX: usize = 256;
-/// A reader further behind than this is likely to read from disk: off the async threads with it.
-const COLD_ENTRIES: u64 = 1024;
 
 /// The log store; also a reader. Clones are the same log.
 #[derive(Clone)]
@@ -91,10 +89,9 @@ impl RaftLogReader<Types> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.replica.log.clone();
-        let last = log.state().last.map_or(0, |last| last.index.get());
+        let is_cached = log.is_cached(Index::new(start));
         let read = move || log.entries(Index::new(start)..Index::new(end), REPLICATION_BYTES_MAX);
-        let stored =
-            if last.saturating_sub(start) > COLD_ENTRIES { blocking(read).await? } else { read()? };
+        let stored = if is_cached { read()? } else { blocking(read).await? };
         stored.into_iter().map(from_stored).collect()
     }
 

@@ -218,8 +218,7 @@ impl StateMachine {
     /// The ends of sealed segments from the applied entry on.
     fn ends(&self) -> VecDeque<Index> {
         let from = self.applied.map_or(Index::ZERO, |applied| applied.index);
-        let ends = self.replica.log.sealed_ends();
-        ends.iter().map(|end| end.marker.position.index).filter(|end| *end >= from).collect()
+        self.replica.log.sealed_from(from).into()
     }
 
     /// Applies a chunk, moves the watermark, then answers: who hears of its write can read it.

@@ -31,7 +31,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::Index;
+use storage::{EntryKind, Index};
 use tokio::time::{Instant, timeout_at};
 
 /// A follower answers entries when they are on its disk; a disk may stall for seconds.
@@ -40,6 +40,10 @@ const APPEND_WITHIN: Duration = Duration::from_secs(5);
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
 /// How far the log is committed goes with the next entries, if some come so soon, and else by itself.
 const COMMIT_WITHIN: Duration = Duration::from_millis(10);
+/// The same after records. Leaders serve those, so nothing on a follower waits for their commit.
+const RECORDS_COMMIT_WITHIN: Duration = Duration::from_millis(100);
+/// What a new replica is sent at a time: live records that share a disk or a thread with it wait for no more than this.
+const PIECE_BYTES: usize = 256 << 10;
 /// A marker is at most 16 MiB and made durable before it is answered.
 const MARKER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -67,12 +71,35 @@ impl Network {
 /// waits.
 pub(crate) fn catch_up_bytes(request: &AppendEntriesRequest<Types>) -> Option<usize> {
     let last = request.entries.last()?.log_id();
-    let bytes = |entry: &Entry| match &entry.payload {
+    let is_behind = last.index < request.leader_commit?.index;
+    is_behind.then(|| request.entries.iter().map(payload_bytes).sum())
+}
+
+fn payload_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
         EntryPayload::Normal(data) => data.payload.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
+/// Whether an entry is a batch of records.
+pub(crate) fn is_records(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
+}
+
+/// Takes the first entries off a request, one at least and [`PIECE_BYTES`] at most, as a request of their own.
+fn first_piece(request: &mut AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
+    let mut bytes = 0;
+    let is_beyond = |entry: &Entry| {
+        bytes += payload_bytes(entry);
+        bytes > PIECE_BYTES
     };
-    let is_behind = last.index < request.leader_commit?.index;
-    is_behind.then(|| request.entries.iter().map(bytes).sum())
+    let count = request.entries.iter().position(is_beyond);
+    let count = count.map_or(request.entries.len(), |count| count.max(1));
+    let piece =
+        AppendEntriesRequest { entries: request.entries.drain(..count).collect(), ..*request };
+    request.prev_log_id = piece.entries.last().map(RaftEntry::log_id).or(piece.prev_log_id);
+    piece
 }
 
 /// Leaves out the requests that only say how far the log is committed, where entries follow soon that say it too: a lone record
@@ -80,14 +107,16 @@ pub(crate) fn catch_up_bytes(request: &AppendEntriesRequest<Types>) -> Option<us
 fn without_lone_commits(
     requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> {
-    stream::unfold(requests.fuse(), async |mut requests| {
+    stream::unfold((requests.fuse(), COMMIT_WITHIN), async |(mut requests, within)| {
         let mut request = requests.next().await?;
-        let until = Instant::now() + COMMIT_WITHIN;
+        let until = Instant::now() + within;
         while request.entries.is_empty() {
             let Ok(Some(next)) = timeout_at(until, requests.next()).await else { break };
             request = next;
         }
-        Some((request, requests))
+        let are_records = !request.entries.is_empty() && request.entries.iter().all(is_records);
+        let within = if are_records { RECORDS_COMMIT_WITHIN } else { COMMIT_WITHIN };
+        Some((request, (requests, within)))
     })
 }
 
@@ -111,6 +140,58 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Sends one AppendEntries, and notes what the follower has stored.
+    async fn append(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        lane: Lane,
+        within: Duration,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let previous = request.prev_log_id;
+        let ends = request.entries.first().zip(request.entries.last());
+        let entries =
+            ends.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
+        let (asked, body) = (Instant::now(), codec::encode_append(request));
+        let (answer, stored_within) = self.ask_timed(lane, Kind::Append, body, within).await?;
+        let has = entries.as_ref().map(|entries| entries.end().index);
+        let previous = previous.map(|previous| Index::new(previous.index));
+        self.watch(previous, has, &answer);
+        if let (Some(entries), Some(took), AppendEntriesResponse::Success) =
+            (entries, stored_within, &answer)
+            && self.network.replica.votes(self.target)
+        {
+            let on_the_way = asked.elapsed().saturating_sub(took);
+            let began = (asked + on_the_way / 2).into_std();
+            let by = StoredBy { follower: self.target.node, began, took };
+            self.network.replica.followers.note(self.network.replica.group, &entries, by);
+        }
+        Ok(answer)
+    }
+
+    /// Sends a new replica what it lacks, piece by piece and at the pace of this node.
+    async fn fill(
+        &mut self,
+        mut request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let mut is_first = true;
+        loop {
+            let piece = first_piece(&mut request);
+            self.network.paces.sent.pass(piece.entries.iter().map(payload_bytes).sum()).await;
+            match self.append(piece, Lane::CatchUp, CATCH_UP_WITHIN).await? {
+                AppendEntriesResponse::Success if !request.entries.is_empty() => is_first = false,
+                // openraft would take it for a conflict at the beginning of the whole request.
+                AppendEntriesResponse::Conflict if !is_first => {
+                    let why = "the follower lost entries between two pieces";
+                    return Err(RPCError::Network(NetworkError::from_string(why)));
+                }
+                answer @ (AppendEntriesResponse::Success
+                | AppendEntriesResponse::PartialSuccess(_)
+                | AppendEntriesResponse::Conflict
+                | AppendEntriesResponse::HigherVote(_)) => return Ok(answer),
+            }
+        }
+    }
+
     /// Tells of a follower whose log got shorter than what it had acknowledged.
     fn watch(
         &mut self,
@@ -198,35 +279,14 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (lane, within) = match catch_up_bytes(&request) {
+        let lane = match catch_up_bytes(&request) {
             // One that votes was away, and is needed: it comes back as fast as it can.
-            Some(_) if self.network.replica.votes(self.target) => (Lane::CatchUp, APPEND_WITHIN),
-            Some(bytes) => {
-                self.network.paces.sent.pass(bytes).await;
-                (Lane::CatchUp, CATCH_UP_WITHIN)
-            }
-            None if request.entries.is_empty() => (Lane::Control, APPEND_WITHIN),
-            None => (Lane::Data, APPEND_WITHIN),
+            Some(_) if self.network.replica.votes(self.target) => Lane::CatchUp,
+            Some(_) => return Box::pin(self.fill(request)).await,
+            None if request.entries.is_empty() => Lane::Control,
+            None => Lane::Data,
         };
-        let previous = request.prev_log_id;
-        let ends = request.entries.first().zip(request.entries.last());
-        let entries =
-            ends.map(|(first, last)| position(&first.log_id())..=position(&last.log_id()));
-        let (asked, body) = (Instant::now(), codec::encode_append(request));
-        let (answer, stored_within) = self.ask_timed(lane, Kind::Append, body, within).await?;
-        let has = entries.as_ref().map(|entries| entries.end().index);
-        let previous = previous.map(|previous| Index::new(previous.index));
-        self.watch(previous, has, &answer);
-        if let (Some(entries), Some(took), AppendEntriesResponse::Success) =
-            (entries, stored_within, &answer)
-            && self.network.replica.votes(self.target)
-        {
-            let on_the_way = asked.elapsed().saturating_sub(took);
-            let began = (asked + on_the_way / 2).into_std();
-            let by = StoredBy { follower: self.target.node, began, took };
-            self.network.replica.followers.note(self.network.replica.group, &entries, by);
-        }
-        Ok(answer)
+        self.append(request, lane, APPEND_WITHIN).await
     }
 
     fn stream_append<S>(
@@ -283,7 +343,7 @@ impl RaftNetworkV2<Types> for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::adapter::config::{LogId, log_id};
+    use crate::adapter::config::{Data, LogId, log_id};
     use futures::channel::mpsc;
     use storage::{Index, Position, Term};
 
@@ -322,5 +382,35 @@ mod tests {
         drop(sender);
         assert_eq!(next().await, Some((Some(at(5)), 0)), "nothing is lost at the end");
         assert_eq!(next().await, None);
+    }
+
+    /// A request with batches of these sizes, from entry 1 on.
+    fn batches(sizes: &[usize]) -> AppendEntriesRequest<Types> {
+        let entry = |(bytes, index): (&usize, u64)| {
+            let payload = vec![0; *bytes].into();
+            let data = Data { kind: EntryKind::Data, payload, placed: None, ticket: None };
+            Entry { log_id: at(index), payload: EntryPayload::Normal(data) }
+        };
+        let entries = sizes.iter().zip(1..).map(entry).collect();
+        AppendEntriesRequest { entries, ..request(0, false) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_commit_of_records_waits_longer_than_that_of_commands() {
+        let requests = stream::iter([batches(&[100]), request(1, false)]).chain(stream::pending());
+        let before = Instant::now();
+        assert_eq!(without_lone_commits(requests).take(2).count().await, 2);
+        assert_eq!(before.elapsed(), RECORDS_COMMIT_WITHIN);
+    }
+
+    #[test]
+    fn each_piece_follows_the_one_before_it() {
+        let half = PIECE_BYTES / 2;
+        let mut request = batches(&[half, half, 1, 2 * PIECE_BYTES, 1, 1]);
+        for (previous, count) in [(0, 2), (2, 1), (3, 1), (4, 2)] {
+            let piece = first_piece(&mut request);
+            assert_eq!((piece.prev_log_id, piece.entries.len()), (Some(at(previous)), count));
+        }
+        assert!(request.entries.is_empty());
     }
 }

@@ -4,11 +4,11 @@ use crate::NodeId;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::Types;
 use crate::adapter::guard::Guard;
-use crate::adapter::network::catch_up_bytes;
+use crate::adapter::network::{catch_up_bytes, is_records};
 use crate::group::Inner;
+use crate::quiescence::vouches_for_leader;
 use crate::transport::{Answer, Breach};
 use bytes::Bytes;
-use openraft::EntryPayload;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
@@ -17,11 +17,13 @@ use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io;
 use std::time::Duration;
-use storage::{EntryKind, Term};
+use storage::Term;
 use tokio::time::{Instant, timeout};
 
 /// How long the entries that a new replica lacks wait for their turn at most: their leader waits for the answer.
 const PACE_PATIENCE: Duration = Duration::from_secs(20);
+/// Why a replica of a quiescent group gives no vote.
+const HAS_LEADER: &str = "the group has a leader";
 
 /// Asks the group's core and encodes what it says. A refusal makes the peer back off; what no sound member
 /// sends is a breach, and the core does not hear of it.
@@ -58,6 +60,9 @@ pub(crate) async fn serve(
                 return removed();
             }
             told(group, guard.check_vote(&request.vote))?;
+            if !request.leadership_transfer && vouches_for_leader(group) {
+                return Ok(refuse(HAS_LEADER));
+            }
             reply(raft.vote(request).await)
         }
         Kind::PreVote => {
@@ -66,6 +71,9 @@ pub(crate) async fn serve(
                 return removed();
             }
             told(group, guard.check_vote(&request.vote))?;
+            if vouches_for_leader(group) {
+                return Ok(refuse(HAS_LEADER));
+            }
             reply(raft.pre_vote(request).await)
         }
         Kind::TransferLeader => {
@@ -91,7 +99,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     let raft = &group.raft;
 
     // What little there is left is for what makes room: trims, votes, the metadata, commits.
-    if has_records(&request) && !group.log.takes_records() {
+    if request.entries.iter().any(is_records) && !group.log.takes_records() {
         return refuse("the disk of this node is full: it takes no records");
     }
     let turn = match catch_up_bytes(&request) {
@@ -130,12 +138,6 @@ fn understood<T>(group: &Inner, decoded: io::Result<T>) -> Result<T, Breach> {
 /// A breach says which group it was about.
 fn told<T>(group: &Inner, checked: Result<T, Breach>) -> Result<T, Breach> {
     checked.map_err(|Breach(why)| Breach(format!("group {}: {why}", group.id)))
-}
-
-fn has_records(request: &AppendEntriesRequest<Types>) -> bool {
-    request.entries.iter().any(|entry| {
-        matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
-    })
 }
 
 fn reply<T: Serialize>(answer: Result<T, impl Display>) -> Vec<Bytes> {

@@ -149,6 +149,8 @@ impl Calls {
                 return frame;
             }
             self.filled.notified().await;
+            // Groups that are ready to run add their calls first, and share the frame.
+            tokio::task::yield_now().await;
         }
     }
 

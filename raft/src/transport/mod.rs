@@ -48,6 +48,7 @@ mod node_id;
 mod peer;
 mod presence;
 mod probe;
+mod read_ahead;
 mod secret;
 mod serving;
 mod tasks;

@@ -266,7 +266,13 @@ async fn write_replies(
             reply
         } else {
             tokio::select! {
-                reply = queue.recv() => reply.expect("the reader beside us holds a sender"),
+                reply = queue.recv() => {
+                    // One flush ends the requests of many groups: their replies share the frame.
+                    if unanswered.load(Ordering::Relaxed) > queue.len() + 1 {
+                        tokio::task::yield_now().await;
+                    }
+                    reply.expect("the reader beside us holds a sender")
+                }
                 () = local.leaving.cancelled(), if says_leaving => {
                     says_leaving = false;
                     let (kind, group, body) = (0, GroupId::ZERO, Vec::new());

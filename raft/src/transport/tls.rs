@@ -3,6 +3,7 @@
 
 use super::network::Socket;
 use super::node_id::NodeId;
+use super::read_ahead::ReadAhead;
 use super::secret::ClusterSecret;
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -36,10 +37,24 @@ pub enum Secured<S> {
     /// Anybody between the two sides can read it.
     Plain(S),
     /// Nobody between them can.
-    Tls(Box<TlsStream<S>>),
+    Tls(Box<TlsStream<ReadAhead<S>>>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
+    /// Makes the handshake of a server.
+    pub async fn accept(acceptor: TlsAcceptor, socket: S) -> io::Result<Self> {
+        Ok(Self::Tls(Box::new(acceptor.accept(ReadAhead::new(socket)).await?.into())))
+    }
+
+    /// Makes the handshake of a client.
+    pub async fn connect(
+        connector: TlsConnector,
+        name: ServerName<'static>,
+        socket: S,
+    ) -> io::Result<Self> {
+        Ok(Self::Tls(Box::new(connector.connect(name, ReadAhead::new(socket)).await?.into())))
+    }
+
     /// The certificate that the other side has shown.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match self {
@@ -79,8 +94,7 @@ pub(super) async fn accept(
         let why = "it does not use TLS, which this node requires of its peers";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
-    let stream = tls.acceptor().accept(socket).await.map_err(refused)?;
-    let stream = Secured::Tls(Box::new(stream.into()));
+    let stream = Secured::accept(tls.acceptor(), socket).await.map_err(refused)?;
     let node = shown(tls, &stream)?;
     Ok((stream, Some(node)))
 }
@@ -92,8 +106,7 @@ pub(super) async fn connect(
     node: NodeId,
 ) -> io::Result<Secured<Socket>> {
     let name = ServerName::try_from(NODE_NAME).expect("it is a name");
-    let stream = tls.connector().connect(name, socket).await.map_err(refused)?;
-    let stream = Secured::Tls(Box::new(stream.into()));
+    let stream = Secured::connect(tls.connector(), name, socket).await.map_err(refused)?;
     let there = shown(tls, &stream)?;
     if node != NodeId::WHOEVER && there != node {
         let why = format!("the certificate there is that of node {there}, not of node {node}");

@@ -110,14 +110,7 @@ impl Meter {
 
     /// He uses so much, unless he has to wait; then it is said how long.
     pub fn claim(&self, amount: usize) -> Result<(), Duration> {
-        self.with(|bucket, now| {
-            let owed = bucket.owed(self.rate, now);
-            if !owed.is_zero() {
-                return Err(owed);
-            }
-            bucket.take(amount, self.rate, now);
-            Ok(())
-        })
+        self.with(|bucket, now| bucket.claim(amount, self.rate, now))
     }
 
     /// He has not used what was taken.

@@ -18,6 +18,7 @@ use crate::cli::output::Output;
 use crate::cli::size::{Size, rate, rounded};
 use crate::cli::table::Table;
 use crate::process;
+use crate::tasks::in_background;
 use client::Client;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use serde::Serialize;
@@ -25,8 +26,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 /// Connections that are opened at the same time.
 const OPENED_AT_ONCE: usize = 32;
@@ -121,15 +121,15 @@ async fn round(
     let mut workers = Workers::new(target, load, schedule);
     workers.produce((0, Goal::Time, None), &ledger, &recorder);
     let opened = Arc::<AtomicU64>::default();
-    // Those who open end with it.
-    let mut opening = JoinSet::new();
+    // They stand for other machines: the producers must not wait for their half of the handshakes.
+    let mut opening = Vec::new();
     for number in 0..OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0)) {
-        opening.spawn(open_over_and_over(
+        opening.push(in_background(open_over_and_over(
             Arc::clone(target),
             number,
             Duration::from_secs(1) * u32::try_from(OPENED_AT_ONCE).unwrap_or(1) / connections,
             Arc::clone(&opened),
-        ));
+        )));
     }
     sleep_until(schedule.from).await;
     drop(recorder.take());
@@ -150,8 +150,10 @@ async fn open_over_and_over(
     every: Duration,
     opened: Arc<AtomicU64>,
 ) {
-    let mut every = interval(every);
-    every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // One after the other, not all in the same moment.
+    let [number_of, all] = [number, OPENED_AT_ONCE].map(|it| u32::try_from(it).unwrap_or(1));
+    let mut every = interval_at(Instant::now() + every * number_of / all, every);
+    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         every.tick().await;
         if Connection::open(target.http.broker(number), &target.login).await.is_ok() {

@@ -54,8 +54,7 @@ impl Login {
         let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
         let host = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?;
-        Ok(Secured::Tls(Box::new(stream.into())))
+        Secured::connect(TlsConnector::from(Arc::clone(tls)), name, stream).await
     }
 }
 

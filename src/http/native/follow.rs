@@ -211,7 +211,7 @@ impl Follow {
     async fn read(&mut self) -> Option<Result<(usize, Fetched), Error>> {
         let stopping = self.state.stopping.clone();
         let reading = async {
-            if self.pages_since_news >= self.lanes.len() {
+            if self.lanes.len() > 1 && self.pages_since_news >= self.lanes.len() {
                 self.pages_since_news = 0;
                 self.look().await;
             }

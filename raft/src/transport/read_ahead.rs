@@ -1,0 +1,104 @@
+//! A socket under TLS that reads ahead. rustls asks for 4 KiB at a time, which is 16 system calls for a batch of 64 KiB.
+
+use bytes::{Buf, BytesMut};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::io::poll_read_buf;
+
+/// The most that is read ahead.
+const AHEAD_BYTES_MAX: usize = 64 << 10;
+
+/// A socket that has a buffer only while much arrives, so that idle connections cost no more memory.
+#[derive(Debug)]
+pub struct ReadAhead<S> {
+    socket: S,
+    /// There from a read that got all that it asked for, until the socket has nothing more.
+    ahead: Option<BytesMut>,
+}
+
+impl<S> ReadAhead<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self { socket, ahead: None }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { socket, ahead } = self.get_mut();
+        let Some(mut buffer) = ahead.take() else {
+            ready!(Pin::new(socket).poll_read(cx, to))?;
+            *ahead = (to.remaining() == 0).then(BytesMut::new);
+            return Poll::Ready(Ok(()));
+        };
+        if buffer.is_empty() {
+            buffer.reserve(AHEAD_BYTES_MAX);
+            ready!(poll_read_buf(Pin::new(socket), cx, &mut buffer))?;
+        }
+        let count = buffer.len().min(to.remaining());
+        buffer.copy_to_slice(to.initialize_unfilled_to(count));
+        to.advance(count);
+        *ahead = Some(buffer);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, from)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(cx, from)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    #[tokio::test]
+    async fn bytes_come_in_order_and_an_idle_socket_has_no_buffer() {
+        let sent: Vec<u8> = (0..=250).cycle().take(200_000).collect();
+        let (mut there, here) = duplex(sent.len());
+        let mut here = ReadAhead::new(here);
+        there.write_all(&sent).await.unwrap();
+        let mut piece = [0; 4000];
+        for expected in sent.chunks(piece.len()) {
+            here.read_exact(&mut piece).await.unwrap();
+            assert_eq!(piece, expected);
+            assert!(here.ahead.is_some());
+        }
+        assert!(here.read(&mut piece).now_or_never().is_none());
+        assert!(here.ahead.is_none());
+        drop(there);
+        assert_eq!(here.read(&mut piece).await.unwrap(), 0);
+    }
+}
