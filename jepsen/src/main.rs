@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use command::{check, doctor, janitor, run, sabotage, soak};
+use command::{check, doctor, janitor, run, sabotage, simulate, soak};
 
 /// Does harm to Ottla clusters, and judges what came of it.
 #[derive(Debug, Parser)]
@@ -22,6 +22,8 @@ enum Command {
     Scenario(Box<run::ScenarioArguments>),
     /// Run after run, until there were thousands of faults; goes on where it was stopped
     Soak(soak::Arguments),
+    /// Runs clusters in one thread, by simulated time: the same seed gives the same run
+    Simulate(simulate::Arguments),
     /// Judges a history: 0 valid, 1 invalid, 2 unknown
     Check(check::Arguments),
     /// Writes a history that no cluster made, from a model that does right
@@ -40,6 +42,7 @@ fn main() -> ExitCode {
         Command::Replay(arguments) => run::replay(*arguments),
         Command::Scenario(arguments) => run::scenario(*arguments),
         Command::Soak(arguments) => soak::run(&arguments),
+        Command::Simulate(arguments) => simulate::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
         Command::Imagine(arguments) => check::imagine(&arguments),
         Command::Sabotage(arguments) => sabotage::run(&arguments),

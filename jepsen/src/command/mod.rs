@@ -5,6 +5,7 @@ pub(crate) mod doctor;
 pub(crate) mod janitor;
 pub(crate) mod run;
 pub(crate) mod sabotage;
+pub(crate) mod simulate;
 pub(crate) mod soak;
 
 use std::fmt::Display;
@@ -25,10 +26,10 @@ fn failed(error: impl Display) -> ExitCode {
     ExitCode::from(UNKNOWN)
 }
 
-/// Builds the server in this command's own profile; `options` go to `cargo build`.
-fn build_server(options: &[&str]) -> io::Result<()> {
+/// A subcommand of cargo, in this command's own profile.
+fn cargo(subcommand: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["build", "--workspace", "--bin", "ottla", "--quiet"]).args(options);
+    command.arg(subcommand);
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }
@@ -40,7 +41,13 @@ fn build_server(options: &[&str]) -> io::Result<()> {
             command.env_remove(&name);
         }
     }
-    let status = command.status()?;
+    command
+}
+
+/// Builds the server; `options` go to `cargo build`.
+fn build_server(options: &[&str]) -> io::Result<()> {
+    let status =
+        cargo("build").args(["--workspace", "--bin", "ottla", "--quiet"]).args(options).status()?;
     if status.success() {
         Ok(())
     } else {

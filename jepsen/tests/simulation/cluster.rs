@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use simulation::{
-    Breakage, Coverage, Due, End, Mending, Place, Repair, Schedule, Trace, Wires, links_of,
+    Breakage, Coverage, Due, End, Mending, Place, Repair, Schedule, Strike, Trace, Wires, links_of,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,7 +45,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(seed: u64, nodes: Vec<NodeId>, trace: Arc<Trace>) -> Self {
+    pub fn new(seed: u64, nodes: Vec<NodeId>, trace: Arc<Trace>, schedule: Schedule) -> Self {
         let mut chance = StdRng::seed_from_u64(seed);
         let machines = [nodes.as_slice(), &[CLIENTS]].concat();
         let wires = Wires::new(chance.random(), &machines, Arc::clone(&trace));
@@ -59,7 +59,7 @@ impl Cluster {
             wires,
             tasks: TaskTracker::new(),
             chance,
-            schedule: Schedule::default(),
+            schedule,
             stopped: BTreeMap::new(),
             coverage: Coverage::default(),
         }
@@ -107,12 +107,12 @@ impl Cluster {
 
     /// Has faults happen for so long, and then mends everything.
     pub async fn trouble(&mut self, time: Duration) {
-        self.schedule.begin_round(&mut self.chance);
+        self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
         let until = Instant::now() + time;
-        while let Some(due) = self.schedule.next(until, &mut self.chance).await {
+        while let Some(due) = self.schedule.next(until).await {
             match due {
                 Due::Repair(repair) => self.repair(repair).await,
-                Due::Fault => self.fault().await,
+                Due::Fault(strike) => self.fault(strike).await,
                 Due::Care => self.care(),
             }
         }
@@ -124,12 +124,12 @@ impl Cluster {
         self.schedule.mend_within(within, repair, &mut self.chance);
     }
 
-    async fn fault(&mut self) {
+    async fn fault(&mut self, Strike { node, seed }: Strike) {
+        self.chance = StdRng::seed_from_u64(seed);
         let fault = Fault::draw(&mut self.chance);
-        let node = self.schedule.strike(&self.nodes, &mut self.chance);
         let names: Vec<&str> = self.states().await.iter().map(|state| state.name()).collect();
-        self.trace.note(format_args!("fault: {} of {node} while {names:?}", fault.name()));
-        self.coverage.count(fault.name(), names);
+        self.schedule.note(fault.name(), &names);
+        self.coverage.count(fault.name(), &names);
         match fault {
             Fault::Kill => self.strike(node, End::Killed).await,
             Fault::PowerCut => self.strike(node, End::PowerCut).await,
@@ -249,7 +249,6 @@ impl Cluster {
     }
 
     async fn repair(&mut self, repair: Repair) {
-        self.trace.note(format_args!("repair: {repair:?}"));
         match repair {
             Repair::Start(node) => self.start(node).await,
             Repair::Mend(mending) => {

@@ -34,7 +34,7 @@ use raft::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use round::Round;
-use simulation::{Run, Simulation, Summary};
+use simulation::{Run, Schedule, Simulation, Summary};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -51,11 +51,12 @@ fn main() -> ExitCode {
 }
 
 async fn simulate(run: Run) -> Summary {
-    let Run { seed, time, trace } = run;
+    let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
     jepsen::patience::simulate_time();
     let mut chance = StdRng::seed_from_u64(seed);
     let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][chance.random_range(0..4)]).map(NodeId).collect();
-    let mut cluster = Cluster::new(chance.random(), nodes, Arc::clone(&trace));
+    let schedule = Schedule::new(&run, &nodes);
+    let mut cluster = Cluster::new(chance.random(), nodes, Arc::clone(&trace), schedule);
     cluster.start_all().await;
     cluster.settle().await;
     let mut totals = round::Totals::default();

@@ -252,7 +252,8 @@ fn judge(cluster: &Cluster) -> Summary {
     if summary.verdict == Verdict::Invalid {
         let kept = std::env::temp_dir().join(format!("history-{}.ndjson", index.header.seed));
         fs::copy(HISTORY, &kept).unwrap();
-        let mut text = format!("the clients saw what must not be, in {}", kept.display());
+        let names: Vec<_> = summary.anomalies.keys().map(|name| name.word()).collect();
+        let mut text = format!("the clients saw {}, in {}", names.join(", "), kept.display());
         for (name, count) in &summary.anomalies {
             write!(text, "\n  {}: {count} ({})", name.word(), name.meaning()).unwrap();
             let shown = summary.shown.iter().filter(|anomaly| anomaly.name == *name);

@@ -32,21 +32,11 @@ pub fn set_time(since_beginning: Duration) {
     TIME.set(Some(since_beginning));
 }
 
-/// The machine's time since some moment, whatever this thread was told.
-#[must_use]
-pub fn real_time() -> Duration {
-    time_of(libc::CLOCK_MONOTONIC)
-}
-
 /// The processor time that this process has taken.
 #[must_use]
 pub fn processor_time() -> Duration {
-    time_of(libc::CLOCK_PROCESS_CPUTIME_ID)
-}
-
-fn time_of(clock: clockid_t) -> Duration {
     let mut time = timespec { tv_sec: 0, tv_nsec: 0 };
-    ask_system(clock, &raw mut time);
+    ask_system(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time);
     let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
     Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
@@ -131,7 +121,7 @@ mod tests {
                 assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "std asks this function");
                 set_time(Duration::from_hours(1));
                 assert_eq!(began.elapsed(), Duration::from_hours(1));
-                assert!(real_time() > Duration::ZERO);
+                assert!(processor_time() > Duration::ZERO);
             });
         });
         assert_ne!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "other threads have the machine's time");

@@ -1,22 +1,42 @@
 //! How often each fault met each state of the cluster.
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Counts by the names of fault and state.
-#[derive(Debug, Clone, Default)]
-pub struct Coverage(BTreeMap<&'static str, BTreeMap<&'static str, u64>>);
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage(BTreeMap<String, BTreeMap<String, u64>>);
 
 impl Coverage {
     /// A fault came in these states.
-    pub fn count(&mut self, fault: &'static str, states: impl IntoIterator<Item = &'static str>) {
-        let met = self.0.entry(fault).or_default();
+    pub fn count(&mut self, fault: &str, states: &[&str]) {
         for state in states {
-            *met.entry(state).or_default() += 1;
+            *self.of(fault, state) += 1;
         }
     }
 
-    /// All counts.
-    pub const fn counts(&self) -> &BTreeMap<&'static str, BTreeMap<&'static str, u64>> {
-        &self.0
+    /// Adds the counts of another run.
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (fault, states) in &other.0 {
+            for (state, count) in states {
+                *self.of(fault, state) += count;
+            }
+        }
+    }
+
+    /// Prints a row for each fault, and a column for each of these states.
+    pub(crate) fn print(&self, states: &[&str]) {
+        let print_row = |head: &str, cell: &dyn Fn(&str) -> String| {
+            let cells: Vec<_> = states.iter().map(|state| format!("{:>15}", cell(state))).collect();
+            println!("{head:<14}{}", cells.concat());
+        };
+        print_row("fault", &str::to_owned);
+        for (fault, counts) in &self.0 {
+            print_row(fault, &|state| counts.get(state).unwrap_or(&0).to_string());
+        }
+    }
+
+    fn of(&mut self, fault: &str, state: &str) -> &mut u64 {
+        self.0.entry(fault.to_owned()).or_default().entry(state.to_owned()).or_default()
     }
 }

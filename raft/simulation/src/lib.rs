@@ -1,7 +1,8 @@
 //! What simulated clusters run on: one thread, simulated time, and machines whose disks and links fail as a seed says.
 //!
 //! ```text
-//!   runner ──── a process for each seed, so that nothing is left of the one before it; its options and its result
+//!   campaign ── a process for each seed; shrink: the few faults that a failure needs; report, timeline: what came of it
+//!   runner ──── one seed, in one thread
 //!     └── a simulation: the Raft groups (`raft/tests/simulation`), or whole servers (`jepsen/tests/simulation`)
 //!           ├── machine ── a disk, and the store of the process that runs on it for a while
 //!           ├── wires ──── the network
@@ -24,12 +25,16 @@
 )]
 
 mod breakage;
+mod campaign;
 mod coverage;
 mod fault_table;
 mod machine;
 mod options;
+mod report;
 mod runner;
 mod schedule;
+mod shrink;
+mod timeline;
 mod trace;
 mod wires;
 
@@ -39,6 +44,6 @@ pub use fault_table::draw_weighted;
 pub use machine::{CYCLE_MS_MAX, End, Life, Machine, StoreSizes};
 pub use options::{Format, Options};
 pub use runner::{Run, Simulation, Summary};
-pub use schedule::{Due, Repair, Schedule};
+pub use schedule::{Due, Repair, Schedule, Strike};
 pub use trace::Trace;
 pub use wires::{PEER_PORT, Place, Wires, address_of};

@@ -1,5 +1,7 @@
 //! The arguments: our own, and those that `cargo test` gives to every test.
 
+use storage::sabotage::Bug;
+
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
@@ -11,11 +13,13 @@ pub enum Format {
 }
 
 /// What a call of the test program is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Task {
     /// Run seeds.
     #[default]
     Run,
+    /// `--plant`: run seeds with each of these bugs until it is found.
+    Hunt(Vec<Bug>),
     /// `--list`: say what tests there are.
     List,
     /// `--ignored`: run only tests that are left out otherwise, of which there are none.
@@ -31,6 +35,8 @@ pub struct Options {
     pub runs: Option<u64>,
     /// How long each run is to last, in simulated minutes.
     pub minutes: Option<u64>,
+    /// The names of the faults that happen, if not all do.
+    pub faults: Option<Vec<String>>,
     /// How the results are printed.
     pub format: Format,
     /// Whether every event is printed.
@@ -47,8 +53,10 @@ const USAGE: &str = "\
 Simulates clusters under faults. Without arguments: a few fresh seeds, and one seed twice.
 
   --seed N          run this seed
-  --runs N          run so many seeds, from --seed on, until one fails
+  --runs N          run so many seeds, from --seed on, until one fails; that one is shrunk
   --minutes N       simulated minutes of each run (default 5)
+  --faults LIST     only these faults happen, as a shrunk run names them: 1.4,2.7
+  --plant BUGS      find each of these planted bugs, in a build with the feature `sabotage`
   --format FORMAT   text or json
   --trace           print every event
   --log LEVEL       error, warn, info, debug or trace: what the nodes log, to standard error";
@@ -73,6 +81,16 @@ impl Options {
                 "--seed" => options.seed = Some(number("--seed", &value()?)?),
                 "--runs" => options.runs = Some(number("--runs", &value()?)?),
                 "--minutes" => options.minutes = Some(number("--minutes", &value()?)?),
+                "--faults" => {
+                    options.faults =
+                        Some(value()?.split_terminator(',').map(str::to_owned).collect());
+                }
+                "--plant" => {
+                    let bug =
+                        |name| Bug::named(name).ok_or_else(|| format!("--plant: no bug {name:?}"));
+                    let names = value()?;
+                    options.task = Task::Hunt(names.split(',').map(bug).collect::<Result<_, _>>()?);
+                }
                 // The standard test program has other formats too.
                 "--format" => {
                     options.format = if value()? == "json" { Format::Json } else { Format::Text }
@@ -99,7 +117,7 @@ impl Options {
     /// Whether `cargo test NAME` means this test.
     pub fn is_wanted(&self) -> bool {
         let is_named = self.filters.iter().any(|filter| "simulation".contains(filter.as_str()));
-        self.task == Task::Run && (self.filters.is_empty() || is_named)
+        self.task != Task::Nothing && (self.filters.is_empty() || is_named)
     }
 }
 

@@ -1,15 +1,12 @@
-//! Runs seeds, each in a process of its own, and says what came of them.
+//! Runs one seed in this process: one thread, simulated time, and a watch on tasks that never wait.
 
 use crate::coverage::Coverage;
-use crate::options::{Format, Options, Task};
+use crate::options::{Format, Options};
+use crate::report::{Case, Report, Verdict};
 use crate::trace::Trace;
 use futures::future::LocalBoxFuture;
-use rand::Rng;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Builder;
@@ -45,6 +42,8 @@ pub struct Run {
     pub seed: u64,
     /// How long it is to last at least.
     pub time: Duration,
+    /// The names of the faults that happen, if not all do.
+    pub faults: Option<Vec<String>>,
     /// Takes every event.
     pub trace: Arc<Trace>,
 }
@@ -62,12 +61,10 @@ pub struct Summary {
 /// A run while it lasts: what is said of it should something panic.
 struct Running {
     package: &'static str,
-    seed: u64,
-    minutes: u64,
+    case: Case,
     format: Format,
     dir: PathBuf,
     trace: OnceLock<Arc<Trace>>,
-    began: Duration,
 }
 
 /// The simulated time, in milliseconds.
@@ -77,132 +74,22 @@ static NOW_MS: AtomicU64 = AtomicU64::new(0);
 static RUNNING: OnceLock<Running> = OnceLock::new();
 
 impl Simulation {
-    /// Does what the arguments of the test program ask for.
-    pub fn main(&self) -> ExitCode {
-        let options = match Options::parse(std::env::args().skip(1)) {
-            Ok(options) => options,
-            Err(why) => {
-                eprintln!("{why}");
-                return ExitCode::from(2);
-            }
-        };
-        if options.task == Task::List {
-            println!("simulation: test");
-            return ExitCode::SUCCESS;
-        }
-        if !options.is_wanted() {
-            return ExitCode::SUCCESS;
-        }
-        match (options.seed, options.runs) {
-            (Some(seed), None) => self.run(seed, &options),
-            (None, None) if options.minutes.is_none() => self.a_few(&options),
-            (seed, runs) => {
-                let (first, runs) = (seed.unwrap_or_else(fresh_seed), runs.unwrap_or(1));
-                self.many((first..).take(usize::try_from(runs).unwrap_or(usize::MAX)), &options)
-            }
-        }
-    }
-
-    /// What `cargo test` runs: fresh seeds, and one seed twice.
-    fn a_few(&self, options: &Options) -> ExitCode {
-        let (count, minutes) = self.fresh;
-        let fresh = Options { minutes: Some(minutes), ..options.clone() };
-        let first = fresh_seed();
-        if self.many((first..).take(usize::try_from(count).unwrap()), &fresh) != ExitCode::SUCCESS {
-            return ExitCode::FAILURE;
-        }
-        let (seed, minutes) = self.repeated;
-        let same = Options { minutes: Some(minutes), ..options.clone() };
-        let hashes =
-            [(); 2].map(|()| self.in_a_process(seed, &same).map(|run| run["hash"].clone()));
-        match hashes {
-            [Some(one), Some(other)] if one == other => ExitCode::SUCCESS,
-            [Some(one), Some(other)] => {
-                eprintln!("seed {seed} gave two histories: {one} and {other}");
-                ExitCode::FAILURE
-            }
-            _ => ExitCode::FAILURE,
-        }
-    }
-
-    /// Runs seeds until one fails, and says in the end how often each fault met each state.
-    fn many(&self, seeds: impl Iterator<Item = u64>, options: &Options) -> ExitCode {
-        let mut met: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        let mut runs = 0;
-        for seed in seeds {
-            let Some(result) = self.in_a_process(seed, options) else {
-                eprintln!("{runs} seeds before it went well");
-                return ExitCode::FAILURE;
-            };
-            runs += 1;
-            for (fault, states) in result["faults"].as_object().unwrap() {
-                for (state, count) in states.as_object().unwrap() {
-                    let met = met.entry(fault.clone()).or_default();
-                    *met.entry(state.clone()).or_default() += count.as_u64().unwrap();
-                }
-            }
-        }
-        if options.format == Format::Text && runs > 1 {
-            self.print_table(&met);
-        }
-        ExitCode::SUCCESS
-    }
-
-    /// A row for each fault, a column for each state.
-    fn print_table(&self, met: &BTreeMap<String, BTreeMap<String, u64>>) {
-        let print_row = |head: &str, cells: Vec<String>| {
-            let cells: Vec<String> = cells.iter().map(|cell| format!("{cell:>15}")).collect();
-            println!("{head:<14}{}", cells.concat());
-        };
-        print_row("fault", self.states.iter().map(|state| (*state).to_owned()).collect());
-        for (fault, states) in met {
-            let count = |state: &&str| states.get(*state).copied().unwrap_or(0).to_string();
-            print_row(fault, self.states.iter().map(count).collect());
-        }
-    }
-
-    /// Runs a seed in a process of its own, prints what came of it, and gives it if all went well.
-    fn in_a_process(&self, seed: u64, options: &Options) -> Option<Value> {
-        let minutes = options.minutes.unwrap_or(self.minutes);
-        let program = std::env::current_exe().unwrap();
-        let arguments =
-            ["--seed", &seed.to_string(), "--minutes", &minutes.to_string(), "--format", "json"];
-        let mut command = Command::new(program);
-        let running = command.args(arguments).stdout(Stdio::piped()).spawn().unwrap();
-        let dir = dir_of(running.id());
-        let output = running.wait_with_output().unwrap();
-        // It removes its files itself, unless it was killed.
-        drop(std::fs::remove_dir_all(dir));
-        let text = String::from_utf8_lossy(&output.stdout);
-        let Some(result) =
-            text.lines().last().and_then(|line| serde_json::from_str::<Value>(line).ok())
-        else {
-            eprintln!("seed {seed} ended without a result: {}", output.status);
-            return None;
-        };
-        print(self.package, &result, options.format);
-        output.status.success().then_some(result)
-    }
-
     /// Runs one seed in this process.
-    fn run(&self, seed: u64, options: &Options) -> ExitCode {
+    pub(crate) fn run(&self, case: Case, options: &Options) -> ExitCode {
         let dir = dir_of(std::process::id());
         std::fs::create_dir_all(&dir).unwrap();
         std::env::set_current_dir(&dir).unwrap();
-        let minutes = options.minutes.unwrap_or(self.minutes);
+        let Case { seed, minutes, only_faults: faults, .. } = case.clone();
         let running = RUNNING.get_or_init(|| Running {
             package: self.package,
-            seed,
-            minutes,
+            case,
             format: options.format,
             dir,
             trace: OnceLock::new(),
-            began: entropy::real_time(),
         });
         std::panic::set_hook(Box::new(|panic| {
             let why = panic.payload_as_str().unwrap_or("a panic without words");
-            let place = panic.location().map_or_else(String::new, |place| format!(" ({place})"));
-            running.end(&json!({ "verdict": "failed", "why": format!("{why}{place}") }), 1);
+            running.fail(why, panic.location().map(ToString::to_string).unwrap_or_default());
         }));
         if let Some(level) = options.log {
             let log = tracing_subscriber::fmt().with_max_level(level).with_timer(SimulatedTime);
@@ -226,9 +113,9 @@ impl Simulation {
                 let trace = Arc::new(Trace::new(is_traced));
                 drop(running.trace.set(Arc::clone(&trace)));
                 let time = Duration::from_mins(minutes);
-                let summary = simulate(Run { seed, time, trace: Arc::clone(&trace) }).await;
+                let summary = simulate(Run { seed, time, faults, trace: Arc::clone(&trace) }).await;
                 // Nothing that is left needs an end in order.
-                running.end(&result(&summary, &trace), 0);
+                running.end(passed(summary, &trace));
             });
         });
         let simulating = simulating.unwrap();
@@ -240,77 +127,39 @@ impl Simulation {
                 since = entropy::processor_time();
             } else if entropy::processor_time().saturating_sub(since) > STILL_MAX {
                 let why = "time stands still: some task goes on for ever and waits for nothing";
-                let seconds = now / 1000;
-                running.end(&json!({ "verdict": "failed", "why": why, "seconds": seconds }), 1);
+                running.fail(why, "the watch on simulated time".to_owned());
             }
         }
         ExitCode::FAILURE
     }
 }
 
-fn result(summary: &Summary, trace: &Trace) -> Value {
-    let (hash, events) = trace.hash();
-    let figures: serde_json::Map<String, Value> =
-        summary.figures.iter().map(|(name, count)| ((*name).to_owned(), json!(count))).collect();
-    json!({
-        "verdict": "passed", "nodes": summary.nodes, "hash": format!("{hash:016x}"),
-        "events": events, "figures": figures, "faults": summary.coverage.counts(),
-    })
-}
-
-/// Short enough to be typed.
-fn fresh_seed() -> u64 {
-    rand::rng().random_range(0..1_000_000_000)
-}
-
-fn print(package: &str, result: &Value, format: Format) {
-    if format == Format::Json {
-        println!("{result}");
-        return;
-    }
-    let (seed, seconds) = (&result["seed"], &result["seconds"]);
-    if result["verdict"] == "failed" {
-        let (why, minutes) = (result["why"].as_str().unwrap(), &result["minutes"]);
-        println!("seed {seed} failed after {seconds} simulated seconds: {why}");
-        println!(
-            "again: cargo test -p {package} --test simulation -- --seed {seed} --minutes {minutes}"
-        );
-        return;
-    }
-    let mut figures = String::new();
-    for (name, count) in result["figures"].as_object().unwrap() {
-        let comma = if figures.is_empty() { "" } else { ", " };
-        write!(figures, "{comma}{name} {count}").expect("a string takes everything");
-    }
-    let (nodes, took, events) = (&result["nodes"], &result["took"], &result["events"]);
-    let hash = result["hash"].as_str().unwrap();
-    println!(
-        "seed {seed}: {seconds} simulated seconds of {nodes} nodes in {took} s, history {hash} of {events} events; {figures}"
-    );
+fn passed(summary: Summary, trace: &Trace) -> Verdict {
+    let (Summary { nodes, figures, coverage }, (hash, events)) = (summary, trace.hash());
+    let figures = figures.into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
+    Verdict::Passed { nodes, hash: format!("{hash:016x}"), events, figures, faults: coverage }
 }
 
 /// Where a process has its real files: on a file system that needs no device, if there is one.
-fn dir_of(process: u32) -> PathBuf {
+pub(crate) fn dir_of(process: u32) -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
     parent.join(format!("ottla-simulation-{process}"))
 }
 
 impl Running {
+    fn fail(&self, why: &str, check: String) -> ! {
+        let timeline = self.trace.get().map(|trace| trace.timeline()).unwrap_or_default();
+        self.end(Verdict::Failed { why: why.to_owned(), check, timeline })
+    }
+
     /// Prints the result and ends the process.
-    fn end(&self, result: &Value, code: i32) -> ! {
-        let mut whole = json!({ "seed": self.seed, "minutes": self.minutes });
-        let took = entropy::real_time().saturating_sub(self.began).as_secs_f64();
-        whole["took"] = json!((took * 10.0).round() / 10.0);
-        if let Some(trace) = self.trace.get() {
-            whole["seconds"] = json!(trace.seconds().round());
-        }
-        for (name, value) in result.as_object().unwrap() {
-            whole[name] = value.clone();
-        }
-        print(self.package, &whole, self.format);
+    fn end(&self, verdict: Verdict) -> ! {
+        let seconds = NOW_MS.load(Ordering::Relaxed) / 1000;
+        let report = Report { case: self.case.clone(), seconds, verdict };
+        report.print(self.package, self.format);
         drop(std::fs::remove_dir_all(&self.dir));
-        std::process::exit(code);
+        std::process::exit(i32::from(report.failure().is_some()));
     }
 }
 

@@ -1,5 +1,9 @@
 //! What happens in a run, with the simulated time: hashed, so that two runs can be compared, and printed if asked for.
 
+use crate::breakage::Mending;
+use crate::schedule::Repair;
+use crate::timeline::Moment;
+use raft::NodeId;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Mutex;
@@ -17,6 +21,7 @@ struct Seen {
     /// Its keys are fixed.
     hasher: DefaultHasher,
     events: u64,
+    timeline: Vec<Moment>,
 }
 
 impl Trace {
@@ -34,6 +39,35 @@ impl Trace {
         if self.is_printed {
             println!("{line}");
         }
+    }
+
+    /// Notes a fault, by the name that it has in its schedule.
+    pub(crate) fn fault(&self, name: String, kind: &str, node: NodeId, states: &[&str]) {
+        self.note(format_args!("fault {name}: {kind} of {node} while {states:?}"));
+        self.mark(Some(name), node, format!("{kind} ({})", states.join(", ")));
+    }
+
+    /// Notes the end of a fault.
+    pub(crate) fn repair(&self, repair: &Repair) {
+        self.note(format_args!("repair: {repair:?}"));
+        let (node, what) = match repair {
+            Repair::Start(node) => (*node, "starts"),
+            Repair::Mend(Mending::Disk(node)) => (*node, "its disk is well"),
+            Repair::Mend(Mending::Join(links) | Mending::Speed(links)) => {
+                (links[0].0, "its links are well")
+            }
+        };
+        self.mark(None, node, what.to_owned());
+    }
+
+    fn mark(&self, fault: Option<String>, NodeId(node): NodeId, what: String) {
+        let moment = Moment { seconds: self.seconds(), fault, node, what };
+        self.seen.lock().unwrap().timeline.push(moment);
+    }
+
+    /// The faults and repairs so far.
+    pub(crate) fn timeline(&self) -> Vec<Moment> {
+        self.seen.lock().unwrap().timeline.clone()
     }
 
     /// The simulated seconds since the beginning.

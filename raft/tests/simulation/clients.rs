@@ -81,10 +81,11 @@ impl Client {
     }
 
     /// Works until it is told to end.
-    pub async fn run(mut self, ending: CancellationToken) {
+    pub async fn run(mut self, pause_ms_max: u64, ending: CancellationToken) {
         let groups: Vec<GroupId> = self.service.ledgers.keys().copied().collect();
         while !ending.is_cancelled() {
-            sleep(Duration::from_millis(self.chance.random_range(0..150))).await;
+            let pause = Duration::from_millis(self.chance.random_range(0..pause_ms_max));
+            ending.run_until_cancelled(sleep(pause)).await;
             let id = groups[self.chance.random_range(0..groups.len())];
             // Now and then somebody who is known not to lead is asked.
             let is_lost = self.chance.random_range(0..10) == 0;

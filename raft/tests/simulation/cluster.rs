@@ -10,7 +10,7 @@ use raft::{Group, GroupHealth, GroupId, GroupSpec, Index, NodeId, Role, Step};
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
-use simulation::{Breakage, Coverage, Due, End, Repair, Schedule};
+use simulation::{Breakage, Coverage, Due, End, Repair, Schedule, Strike};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 const PATIENCE: Duration = Duration::from_mins(5);
 /// How long one step of a move is waited for: others may have to be looked after.
 const MOVE_STEP: Duration = Duration::from_millis(500);
+/// Long enough for groups to become quiescent, and for any election to be over.
+const REST: Duration = Duration::from_secs(15);
 /// Clients at a time.
 const CLIENTS: usize = 5;
 
@@ -57,6 +59,7 @@ impl Cluster {
         groups: Vec<Placement>,
         service: Arc<Service>,
         around: Surroundings,
+        schedule: Schedule,
     ) -> Self {
         let member = |id: &NodeId| (*id, Member::new(*id, seed ^ (id.0 << 48)));
         Self {
@@ -65,7 +68,7 @@ impl Cluster {
             groups,
             service,
             chance: StdRng::seed_from_u64(seed),
-            schedule: Schedule::default(),
+            schedule,
             purged: BTreeMap::new(),
             coverage: Coverage::default(),
         }
@@ -80,12 +83,14 @@ impl Cluster {
 
     /// Has clients work and faults happen for so long, mends everything, waits until all replicas agree, and checks them.
     pub async fn round(&mut self, number: u64, time: Duration) {
-        self.schedule.begin_round(&mut self.chance);
+        self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
+        // In some rounds clients are so rare that groups become quiescent between them.
+        let pause_ms_max = if self.chance.random_range(0..3) == 0 { 30_000 } else { 150 };
         let (ending, mut clients) = (CancellationToken::new(), JoinSet::new());
         for client in 0..CLIENTS {
             let name = format!("r{number}c{client}");
             let client = Client::new(name, Arc::clone(&self.service), self.chance.random());
-            clients.spawn(client.run(ending.clone()));
+            clients.spawn(client.run(pause_ms_max, ending.clone()));
         }
         self.trouble(Instant::now() + time).await;
         self.mend().await;
@@ -99,11 +104,33 @@ impl Cluster {
         self.check().await;
     }
 
+    /// Leaves a whole cluster alone until its groups are quiescent. Then a link between two nodes is cut, over which no group
+    /// may change its leader: a majority still hears each.
+    pub async fn rest(&mut self) {
+        sleep(REST).await;
+        let roles = |cluster: &Self| -> Vec<_> {
+            let leaders = cluster.groups.iter().map(|group| cluster.leader(group.id()).unwrap());
+            leaders.map(|it| (it.id(), it.role(), it.is_quiescent(), it.has_quorum())).collect()
+        };
+        let before = roles(self);
+        assert!(
+            before.iter().all(|(.., quiet, has_quorum)| *quiet && *has_quorum),
+            "at rest: {before:?}"
+        );
+        let pair = self.around.nodes.iter().copied().choose_multiple(&mut self.chance, 2);
+        for is_cut in [true, false] {
+            self.around.wires.cut(pair[0], pair[1], is_cut);
+            self.around.wires.cut(pair[1], pair[0], is_cut);
+            sleep(REST).await;
+        }
+        assert_eq!(roles(self), before, "the link between {pair:?} was cut at rest");
+    }
+
     async fn trouble(&mut self, until: Instant) {
-        while let Some(due) = self.schedule.next(until, &mut self.chance).await {
+        while let Some(due) = self.schedule.next(until).await {
             match due {
                 Due::Repair(repair) => self.repair(repair).await,
-                Due::Fault => self.fault().await,
+                Due::Fault(strike) => self.fault(strike).await,
                 Due::Care => {
                     self.care().await;
                     self.go_on_moving().await;
@@ -117,13 +144,13 @@ impl Cluster {
         self.schedule.mend_within(within, repair, &mut self.chance);
     }
 
-    async fn fault(&mut self) {
+    async fn fault(&mut self, Strike { node, seed }: Strike) {
+        self.chance = StdRng::seed_from_u64(seed);
         let fault = Fault::draw(&mut self.chance);
-        let node = self.schedule.strike(&self.around.nodes, &mut self.chance);
         let states = self.states();
         let names: Vec<&str> = states.iter().map(|state| state.name()).collect();
-        self.around.trace.note(format_args!("fault: {} of {node} while {names:?}", fault.name()));
-        self.coverage.count(fault.name(), names);
+        self.schedule.note(fault.name(), &names);
+        self.coverage.count(fault.name(), &names);
         match fault {
             Fault::Kill => self.strike(node, End::Killed).await,
             Fault::PowerCut => self.strike(node, End::PowerCut).await,
@@ -294,7 +321,6 @@ impl Cluster {
     }
 
     async fn repair(&mut self, repair: Repair) {
-        self.around.trace.note(format_args!("repair: {repair:?}"));
         match repair {
             Repair::Start(node) => self.start(node).await,
             Repair::Mend(mending) => {
@@ -379,6 +405,7 @@ impl Cluster {
             (State::NoLeader, ids().any(|id| self.leader(id).is_none())),
             (State::CatchingUp, ids().any(is_behind)),
             (State::Purging, self.around.nodes.iter().any(purges)),
+            (State::Quiescent, ids().any(|id| self.replicas(id).iter().any(Group::is_quiescent))),
         ];
         let states: Vec<State> =
             found.iter().filter(|(_, is)| *is).map(|(state, _)| *state).collect();

@@ -32,11 +32,14 @@ pub enum State {
     CatchingUp,
     /// A replica has begun to remove what was trimmed within the last second.
     Purging,
+    /// A group is idle and exchanges no heartbeats.
+    Quiescent,
 }
 
 impl State {
     /// What each is called.
-    pub const NAMES: [&str; 5] = ["calm", "other-fault", "no-leader", "catching-up", "purging"];
+    pub const NAMES: [&str; 6] =
+        ["calm", "other-fault", "no-leader", "catching-up", "purging", "quiescent"];
 
     /// What it is called.
     pub const fn name(self) -> &'static str {

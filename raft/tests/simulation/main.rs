@@ -43,7 +43,7 @@ use member::Surroundings;
 use raft::{NodeId, Role};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use simulation::{Run, Simulation, Summary, Wires};
+use simulation::{Run, Schedule, Simulation, Summary, Wires};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
 }
 
 async fn simulate(run: Run) -> Summary {
-    let Run { seed, time, trace } = run;
+    let (seed, time, trace) = (run.seed, run.time, Arc::clone(&run.trace));
     let mut chance = StdRng::seed_from_u64(seed);
     // With more nodes than voters replicas can move.
     let (count, voters) = [(3, 3), (3, 3), (4, 3), (5, 3), (5, 5)][chance.random_range(0..5)];
@@ -82,13 +82,16 @@ async fn simulate(run: Run) -> Summary {
         counts: Mutex::default(),
         trace: Arc::clone(&trace),
     });
-    let mut cluster = Cluster::new(chance.random(), groups, Arc::clone(&service), around.clone());
+    let schedule = Schedule::new(&run, &around.nodes);
+    let mut cluster =
+        Cluster::new(chance.random(), groups, Arc::clone(&service), around.clone(), schedule);
     cluster.start_all().await;
     let mut round = 0;
     while trace.seconds() < time.as_secs_f64() {
         round += 1;
         cluster.round(round, Duration::from_secs(chance.random_range(10..60))).await;
     }
+    cluster.rest().await;
     let leads = |role: &Role| matches!(role, Role::Leading { .. });
     let leaders = around.history.roles().iter().filter(|(.., role)| leads(role)).count();
     let Counts { appended, refused, unknown, read, linearized, trimmed } =

@@ -1,0 +1,53 @@
+//! Finds the few faults that a failure needs, by delta debugging (Zeller and Hildebrandt, 2002).
+
+/// The most runs that are tried for one failure.
+const TRIES_MAX: usize = 60;
+
+/// Leaves out all faults, then halves of them, quarters and so on, wherever the run fails all the same. `fails` runs with some
+/// faults; if that fails, it returns those that came before the failure.
+pub(crate) fn shrink<T: Clone>(
+    mut faults: Vec<T>,
+    mut fails: impl FnMut(&[T]) -> Option<Vec<T>>,
+) -> Vec<T> {
+    let (mut from, mut count) = (0, faults.len());
+    for _ in 0..TRIES_MAX {
+        if from >= faults.len() {
+            if count <= 1 || faults.is_empty() {
+                break;
+            }
+            (from, count) = (0, count.min(faults.len()).div_ceil(2));
+        }
+        let others = [&faults[..from], faults.get(from + count..).unwrap_or_default()].concat();
+        match fails(&others) {
+            Some(fewer) => faults = fewer,
+            None => from += count,
+        }
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faults_that_a_failure_needs_are_left() {
+        for needed in [&[][..], &[0], &[99], &[17, 18], &[3, 50, 97]] {
+            let fails = |faults: &[u32]| {
+                needed.iter().all(|fault| faults.contains(fault)).then(|| faults.to_vec())
+            };
+            assert_eq!(shrink((0..100).collect(), fails), needed);
+        }
+    }
+
+    #[test]
+    fn a_failure_that_needs_everything_is_given_up_on() {
+        let mut tries = 0;
+        let never = |_: &[u32]| {
+            tries += 1;
+            None
+        };
+        assert_eq!(shrink((0..1000).collect(), never).len(), 1000);
+        assert_eq!(tries, TRIES_MAX);
+    }
+}

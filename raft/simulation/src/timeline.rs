@@ -1,0 +1,58 @@
+//! The faults and repairs of a run, drawn with a line for each node.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+/// A fault or a repair.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Moment {
+    /// The simulated time.
+    pub(crate) seconds: f64,
+    /// The name of the fault, as `--faults` takes it; a repair has none.
+    pub(crate) fault: Option<String>,
+    pub(crate) node: u64,
+    pub(crate) what: String,
+}
+
+/// Draws time downwards: `x` is a fault, `o` a repair.
+pub(crate) fn draw(moments: &[Moment]) -> String {
+    let nodes: BTreeSet<u64> = moments.iter().map(|moment| moment.node).collect();
+    let columns = |cell: &dyn Fn(u64) -> String| {
+        nodes.iter().map(|node| format!("{:>5}", cell(*node))).collect::<Vec<_>>().concat()
+    };
+    let mut text = format!("  seconds  fault{}\n", columns(&|node| format!("n{node}")));
+    for Moment { seconds, fault, node, what } in moments {
+        let (name, sign) = fault.as_deref().map_or(("", "o"), |name| (name, "x"));
+        let lines = columns(&|of| if of == *node { sign } else { "|" }.to_owned());
+        writeln!(text, "{seconds:>9.3}{name:>7}{lines}  {what}").unwrap();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_has_its_line() {
+        let moment = |seconds, fault: Option<&str>, node, what: &str| Moment {
+            seconds,
+            fault: fault.map(str::to_owned),
+            node,
+            what: what.to_owned(),
+        };
+        let moments = [
+            moment(1.5, Some("1.2"), 3, "kill"),
+            moment(2.0, Some("1.4"), 1, "isolate"),
+            moment(12.25, None, 3, "starts"),
+        ];
+        let expected = [
+            "  seconds  fault   n1   n3",
+            "    1.500    1.2    |    x  kill",
+            "    2.000    1.4    x    |  isolate",
+            "   12.250           |    o  starts",
+        ];
+        assert_eq!(draw(&moments).lines().collect::<Vec<_>>(), expected);
+    }
+}
