@@ -12,6 +12,7 @@ mod trace_url;
 mod web;
 
 use clap::{Args as _, Command, FromArgMatches as _};
+use protocol::TopicName;
 use raft::NodeId;
 use std::fmt;
 use std::path::PathBuf;
@@ -139,6 +140,16 @@ pub struct Config {
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
     pub allow_plaintext: bool,
+    /// With secure: takes no client that shows no certificate
+    #[arg(long, env = "OTTLA_REQUIRE_CLIENT_CERTIFICATES", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
+    #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
+    pub require_client_certificates: bool,
+    /// With secure: serves /metrics without a login; they name topics and consumer groups
+    #[arg(long, env = "OTTLA_PUBLIC_METRICS", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
+    #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
+    pub public_metrics: bool,
     /// With secure: rules that name users by certificates of other authorities, as Kafka's ssl.principal.mapping.rules
     #[arg(long, env = "OTTLA_CERTIFICATE_NAMES", value_name = "RULES", hide_short_help = true)]
     #[arg(default_value = "DEFAULT")]
@@ -157,6 +168,10 @@ pub struct Config {
     /// Writes who changed what, who was refused, and from where, to this file: a JSON object a line
     #[arg(long, env = "OTTLA_AUDIT_FILE", value_name = "PATH", hide_short_help = true)]
     pub audit_file: Option<PathBuf>,
+    /// Writes the same lines to this topic, such as `__audit`, which is made if it is missing
+    #[arg(long, env = "OTTLA_AUDIT_TOPIC", value_name = "TOPIC", hide_short_help = true)]
+    #[arg(value_parser = |name: &str| TopicName::new(name).map_err(|invalid| invalid.message))]
+    pub audit_topic: Option<TopicName>,
     /// File with the secret that all nodes of a cluster share [default: one for each user and machine]
     #[arg(long, env = "OTTLA_CLUSTER_SECRET_FILE", value_name = "PATH")]
     pub cluster_secret_file: Option<PathBuf>,
@@ -432,6 +447,11 @@ impl Config {
         if self.allow_plaintext && self.secure.is_none() {
             return refuse(
                 "allow-plaintext is for nodes that have secure; others take nothing else".into(),
+            );
+        }
+        if self.require_client_certificates && (self.secure.is_none() || self.allow_plaintext) {
+            return refuse(
+                "require-client-certificates needs secure, without allow-plaintext".into(),
             );
         }
         if self.oidc_issuer.is_some() && self.secure.is_none() {

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::disk::RealDisk;
 use storage::{EngineKind, Fault, SpaceOptions, Store, StoreOptions, fault};
+use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// How often the disk is asked whether it still works.
@@ -76,6 +77,8 @@ pub struct Server {
     kafka: Vec<SocketAddr>,
     /// Its settings, some of which can change.
     live: LiveConfig,
+    /// Has the certificates read again.
+    reload: Arc<Notify>,
     /// The interfaces to clients.
     tasks: Tasks,
 }
@@ -141,8 +144,9 @@ impl Server {
         let broker = Box::pin(Broker::start(options, peer)).await?;
         let listeners = kafka_listeners.into_iter().map(|it| (it.name, it.listener)).collect();
         let tasks = serve_clients(&config, &broker, http, listeners, secured.tls.as_ref());
+        let reload = Arc::default();
         if let Some(tls) = secured.tls {
-            tasks.spawn("certificate", secured::keep_fresh(tls));
+            tasks.spawn("certificate", secured::keep_fresh(tls, Arc::clone(&reload)));
         }
         tasks.spawn("contact", contact::watch(broker.clone(), unkept));
         tracing::info!(
@@ -155,7 +159,7 @@ impl Server {
             "started"
         );
         let (http, peer) = (http_address, peer_address);
-        Ok(Self { broker, store, http, peer, kafka, live, tasks })
+        Ok(Self { broker, store, http, peer, kafka, live, reload, tasks })
     }
 
     /// Starts a cluster of this node alone, on free ports of the loopback, and waits until it can be
@@ -192,6 +196,11 @@ impl Server {
     /// Its settings as they are now.
     pub fn live(&self) -> &LiveConfig {
         &self.live
+    }
+
+    /// Has the files of `--secure` read again now, and not at the next look at them.
+    pub fn reload_certificates(&self) {
+        self.reload.notify_one();
     }
 
     /// Where HTTP is bound.
@@ -278,6 +287,8 @@ fn broker_options(
             logins: secured.logins(),
             provider: secured.provider.clone(),
             audit_file: config.audit_file.clone(),
+            audit_topic: config.audit_topic.clone(),
+            public_metrics: config.public_metrics,
         },
         rack: config.rack.clone(),
         bootstrap: config.bootstrap(),

@@ -125,7 +125,8 @@ impl Client {
         let has_scheme = |scheme: &str| {
             servers.iter().any(|server| server.trim_start().to_lowercase().starts_with(scheme))
         };
-        let is_encrypted = security.authority.is_some() || has_scheme("https:");
+        let is_encrypted =
+            security.authority.is_some() || security.certificate.is_some() || has_scheme("https:");
         let builder = reqwest::Client::builder()
             .no_proxy()
             .tls_info(true)
@@ -421,7 +422,7 @@ mod tests {
     #[tokio::test]
     async fn a_password_goes_unencrypted_only_to_this_machine_or_if_http_is_written_out() {
         let user = Security::user_of("alice:secret");
-        let security = Security { authority: None, user };
+        let security = Security { user, ..Security::default() };
         let open = |server: &str| {
             Client::secured(&[server.to_owned()], Duration::from_secs(1), &security).unwrap()
         };

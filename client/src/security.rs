@@ -15,6 +15,8 @@ pub struct Security {
     pub authority: Option<Vec<u8>>,
     /// The name and the password to log in with.
     pub user: Option<(String, String)>,
+    /// A certificate and its key, in PEM, which name the user in place of a password.
+    pub certificate: Option<Vec<u8>>,
 }
 
 impl fmt::Debug for Security {
@@ -56,6 +58,10 @@ impl Security {
             // None is needed, and those of the system take a while to read.
             None => builder.tls_certs_only([]),
         };
+        let builder = match &self.certificate {
+            Some(pem) => builder.identity(reqwest::Identity::from_pem(pem).map_err(wrong)?),
+            None => builder,
+        };
         let Some((name, password)) = &self.user else { return Ok(builder) };
         let value = format!("Basic {}", BASE64.encode(format!("{name}:{password}")));
         let mut value = HeaderValue::from_str(&value).expect("base64 has no other characters");
@@ -83,7 +89,7 @@ mod tests {
     fn a_password_is_never_printed() {
         let user = Security::user_of("alice:a:b\n");
         assert_eq!(user, Some(("alice".to_owned(), "a:b".to_owned())));
-        let security = Security { authority: None, user };
+        let security = Security { user, ..Security::default() };
         assert_eq!(
             format!("{security:?}"),
             "Security { authority: false, user: Some(\"alice\"), .. }"

@@ -131,7 +131,7 @@ impl Broker {
         let tasks = Tasks::new();
         let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         let groups = ConsumerGroups::new(below, options.rebalance_delay, tasks.clone());
-        let above = (Arc::clone(&router), Arc::clone(&cluster));
+        let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         let access = Access::new(above, options.access, &tasks);
         let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         let groups = Arc::new(groups);

@@ -28,7 +28,7 @@ pub(super) struct Connection {
     /// Certificate of who vouches for the brokers: connections are encrypted then
     #[arg(long, global = true, display_order = 900, env = "OTTLA_CA", value_name = "PATH")]
     pub(super) ca: Option<PathBuf>,
-    /// File with NAME:PASSWORD of the user to log in as
+    /// File with NAME:PASSWORD of the user to log in as, or NAME.crt with NAME.key beside it
     #[arg(
         long,
         global = true,
@@ -59,6 +59,11 @@ fn user(path: &Path) -> Result<(String, String), Failure> {
         let message = format!("{} is not one line NAME:PASSWORD", path.display());
         Failure::new(Exit::Usage, message)
     })
+}
+
+/// A certificate, and the key that lies beside it.
+fn certificate(path: &Path) -> Result<Vec<u8>, Failure> {
+    Ok([read(path)?, read(&path.with_extension("key"))?].join(&b'\n'))
 }
 
 /// A client of a cluster beside the one that a command speaks to: one that is noted, or that of a broker.
@@ -110,9 +115,12 @@ impl Connection {
 
     /// A client of that cluster.
     pub(super) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
+        let credentials = self.credentials.as_deref();
+        let certified = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));
         let security = Security {
             authority: self.ca.as_deref().map(read).transpose()?,
-            user: self.credentials.as_deref().map(user).transpose()?,
+            user: credentials.filter(|_| certified.is_none()).map(user).transpose()?,
+            certificate: certified.map(certificate).transpose()?,
         };
         Ok(Client::secured(&self.server, timeout, &security)?)
     }

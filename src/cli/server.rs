@@ -50,6 +50,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         Err(why) => return refuse(&why, Exit::Usage),
     };
     raise_open_files();
+    limit_core_dumps(&config);
     // Before the start: a signal that comes during it is not lost.
     let stop = match stop_signal() {
         Ok(stop) => stop,
@@ -89,7 +90,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         }
         failure = server.failure() => Some(failure),
         never = systemd::keep_alive() => match never {},
-        never = follow_settings(server.live(), filter, args.file.as_deref()) => match never {},
+        never = follow_settings(&server, filter, args.file.as_deref()) => match never {},
     };
     systemd::stopping();
     if let Some(Failure { why, cause: Cause::Disk(fault) }) = &failure {
@@ -124,6 +125,15 @@ fn of_fault(fault: Fault) -> Exit {
 #[expect(clippy::exit, reason = "destructors would write to a disk that takes nothing")]
 fn end_at_once(exit: Exit) -> ! {
     std::process::exit(exit.code().into())
+}
+
+/// Keeps the keys, passwords and records of a closed node out of core dumps, wherever the system sends those.
+fn limit_core_dumps(config: &Config) {
+    if config.secure.is_some()
+        && let Err(error) = fs::write("/proc/self/coredump_filter", "0")
+    {
+        tracing::warn!(%error, "a core dump of this node would have its keys");
+    }
 }
 
 /// Raises the limit of open files as far as the system lets us: each partition has one at least.
@@ -164,8 +174,9 @@ fn targets(level: &str) -> Result<Targets, String> {
     filter.map_err(|error| format!("log-level {level:?}: {error}"))
 }
 
-/// Follows settings that change while the server runs: those of the cluster, and at SIGHUP those of its file.
-async fn follow_settings(live: &LiveConfig, filter: Filter, file: Option<&Path>) -> Infallible {
+/// Follows settings that change while the server runs: those of the cluster, and at SIGHUP those of its file and its certificates.
+async fn follow_settings(server: &Server, filter: Filter, file: Option<&Path>) -> Infallible {
+    let live = server.live();
     let mut changes = live.changes();
     let mut hangups = signal(SignalKind::hangup()).ok();
     let mut level = live.now().log_level.clone();
@@ -178,7 +189,10 @@ async fn follow_settings(live: &LiveConfig, filter: Filter, file: Option<&Path>)
         };
         tokio::select! {
             _ = changes.changed() => {}
-            _ = hangup => read_again(live, file),
+            _ = hangup => {
+                server.reload_certificates();
+                read_again(live, file);
+            }
         }
         let now = changes.borrow_and_update().log_level.clone();
         if now != level {

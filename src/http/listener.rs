@@ -8,6 +8,8 @@ use super::socket::{Patience, Socket};
 use super::state::HttpState;
 use super::who::Connected;
 use super::wire::{Watched, Wire};
+use crate::callers::Caller;
+use crate::security::tls::until_invalid;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::CONNECTION;
@@ -125,6 +127,23 @@ async fn serve_one(
             }
             Err(_elapsed) => return,
         };
+    let invalid = Box::pin(until_invalid(state.tls.as_deref(), stream.chain().to_vec()));
+    tokio::select! {
+        biased;
+        why = invalid => tracing::info!(%from, "closed a connection: {why}"),
+        () = serve_requests((wire, stream), (from, caller), &state, router, watcher) => {}
+    }
+}
+
+/// Answers the requests of a connection until it ends.
+async fn serve_requests(
+    (wire, stream): (Wire, Secured<Watched>),
+    (from, caller): (SocketAddr, Caller),
+    state: &HttpState,
+    router: Router,
+    watcher: Watcher,
+) {
+    let limits = &state.limits;
     let certified = stream.certificate().zip(state.tls.as_ref());
     let certified = certified.and_then(|(certificate, tls)| tls.user_of(certificate));
     let connected = Connected { ip: from.ip().to_canonical(), certified };

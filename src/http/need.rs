@@ -47,15 +47,22 @@ impl Need {
         }
     }
 
+    /// Whether the request only shows how the cluster is.
+    pub(super) fn is_diagnosis(self, method: &Method) -> bool {
+        method == Method::GET && matches!(self, Self::Login | Self::Cluster(Describe))
+    }
+
     /// Whether it is written down who does this.
-    pub(super) fn is_audited(self) -> bool {
-        matches!(
-            self,
-            Self::NewTopic
-                | Self::Topic(Alter | AlterConfigs | Delete)
-                | Self::Group(Delete)
-                | Self::Cluster(Alter | AlterConfigs)
-        )
+    pub(super) fn is_audited(self, method: &Method) -> bool {
+        // That makes the topic which its body names.
+        (self == Self::Login && method == Method::POST)
+            || matches!(
+                self,
+                Self::NewTopic
+                    | Self::Topic(Alter | AlterConfigs | Delete)
+                    | Self::Group(Delete)
+                    | Self::Cluster(Alter | AlterConfigs)
+            )
     }
 }
 
@@ -145,6 +152,8 @@ const ROWS: &[(&str, &str, Need)] = &[
     ("GET", "/v3/clusters", Need::Login),
     ("GET", "/v3/clusters/{cluster}", Need::Login),
     ("GET", "/v3/clusters/{cluster}/brokers*", Need::Login),
+    ("GET", "/v3/clusters/{cluster}/acls", Need::Cluster(Describe)),
+    ("POST DELETE", "/v3/clusters/{cluster}/acls*", Need::Cluster(Alter)),
     ("GET POST", "/v3/clusters/{cluster}/topics", Need::Login),
     ("GET", "/v3/clusters/{cluster}/topics/-/partitions/-/reassignment", Need::Cluster(Describe)),
     ("GET", "/v3/clusters/{cluster}/topics/{topic}/configs*", Need::Topic(DescribeConfigs)),

@@ -5,7 +5,7 @@ use super::console::Console;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
 use super::options::HttpOptions;
-use crate::broker::{Broker, LogEnds};
+use crate::broker::{Broker, LogEnds, LoginPolicy};
 use crate::callers::Inflations;
 use crate::callers::{Budget, Place, Places, Purse};
 use crate::callers::{Caller, Callers};
@@ -157,6 +157,16 @@ impl HttpState {
     /// How the nodes of this cluster are reached.
     pub(super) fn scheme(&self) -> &'static str {
         if self.0.tls.as_ref().is_some_and(|tls| !tls.takes_plain()) { "https" } else { "http" }
+    }
+
+    /// Refuses changes of users and rules on a node that does not go by them.
+    pub(super) fn check_secured(&self) -> Result<(), Error> {
+        if self.broker.access().policy() != LoginPolicy::Open {
+            return Ok(());
+        }
+        let message =
+            "this node lets everybody do everything: users and rules take effect with --secure";
+        Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
     /// Tells a caller who leads, so that it goes straight there next time.

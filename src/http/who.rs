@@ -5,8 +5,8 @@ use super::extract::Named;
 use super::media::goes_on;
 use super::need::{self, Need};
 use super::state::HttpState;
-use crate::broker::{AuditOutcome, Identity, LoginPolicy, Meter, Requester};
-use crate::coordinator::Subscription;
+use crate::broker::{AuditOutcome, Identity, LoginPolicy, Meter, Polled, Requester};
+use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::Measured;
 use crate::security::{Operation, ResourceKind, Rights, UserName};
@@ -14,12 +14,13 @@ use crate::stages::{self, Stage};
 use axum::body::Body;
 use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::StreamExt;
-use protocol::TopicName;
+use protocol::api::GroupView;
+use protocol::{TopicName, TopicPartition};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub(super) struct Connected {
 #[derive(Debug, Clone)]
 pub(super) struct Who {
     identity: Identity,
+    ip: IpAddr,
     rights: Arc<Rights>,
 }
 
@@ -69,23 +71,73 @@ impl Who {
     /// Whether he may read what a member of a group wants. Who names topics by a pattern reads those of others too, so he
     /// has to be allowed to read all.
     pub(super) fn check_reads(&self, wants: &Subscription) -> Result<(), Error> {
-        let may = |topic: &str| self.rights.may(Operation::Read, ResourceKind::Topic, topic);
-        let denied = match wants {
-            Subscription::Topics(topics) => {
-                topics.iter().map(TopicName::as_str).find(|it| !may(it))
-            }
-            Subscription::Manual(partitions) => {
-                partitions.iter().map(|at| at.topic.as_str()).find(|it| !may(it))
-            }
+        match wants {
+            Subscription::Topics(topics) => self.check_topics(Operation::Read, topics),
+            Subscription::Manual(partitions) => self.check_partitions(Operation::Read, partitions),
             Subscription::Pattern(_) | Subscription::PatternExcept(..) => {
-                Some("*").filter(|every| !may(every))
+                self.check_topic(Operation::Read, "*")
             }
-        };
-        let refuse = |topic: &str| Err(self.refused(Operation::Read, &format!("topic {topic:?}")));
-        denied.map_or(Ok(()), refuse)
+        }
     }
 
-    /// Whether he may do what a route needs.
+    /// Refuses a caller who may not do this to each of these topics.
+    pub(super) fn check_topics<'a>(
+        &self,
+        operation: Operation,
+        topics: impl IntoIterator<Item = &'a TopicName>,
+    ) -> Result<(), Error> {
+        topics.into_iter().try_for_each(|topic| self.check_topic(operation, topic.as_str()))
+    }
+
+    /// The same for the topics of these partitions.
+    pub(super) fn check_partitions<'a>(
+        &self,
+        operation: Operation,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) -> Result<(), Error> {
+        self.check_topics(operation, partitions.into_iter().map(|at| &at.topic))
+    }
+
+    /// Refuses a member's page to a caller who may not read all of the member's topics, by the rules as they are now. The check at
+    /// the join is not enough: rules change, a pattern meets topics that are denied, and others may poll for the member.
+    pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
+        let rights = state.broker.access().rights(&self.identity.user, self.ip);
+        let read = polled.partitions.iter().map(|partition| &partition.at);
+        let partitions = read.chain(&polled.assignment.assigned);
+        Self { rights, ..self.clone() }.check_partitions(Operation::Read, partitions)
+    }
+
+    /// Refuses a caller who may not read all topics that a member has.
+    pub(super) async fn check_member(
+        &self,
+        state: &HttpState,
+        group: &GroupName,
+        member: &MemberId,
+    ) -> Result<(), Error> {
+        if state.broker.access().policy() == LoginPolicy::Open {
+            return Ok(());
+        }
+        let assigned = state.broker.groups().member(group, member).await?.assigned;
+        assigned.iter().try_for_each(|at| self.check_topic(Operation::Read, &at.topic))
+    }
+
+    /// Describes a consumer group, without the offsets of topics that the caller may not describe.
+    pub(super) async fn group(
+        &self,
+        state: &HttpState,
+        name: &GroupName,
+    ) -> Result<GroupView, Error> {
+        let mut view = state.broker.groups().describe(name).await?;
+        let hidden = view.offsets.extract_if(.., |row| !self.sees(ResourceKind::Topic, &row.topic));
+        view.lag = view.lag.saturating_sub(hidden.filter_map(|row| row.lag).sum());
+        Ok(view)
+    }
+
+    fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
+        let may = self.rights.may(operation, ResourceKind::Topic, topic);
+        if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
+    }
+
     fn check(&self, need: Need, named: &Named) -> Result<(), Error> {
         let one = |operation, resource, what: &str| {
             let name = named.get(what)?;
@@ -153,29 +205,30 @@ pub(super) async fn admit(
     let (mut parts, body) = request.into_parts();
     let need = need::of(&parts.method, route.as_str());
     let need = need.ok_or_else(|| need::not_taken(&parts.uri, &parts.method))?;
-    if need == Need::Nothing {
+    let access = state.broker.access();
+    if need == Need::Nothing || (access.has_public_metrics() && route.as_str() == "/metrics") {
         return Ok((Request::from_parts(parts, body), None));
     }
     let connected = parts.extensions.get::<Connected>().cloned();
     let connected = connected.ok_or_else(|| {
         Error::new(ErrorKind::Internal, "nobody knows where this request comes from")
     })?;
-    let access = state.broker.access();
     let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
-    let identity = identify(state, &parts.headers, &connected).await.inspect_err(|_refused| {
-        let nobody = UserName::anonymous();
-        access.note((&nobody, connected.ip), "http", action(&parts), AuditOutcome::Denied);
-    })?;
+    // Rules that may be out of date still let an operator see what is wrong with the cluster.
+    let current = access.check_current();
+    if !need.is_diagnosis(&parts.method) {
+        current.clone()?;
+    }
+    let denied = |parts: &Parts, user: &UserName, error: Error| {
+        access.note((user, connected.ip), "http", action(parts), AuditOutcome::Denied);
+        current.clone().err().unwrap_or(error)
+    };
+    let identity = identify(state, &parts.headers, &connected).await;
+    let identity = identity.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
     let named = Named::from_request_parts(&mut parts, &()).await?;
-    let who = Who { rights: access.rights(&identity.user, connected.ip), identity };
-    who.check(need, &named).inspect_err(|_refused| {
-        access.note(
-            (&who.identity.user, connected.ip),
-            "http",
-            action(&parts),
-            AuditOutcome::Denied,
-        );
-    })?;
+    let who =
+        Who { rights: access.rights(&identity.user, connected.ip), identity, ip: connected.ip };
+    who.check(need, &named).map_err(|error| denied(&parts, &who.identity.user, error))?;
     let measured = need.measured(&parts.method);
     let metered = |measured| access.meter((who.identity.user.as_str(), ""), measured);
     let (time, meter) = (metered(Measured::Busy), measured.and_then(metered));
@@ -191,9 +244,8 @@ pub(super) async fn admit(
         let _held_back = stages::begin(Stage::Quota, None);
         tokio::time::sleep(wait).await;
     }
-    let audited = need.is_audited() && access.is_audited();
     let permit = Permit {
-        action: audited.then(|| action(&parts)),
+        action: access.is_audited().then(|| action(&parts)),
         meter,
         time,
         identity: who.identity.clone(),
@@ -286,9 +338,13 @@ impl Permit {
         if let Some(time) = &self.time {
             time.take(usize::try_from(busy.as_micros()).unwrap_or(usize::MAX));
         }
-        if let Some(action) = self.action.take() {
-            let is_done = response.status().is_success();
-            let outcome = if is_done { AuditOutcome::Done } else { AuditOutcome::Failed };
+        let outcome = match response.status() {
+            StatusCode::FORBIDDEN => Some(AuditOutcome::Denied),
+            _ if !self.need.is_audited(method) => None,
+            status if status.is_success() => Some(AuditOutcome::Done),
+            _ => Some(AuditOutcome::Failed),
+        };
+        if let Some((action, outcome)) = self.action.take().zip(outcome) {
             state.broker.access().note((&self.identity.user, self.ip), "http", action, outcome);
         }
         let is_long = goes_on(&response);
@@ -311,7 +367,7 @@ impl Permit {
                     Err(_elapsed) => {}
                 }
                 let rights = access.rights(&identity.user, self.ip);
-                let who = Who { identity: identity.clone(), rights };
+                let who = Who { identity: identity.clone(), ip: self.ip, rights };
                 if planted!(RightOutlives) {
                     continue;
                 }

@@ -4,6 +4,7 @@ use super::state::Client;
 use super::topics::{Refused, refused};
 use crate::broker::LoginPolicy;
 use crate::metadata::UserChange;
+use crate::security::filter::{LITERAL, PREFIXED, RuleFilter};
 use crate::security::scram::ITERATIONS_MAX;
 use crate::security::{Mechanism, Operation, Permission, ResourceKind, Rule, UserName, Verifier};
 use protocol::kafka::{
@@ -16,45 +17,8 @@ use tokio::time::Instant;
 
 /// How long a change may take.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Kinds of patterns by their numbers in Kafka.
-const ANY: i8 = 1;
-const MATCH: i8 = 2;
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-/// Any operation, permission or resource.
-const EVERY: i8 = 1;
 /// The least that clients take.
 const ITERATIONS_MIN: i32 = 4096;
-
-/// Which rules are meant.
-struct Filter {
-    resource: i8,
-    name: Option<String>,
-    pattern: i8,
-    principal: Option<String>,
-    host: Option<String>,
-    operation: i8,
-    permission: i8,
-}
-
-impl Filter {
-    fn has(&self, rule: &Rule) -> bool {
-        let is = |wanted: i8, number: i8| wanted == EVERY || wanted == number;
-        let named = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|it| it == is);
-        let pattern = if rule.is_prefix { PREFIXED } else { LITERAL };
-        let fits = self.name.as_deref().is_none_or(|name| {
-            rule.name == name
-                || (self.pattern == MATCH
-                    && (rule.name == "*" || (rule.is_prefix && name.starts_with(&rule.name))))
-        });
-        fits && ([ANY, MATCH].contains(&self.pattern) || self.pattern == pattern)
-            && is(self.resource, rule.resource.number())
-            && named(&self.principal, &rule.principal)
-            && named(&self.host, &rule.host)
-            && is(self.operation, rule.operation.number())
-            && is(self.permission, rule.permission.number())
-    }
-}
 
 /// Refuses where there are no rules, and who may not do that to the cluster.
 fn check(client: &Client, operation: Operation) -> Result<(), Refused> {
@@ -79,7 +43,7 @@ pub(super) async fn list(
             ..Default::default()
         };
     }
-    let filter = Filter {
+    let filter = RuleFilter {
         resource: request.resource_type_filter,
         name: request.resource_name_filter,
         pattern: request.pattern_type_filter,
@@ -167,7 +131,7 @@ pub(super) async fn delete(
     let access = client.broker().access();
     let mut results = Vec::new();
     for filter in request.filters {
-        let filter = Filter {
+        let filter = RuleFilter {
             resource: filter.resource_type_filter,
             name: filter.resource_name_filter,
             pattern: filter.pattern_type_filter,

@@ -62,6 +62,9 @@ pub(super) async fn log_dirs(
     request: describe_log_dirs::Request,
 ) -> describe_log_dirs::Response {
     use describe_log_dirs::{LogDirsResult, Partition, Topic};
+    if let Err(error) = client.check_cluster(Operation::Describe) {
+        return describe_log_dirs::Response { error_code: error.0, ..Default::default() };
+    }
     let replicas = client.broker().replicas();
     let image = client.broker().cluster().metadata();
     let asked: Option<BTreeMap<String, Vec<i32>>> = request
@@ -107,6 +110,9 @@ pub(super) async fn quorum(
     _: describe_quorum::Request,
 ) -> describe_quorum::Response {
     use describe_quorum::{Listener, Node, ReplicaState, ResponsePartitionData, ResponseTopicData};
+    if let Err(error) = client.check_cluster(Operation::Describe) {
+        return describe_quorum::Response { error_code: error.0, ..Default::default() };
+    }
     let quorum = client.broker().cluster().metadata_quorum();
     let image = client.broker().cluster().metadata();
     let state = |(node, position): &(raft::NodeId, Option<u64>)| ReplicaState {

@@ -9,10 +9,10 @@ use super::{
     acls, cluster, configs, fetch, groups, metadata, offsets, produce, quotas, reassignments, sasl,
     topics, versions,
 };
-use crate::broker::AuditOutcome;
 use crate::callers::{Share, timed};
 use bytes::Bytes;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -84,6 +84,7 @@ pub(super) async fn answer(
     let stages = Measured::begin(client, &frame);
     let name = find_api(header.key).map_or("unknown", |api: &ApiRow| api.name);
     let number = header.correlation_id;
+    client.answering.store(header.key, Ordering::Relaxed);
     let answer = stages.follow(respond(client, (header, name), body, order)).await?;
     Ok(Answer { request: Some(Measured::answered(stages, name, number)), ..answer })
 }
@@ -151,7 +152,9 @@ async fn respond(
             consumer_group_describe => groups::describe::describe_consumer,
         },
     };
-    audit(client, header.key, name);
+    if header.key == api::sasl_authenticate::Request::KEY {
+        client.audit_login();
+    }
     let framed = header.respond(response);
     let sent = framed.iter().map(Bytes::len).sum();
     client.state.metrics.answered(name, received, sent, began.elapsed());
@@ -172,34 +175,6 @@ async fn produced(
     let Some(mut response) = produced? else { return Ok(None) };
     response.throttle_time_ms = response.throttle_time_ms.max(throttle_time_ms);
     Ok(Some(encode(&response, version, version >= api::produce::Request::FLEXIBLE)))
-}
-
-/// Notes requests that administer. Whether each of their parts was done stands in the answer alone.
-fn audit(client: &Client, key: i16, name: &str) {
-    const ADMINISTER: [i16; 16] = [
-        api::create_topics::Request::KEY,
-        api::delete_topics::Request::KEY,
-        api::delete_records::Request::KEY,
-        api::create_partitions::Request::KEY,
-        api::alter_configs::Request::KEY,
-        api::incremental_alter_configs::Request::KEY,
-        api::delete_groups::Request::KEY,
-        api::offset_delete::Request::KEY,
-        api::elect_leaders::Request::KEY,
-        api::alter_partition_reassignments::Request::KEY,
-        api::unregister_broker::Request::KEY,
-        api::create_acls::Request::KEY,
-        api::delete_acls::Request::KEY,
-        api::alter_user_scram_credentials::Request::KEY,
-        api::alter_client_quotas::Request::KEY,
-        api::sasl_authenticate::Request::KEY,
-    ];
-    let access = client.broker().access();
-    if access.is_audited() && ADMINISTER.contains(&key) {
-        let outcome =
-            if client.login.has_failed() { AuditOutcome::Denied } else { AuditOutcome::Done };
-        access.note((&client.login.user(), client.ip), "kafka", name.to_owned(), outcome);
-    }
 }
 
 /// Waits until the bytes of an answer fit into what its client may take.

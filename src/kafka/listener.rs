@@ -4,6 +4,7 @@ use super::closed::Closed;
 use super::connection;
 use super::login::Login;
 use super::state::{Client, KafkaState};
+use crate::security::tls::until_invalid;
 use parking_lot::Mutex;
 use raft::transport::{Endpoint, Secured, Socket, begins_with_tls};
 use std::io;
@@ -109,20 +110,17 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
         is_private: stream.is_private(),
         login: Login::new(certified),
         muted_until: Mutex::default(),
+        answering: 0.into(),
         caller,
         id_said: OnceLock::new(),
         software: OnceLock::new(),
         state,
     };
-    let served = match stream {
-        Secured::Plain(Socket::Tcp(mut stream)) => {
-            let (read, write) = stream.split();
-            connection::serve(read, write, &client).await
-        }
-        other @ (Secured::Plain(Socket::Simulated(_)) | Secured::Tls(_)) => {
-            let (read, write) = tokio::io::split(other);
-            connection::serve(read, write, &client).await
-        }
+    let invalid = until_invalid(client.state.options.tls.as_deref(), stream.chain().to_vec());
+    let served = tokio::select! {
+        biased;
+        why = invalid => Err(Closed::Certificate(why)),
+        served = serve_requests(stream, &client) => served,
     };
     let Err(why) = served else { return };
     let software = client.software.get();
@@ -131,6 +129,19 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
         tracing::warn!(%from, software, "closed a connection of Kafka's protocol: {why}");
     } else {
         tracing::debug!(%from, software, %why, "a connection was closed");
+    }
+}
+
+async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), Closed> {
+    match stream {
+        Secured::Plain(Socket::Tcp(mut stream)) => {
+            let (read, write) = stream.split();
+            connection::serve(read, write, client).await
+        }
+        other @ (Secured::Plain(Socket::Simulated(_)) | Secured::Tls(_)) => {
+            let (read, write) = tokio::io::split(other);
+            connection::serve(read, write, client).await
+        }
     }
 }
 

@@ -61,7 +61,7 @@ impl Login {
     /// Whether that by which he was recognised counts no more.
     pub(super) fn is_over(&self, table: &AccessTable) -> bool {
         let state = self.0.lock();
-        // A certificate is good for as long as its connection, whatever is known of its user.
+        // A certificate is good whatever is known of its user; the listener watches its end.
         let identity = state.identity.as_ref().filter(|it| it.proof != Proof::Connection);
         identity.is_some_and(|identity| !identity.counts(table))
     }

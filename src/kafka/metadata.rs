@@ -182,7 +182,7 @@ pub(super) async fn describe_partitions(
     let image = client.broker().cluster().metadata();
     let mut names: Vec<String> = if request.topics.is_empty() {
         let names = image.topics().map(|(name, _)| name.to_string());
-        names.filter(|name| client.may_topic(name, Operation::Describe)).collect()
+        names.filter(|name| client.sees(ResourceKind::Topic, name)).collect()
     } else {
         request.topics.into_iter().map(|topic| topic.name).collect()
     };

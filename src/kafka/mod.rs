@@ -18,6 +18,7 @@
 //! node: it is named, with its address (KIP-951). Requests that administer are served by any node.
 
 mod acls;
+mod audit;
 mod closed;
 mod cluster;
 mod configs;

@@ -239,7 +239,7 @@ pub(super) async fn new_producer(
     }
     let rights = client.rights();
     if !rights.may_some(Operation::Write, ResourceKind::Topic)
-        && !rights.may_cluster(Operation::IdempotentWrite)
+        && client.check_cluster(Operation::IdempotentWrite).is_err()
     {
         return failed(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }

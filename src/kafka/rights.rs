@@ -4,6 +4,7 @@ use super::lookup::{self, Named};
 use super::state::Client;
 use crate::coordinator::GroupName;
 use crate::metadata::Image;
+use crate::security::rule::CLUSTER;
 use crate::security::{Operation, ResourceKind, Rights};
 use protocol::kafka::ErrorCode;
 use std::sync::Arc;
@@ -15,15 +16,24 @@ impl Client {
         self.broker().access().rights(&self.login.user(), self.ip)
     }
 
+    /// Whether a list shows it this topic or group.
+    pub(super) fn sees(&self, kind: ResourceKind, name: &str) -> bool {
+        self.rights().may(Operation::Describe, kind, name)
+    }
+
+    fn may(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+        self.decided(operation, (kind, name), self.rights().may(operation, kind, name))
+    }
+
     /// Whether it may do something to the cluster.
     pub(super) fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        let may = self.rights().may_cluster(operation);
+        let may = self.may(operation, ResourceKind::Cluster, CLUSTER);
         if may { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
     }
 
     /// Whether it may do something to the topic of that name, be there one or not.
     pub(super) fn may_topic(&self, name: &str, operation: Operation) -> bool {
-        self.rights().may(operation, ResourceKind::Topic, name)
+        self.may(operation, ResourceKind::Topic, name)
     }
 
     /// The topic that a request names, if it may do that to it.
@@ -34,16 +44,21 @@ impl Client {
         operation: Operation,
     ) -> Result<Named, ErrorCode> {
         let refused = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        if id.is_nil() && !name.is_empty() && !self.may_topic(name, operation) {
+        let is_by_name = id.is_nil() && !name.is_empty();
+        if is_by_name && !self.may_topic(name, operation) {
             return refused;
         }
         let named = lookup::topic(image, name, id)?;
-        if self.may_topic(named.name.as_str(), operation) { Ok(named) } else { refused }
+        if is_by_name || self.may_topic(named.name.as_str(), operation) {
+            Ok(named)
+        } else {
+            refused
+        }
     }
 
     /// The group of that name, if it may do that to it.
     pub(super) fn group(&self, name: &str, operation: Operation) -> Result<GroupName, ErrorCode> {
-        if !self.rights().may(operation, ResourceKind::Group, name) {
+        if !self.may(operation, ResourceKind::Group, name) {
             return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         }
         GroupName::new(name).map_err(|_invalid| ErrorCode::INVALID_GROUP_ID)

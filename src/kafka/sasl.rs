@@ -25,6 +25,7 @@ impl Client {
             sasl_handshake::Request::KEY,
             sasl_authenticate::Request::KEY,
         ];
+        self.broker().access().check_current().map_err(|_not_yet| Closed::Starting)?;
         let has_to = self.broker().access().policy() == LoginPolicy::Required;
         if self.login.has_failed()
             || self.login.is_over(&self.broker().access().table())

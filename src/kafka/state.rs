@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::kafka::ErrorCode;
 use std::net::IpAddr;
 use std::ops::Deref;
+use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -83,6 +84,8 @@ pub(super) struct Client {
     pub(super) login: Login,
     /// Until when its requests wait, because it has had more than its quota.
     pub(super) muted_until: Mutex<Option<tokio::time::Instant>>,
+    /// The API key of the request that is being answered; only produces are answered side by side.
+    pub(super) answering: AtomicI16,
     pub(super) caller: Caller,
     /// What its first request calls it.
     pub(super) id_said: OnceLock<String>,

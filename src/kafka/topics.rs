@@ -6,7 +6,7 @@ use super::unneeded_settings;
 use crate::broker::{Created, NewTopic, Requester};
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::Measured;
-use crate::security::{Operation, UserName};
+use crate::security::{Operation, ResourceKind, UserName};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use protocol::TopicName;
@@ -106,7 +106,8 @@ async fn create_one(
         create_topics::CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
     let cluster = client.broker().cluster();
     let made = async {
-        if !client.rights().may_create_topic(&topic.name) {
+        let may = client.rights().may_create_topic(&topic.name);
+        if !client.decided(Operation::Create, (ResourceKind::Topic, &topic.name), may) {
             let message = format!("not allowed to create topic {:?}", topic.name);
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
         }

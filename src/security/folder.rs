@@ -194,6 +194,7 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::security::tls::Required;
     use crate::security::{Mechanism, Tls};
 
     #[test]
@@ -204,10 +205,10 @@ mod tests {
         assert!(ClusterFolder::make(&path, cluster).is_err(), "it is not made twice");
         let folder = ClusterFolder::open(&path).unwrap();
         let node = folder.issue_node(NodeId(1), &["a.example".to_owned()]).unwrap();
-        let tls = Tls::load(&node, NodeId(1), false).unwrap();
+        let tls = Tls::load(&node, NodeId(1), Required::Encryption).unwrap();
         assert_eq!(tls.cluster(), cluster);
         assert!(!tls.reload().unwrap());
-        let other = Tls::load(&node, NodeId(2), false).unwrap_err().to_string();
+        let other = Tls::load(&node, NodeId(2), Required::Encryption).unwrap_err().to_string();
         assert!(other.contains("this is node 2"), "{other}");
         folder.issue_node(NodeId(1), &[]).unwrap();
         assert!(tls.reload().unwrap(), "the certificate is new");
@@ -229,7 +230,7 @@ mod tests {
             assert_eq!(mode, 0o600, "{secret}");
         }
         fs::set_permissions(node.join(KEY), fs::Permissions::from_mode(0o644)).unwrap();
-        let open = Tls::load(&node, NodeId(1), false).unwrap_err().to_string();
+        let open = Tls::load(&node, NodeId(1), Required::Encryption).unwrap_err().to_string();
         assert!(open.contains("chmod 600"), "{open}");
     }
 }

@@ -15,6 +15,7 @@
 //! ```
 
 pub mod certificate;
+pub mod filter;
 pub mod folder;
 mod mapping;
 pub mod quota;

@@ -228,6 +228,8 @@ mod tests {
     fn naive(rules: &[Rule], user: &str, operation: Operation, name: &str) -> bool {
         let matches = |rule: &&Rule| {
             (rule.principal == user || rule.principal == "User:*")
+                && rule.resource == ResourceKind::Topic
+                && (rule.host == "*" || rule.host.starts_with("127."))
                 && (rule.name == "*" && !rule.is_prefix
                     || rule.name == name
                     || rule.is_prefix && name.starts_with(&rule.name))
@@ -256,21 +258,22 @@ mod tests {
         let principal = prop::sample::select(vec!["User:a", "User:b", "User:*"]);
         let operation = prop::sample::select(Operation::ALL);
         let name = prop_oneof!["[ab]{1,4}", "a{14}[ab]{1,4}", Just("*".to_owned())];
-        (principal, operation, name, any::<bool>(), prop::bool::weighted(0.25)).prop_map(
-            |(principal, operation, name, is_prefix, denies)| Rule {
+        let host = prop::sample::select(vec!["*", "*", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8"]);
+        let resource = prop_oneof![4 => Just(ResourceKind::Topic), 1 => Just(ResourceKind::Group)];
+        (principal, host, operation, resource, name, any::<bool>(), prop::bool::weighted(0.25))
+            .prop_map(|(principal, host, operation, resource, name, is_prefix, denies)| Rule {
                 principal: principal.to_owned(),
-                host: EVERY.to_owned(),
+                host: host.to_owned(),
                 permission: if denies { Permission::Deny } else { Permission::Allow },
                 operation,
-                resource: ResourceKind::Topic,
+                resource,
                 is_prefix: is_prefix && name != EVERY,
                 name,
-            },
-        )
+            })
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(ProptestConfig::with_cases(6000))]
         #[test]
         fn a_decision_is_that_of_the_rules_one_by_one(
             rules in prop::collection::vec(rule(), 0..24),

@@ -7,24 +7,25 @@ use super::mapping::NameMapping;
 use super::quota::{Bucket, Rate};
 use super::user::UserName;
 use crate::tasks::in_background;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use raft::NodeId;
 use raft::transport::{PeerTls, Secured};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
@@ -33,15 +34,26 @@ const FILES: [&str; 4] = [AUTHORITY, CERTIFICATE, KEY, REVOKED];
 /// Handshakes of clients that are made beside the requests, which is about 2 % of a core.
 const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
 
+/// The least that a connection has to have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Required {
+    /// Connections without TLS are taken as well, while a cluster changes over.
+    Nothing,
+    /// TLS; clients may show a certificate.
+    Encryption,
+    /// TLS, and a certificate of each client.
+    Certificate,
+}
+
 /// The files of a node, and what follows from them.
 #[derive(Debug)]
 pub struct Tls {
     folder: PathBuf,
     node: NodeId,
     cluster: Uuid,
-    takes_plain: bool,
+    required: Required,
     names: NameMapping,
-    current: RwLock<Arc<Current>>,
+    current: watch::Sender<Arc<Current>>,
     handshakes: Mutex<Bucket>,
 }
 
@@ -50,6 +62,8 @@ pub struct Tls {
 struct Current {
     files: [Vec<u8>; 4],
     expires: i64,
+    /// Checks the certificates of clients.
+    clients: Arc<dyn ClientCertVerifier>,
     http: Arc<ServerConfig>,
     kafka: Arc<ServerConfig>,
     peers: Arc<ServerConfig>,
@@ -57,14 +71,15 @@ struct Current {
 }
 
 impl Tls {
-    /// Reads the folder of a node. `takes_plain`: connections without TLS are taken as well.
-    pub fn load(folder: &Path, node: NodeId, takes_plain: bool) -> io::Result<Self> {
+    /// Reads the folder of a node.
+    pub fn load(folder: &Path, node: NodeId, required: Required) -> io::Result<Self> {
         let files = read(folder)?;
-        let (cluster, current) = Current::of(files, node).map_err(|why| wrong(folder, &why))?;
-        let current = RwLock::new(Arc::new(current));
+        let (cluster, current) =
+            Current::of(files, node, required).map_err(|why| wrong(folder, &why))?;
+        let current = watch::Sender::new(Arc::new(current));
         let (folder, names) = (folder.to_owned(), NameMapping::default());
         let handshakes = Mutex::new(Bucket::full(HANDSHAKES, Instant::now()));
-        Ok(Self { folder, node, cluster, takes_plain, names, current, handshakes })
+        Ok(Self { folder, node, cluster, required, names, current, handshakes })
     }
 
     /// Has users of other authorities called by these rules.
@@ -80,7 +95,7 @@ impl Tls {
 
     /// Whether connections without TLS are taken as well.
     pub fn takes_plain(&self) -> bool {
-        self.takes_plain
+        self.required == Required::Nothing
     }
 
     /// The last second in which the certificate is valid, from 1970 on.
@@ -94,12 +109,12 @@ impl Tls {
         if files == self.current().files {
             return Ok(false);
         }
-        let loaded = Current::of(files, self.node).and_then(|(cluster, current)| {
+        let loaded = Current::of(files, self.node, self.required).and_then(|(cluster, current)| {
             let is_ours = cluster == self.cluster;
             let why = || format!("the certificate is for cluster {cluster}, not {}", self.cluster);
             if is_ours { Ok(current) } else { Err(why()) }
         });
-        *self.current.write() = Arc::new(loaded.map_err(|why| wrong(&self.folder, &why))?);
+        self.current.send_replace(Arc::new(loaded.map_err(|why| wrong(&self.folder, &why))?));
         Ok(true)
     }
 
@@ -135,7 +150,25 @@ impl Tls {
     }
 
     fn current(&self) -> Arc<Current> {
-        Arc::clone(&self.current.read())
+        Arc::clone(&self.current.borrow())
+    }
+}
+
+/// Waits until the certificate of a client counts no more, and says why: it has expired, it was revoked, or its authority was
+/// removed. Without a certificate it waits for ever.
+pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>>) -> String {
+    let Some((tls, (own, issuers))) = tls.zip(chain.split_first()) else {
+        return std::future::pending().await;
+    };
+    let expires = certificate::read(own).map_or(0, |own| own.expires);
+    let mut current = tls.current.subscribe();
+    loop {
+        let (clients, now) = (Arc::clone(&current.borrow_and_update().clients), UnixTime::now());
+        if let Err(error) = clients.verify_client_cert(own, issuers, now) {
+            return error.to_string();
+        }
+        let left = u64::try_from(expires).unwrap_or(0).saturating_sub(now.as_secs());
+        drop(tokio::time::timeout(Duration::from_secs(left + 1), current.changed()).await);
     }
 }
 
@@ -158,12 +191,12 @@ impl PeerTls for Tls {
     }
 
     fn takes_plain(&self) -> bool {
-        self.takes_plain
+        Self::takes_plain(self)
     }
 }
 
 impl Current {
-    fn of(files: [Vec<u8>; 4], node: NodeId) -> Result<(Uuid, Self), String> {
+    fn of(files: [Vec<u8>; 4], node: NodeId, required: Required) -> Result<(Uuid, Self), String> {
         let [authority, certificate, key, revoked] = &files;
         let certificates = |pem: &[u8], name: &str| {
             let read: Result<Vec<CertificateDer<'static>>, _> =
@@ -188,8 +221,10 @@ impl Current {
             CertificateRevocationListDer::pem_slice_iter(revoked).collect();
         let revoked = revoked.map_err(|error| format!("{REVOKED}: {error}"))?;
         let believed = Believed { roots: Arc::new(roots), revoked };
+        let (clients, peers) =
+            (believed.callers(required)?, believed.callers(Required::Certificate)?);
         let of_clients = |protocols: &[&[u8]]| {
-            let mut config = server(&believed, (&own, &key), Asks::Clients)?;
+            let mut config = server(Arc::clone(&clients), (&own, &key), &[&TLS13, &TLS12])?;
             config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
             Ok::<_, String>(Arc::new(config))
         };
@@ -203,21 +238,13 @@ impl Current {
             expires: certified.expires,
             http: of_clients(&[b"h2", b"http/1.1"])?,
             kafka: of_clients(&[])?,
-            peers: Arc::new(server(&believed, (&own, &key), Asks::Peers)?),
+            peers: Arc::new(server(peers, (&own, &key), &[&TLS13])?),
             dialled: Arc::new(dialled),
+            clients,
             files,
         };
         Ok((cluster, current))
     }
-}
-
-/// Who comes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Asks {
-    /// They may show a certificate.
-    Clients,
-    /// They have to.
-    Peers,
 }
 
 /// Whose certificates count.
@@ -239,33 +266,29 @@ impl Believed {
     }
 
     /// What checks the certificates of those who call.
-    fn callers(&self, who: Asks) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    fn callers(&self, required: Required) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let roots = Arc::clone(&self.roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
             .with_crls(self.revoked.clone())
             .allow_unknown_revocation_status()
             .only_check_end_entity_revocation();
-        let verifier = match who {
-            Asks::Clients => verifier.allow_unauthenticated(),
-            Asks::Peers => verifier,
+        let verifier = match required {
+            Required::Nothing | Required::Encryption => verifier.allow_unauthenticated(),
+            Required::Certificate => verifier,
         };
         verifier.build().map_err(|error| error.to_string())
     }
 }
 
 fn server(
-    believed: &Believed,
+    callers: Arc<dyn ClientCertVerifier>,
     (own, key): (&[CertificateDer<'static>], &PrivateKeyDer<'static>),
-    who: Asks,
+    versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
-    let versions = match who {
-        Asks::Clients => &[&TLS13, &TLS12][..],
-        Asks::Peers => &[&TLS13],
-    };
     ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(versions)
         .map_err(said)?
-        .with_client_cert_verifier(believed.callers(who)?)
+        .with_client_cert_verifier(callers)
         .with_single_cert(own.to_vec(), key.clone_key())
         .map_err(said)
 }

@@ -5,12 +5,14 @@ use crate::config::Config;
 use crate::security::Tls;
 use crate::security::folder::FirstAdmin;
 use crate::security::signed::Expected;
+use crate::security::tls::Required;
 use crate::tasks::blocking;
 use raft::NodeId;
 use raft::transport::PeerTls;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the files are looked at.
@@ -47,7 +49,12 @@ impl Secured {
             }),
             None => None,
         };
-        let tls = Tls::load(folder, NodeId(config.node_id), config.allow_plaintext)?;
+        let required = match (config.allow_plaintext, config.require_client_certificates) {
+            (true, _) => Required::Nothing,
+            (false, false) => Required::Encryption,
+            (false, true) => Required::Certificate,
+        };
+        let tls = Tls::load(folder, NodeId(config.node_id), required)?;
         let tls = tls.with_names(names);
         let admin = FirstAdmin::read(folder)?.map(|admin| (admin.name, admin.password));
         Ok(Self {
@@ -75,12 +82,15 @@ impl Secured {
 }
 
 /// Takes new files as they come, and tells of a certificate that ends soon. Runs as long as the node.
-pub(super) async fn keep_fresh(tls: Arc<Tls>) {
+pub(super) async fn keep_fresh(tls: Arc<Tls>, reload: Arc<Notify>) {
     let mut looks = interval(RELOAD_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut told, mut warned) = (None, None);
     loop {
-        looks.tick().await;
+        tokio::select! {
+            _ = looks.tick() => {}
+            () = reload.notified() => {}
+        }
         let reading = Arc::clone(&tls);
         let read = blocking(move || reading.reload()).await;
         match read.unwrap_or(Ok(false)) {

@@ -151,8 +151,9 @@ def version_3():
                  "/confluent/lags/documented/partitions/0"):
         call("GET", f"{V3}/consumer-groups{path}", 200)
     for path in (f"/brokers/{brokers[0]['broker_id']}/configs", "/broker-configs", "/topics/-/configs",
-                 "/topics/three/partitions/0/reassignment", "/topics/three/partitions/0/offset", "/acls"):
+                 "/topics/three/partitions/0/reassignment", "/topics/three/partitions/0/offset"):
         call("GET", f"{V3}{path}", 404)
+    call("GET", f"{V3}/acls", 200)
     call("DELETE", at, 204)
 
 

@@ -6,6 +6,7 @@ use crate::http_cluster::{Cluster, DEADLINE, eventually};
 use bytes::{Buf, Bytes};
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::kafka::{self as api, ErrorCode, Request, RequestHeader, encode, find_api};
+use raft::transport::Secured;
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +19,7 @@ const FETCH: i16 = 12;
 
 /// A connection of a client.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Secured<TcpStream>,
     /// The number of the last request.
     sent: i32,
 }
@@ -29,7 +30,16 @@ impl Connection {
     }
 
     pub async fn dial(address: impl ToSocketAddrs) -> Self {
-        Self { stream: TcpStream::connect(address).await.unwrap(), sent: 0 }
+        Self::over(Secured::Plain(TcpStream::connect(address).await.unwrap()))
+    }
+
+    pub fn over(stream: Secured<TcpStream>) -> Self {
+        Self { stream, sent: 0 }
+    }
+
+    /// Waits until the broker ends the connection.
+    pub async fn until_closed(&mut self) {
+        timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
     }
 
     async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
@@ -96,7 +106,7 @@ pub fn producing(topic: &str, values: &[&str]) -> api::produce::Request {
     }
 }
 
-fn fetching(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
+pub fn fetching(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
     let partition = api::fetch::Partition {
         fetch_offset: offset,
         partition_max_bytes: 1 << 20,

@@ -18,8 +18,10 @@
     reason = "a test fails by panicking"
 )]
 
+mod authorization;
 mod backup;
 mod broker_cluster;
+mod certificates;
 mod circles;
 mod cli_bench;
 mod cli_cluster;

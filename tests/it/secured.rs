@@ -7,11 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ottla::security::Tls;
 use ottla::security::folder::ClusterFolder;
+use ottla::security::tls::Required;
+use parking_lot::Mutex;
 use raft::transport::{Hello, Lane, PeerTls, Probe};
 use raft::{ClusterSecret, NodeId};
 use reqwest::{Certificate, Method, StatusCode};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -41,21 +44,21 @@ fn host(address: &str) -> String {
 }
 
 /// Starts a node with its files and more flags.
-fn start(cluster: &mut Cluster, at: usize, path: &Path, flags: &[&str]) {
+pub fn start(cluster: &mut Cluster, at: usize, path: &Path, flags: &[&str]) {
     let mut command = cluster.command(at);
     command.arg("--secure").arg(path.join(format!("node-{}", at + 1))).args(flags);
     cluster.start_node_as(at, command);
 }
 
 /// The name and the password of the first administrator.
-fn admin(path: &Path) -> (String, String) {
+pub fn admin(path: &Path) -> (String, String) {
     let line = std::fs::read_to_string(path.join("admin.password")).unwrap();
     let (name, password) = line.trim().split_once(':').unwrap();
     (name.to_owned(), password.to_owned())
 }
 
 /// A client that believes the cluster's authority, and may log in.
-fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
+pub fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
     let authority = std::fs::read(path.join("ca.crt")).unwrap();
     let mut headers = reqwest::header::HeaderMap::new();
     if let Some((name, password)) = user {
@@ -70,12 +73,12 @@ fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
 }
 
 /// A closed cluster whose administrator asks.
-async fn closed(nodes: usize) -> (Cluster, PathBuf) {
+pub async fn closed(nodes: usize) -> (Cluster, PathBuf) {
     closed_with(nodes, &[]).await
 }
 
 /// The same, with more flags for each node.
-async fn closed_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
+pub async fn closed_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(options(nodes));
     let path = folder(&cluster, Uuid::new_v4());
     for at in 0..nodes {
@@ -89,7 +92,7 @@ async fn closed_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
 }
 
 /// The command as the administrator, or as whom a file names.
-async fn ottla(cluster: &Cluster, path: &Path, credentials: &Path, words: &[&str]) -> Output {
+pub async fn ottla(cluster: &Cluster, path: &Path, credentials: &Path, words: &[&str]) -> Output {
     let server = format!("https://{}", cluster.nodes[0].http);
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", &server, "--format", "json"]).args(words);
@@ -202,7 +205,15 @@ async fn who_logs_in_may_do_what_the_rules_say() {
 }
 
 impl Cluster {
-    async fn create_one(&self, topic: &str) {
+    /// Sends a node SIGHUP, and waits until it has taken new certificates so many times since its start.
+    pub async fn reload_certificates(&self, at: usize, times: usize) {
+        let process = Pid::from_raw(self.process_id(at).try_into().unwrap()).unwrap();
+        kill_process(process, Signal::HUP).unwrap();
+        let taken = || self.log_text(at).matches("the certificate was read anew").count();
+        eventually("the files are read", async || (taken() >= times).then_some(())).await;
+    }
+
+    pub async fn create_one(&self, topic: &str) {
         let made = self.client.put(self.url(0, &format!("/v1/topics/{topic}")));
         assert_eq!(made.json(&json!({})).send().await.unwrap().status(), StatusCode::CREATED);
     }
@@ -246,24 +257,31 @@ async fn who_writes_more_than_his_quota_waits_and_others_do_not() {
     assert!(lines.contains("PUT /v1/topics/t") && lines.contains("\"failed\""), "{lines}");
 }
 
-/// An identity provider on this machine, with one key.
+/// An identity provider on this machine, with one key at a time.
 struct Provider {
     address: String,
-    key: Ed25519KeyPair,
+    key: Arc<Mutex<Ed25519KeyPair>>,
+}
+
+fn new_key() -> Ed25519KeyPair {
+    let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
+    Ed25519KeyPair::from_pkcs8(key.as_ref()).unwrap()
 }
 
 impl Provider {
     async fn start() -> Self {
-        let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
-        let key = Ed25519KeyPair::from_pkcs8(key.as_ref()).unwrap();
+        let key = Arc::new(Mutex::new(new_key()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         let description = json!({ "issuer": address, "jwks_uri": format!("{address}/keys") });
-        let x = BASE64.encode(key.public_key());
-        let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "k", "x": x }] });
+        let shown = Arc::clone(&key);
+        let keys = move || {
+            let x = BASE64.encode(shown.lock().public_key());
+            json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": x, "x": x }] })
+        };
         let pages = axum::Router::new()
             .route("/.well-known/openid-configuration", get(async move || Json(description)))
-            .route("/keys", get(async move || Json(keys)));
+            .route("/keys", get(move || std::future::ready(Json(keys()))));
         tokio::spawn(async move { axum::serve(listener, pages).await });
         Self { address, key }
     }
@@ -273,8 +291,10 @@ impl Provider {
         let exp = i64::try_from(now).unwrap() + ends_in;
         let claims = json!({ "iss": self.address, "aud": "ottla", "sub": user, "exp": exp });
         let part = |value: Value| BASE64.encode(value.to_string());
-        let message = format!("{}.{}", part(json!({ "alg": "EdDSA", "kid": "k" })), part(claims));
-        format!("{message}.{}", BASE64.encode(self.key.sign(message.as_bytes())))
+        let key = self.key.lock();
+        let head = json!({ "alg": "EdDSA", "kid": BASE64.encode(key.public_key()) });
+        let message = format!("{}.{}", part(head), part(claims));
+        format!("{message}.{}", BASE64.encode(key.sign(message.as_bytes())))
     }
 }
 
@@ -320,6 +340,16 @@ async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
     tokio::time::timeout(crate::harness::DEADLINE, ended).await.expect("the stream ends");
     assert_eq!(read(ours).await, 401);
     assert!(!cluster.log_text(0).contains(ours), "a token is in the log");
+
+    // The provider changes its key.
+    let old = provider.token("bob", 3600);
+    *provider.key.lock() = new_key();
+    for (token, status) in [(provider.token("bob", 3600), 200), (old, 401)] {
+        eventually("only the new key counts", async || {
+            (read(&token).await == status).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -376,13 +406,38 @@ async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
     assert!(run(&["context", "list"]).await.1.lines().count() <= 1);
 }
 
+/// A peer that takes whoever answers for node 1, so that only node 1 can refuse.
+#[derive(Debug)]
+struct Credulous(Arc<dyn PeerTls>);
+
+impl PeerTls for Credulous {
+    fn acceptor(&self) -> tokio_rustls::TlsAcceptor {
+        self.0.acceptor()
+    }
+
+    fn connector(&self) -> tokio_rustls::TlsConnector {
+        self.0.connector()
+    }
+
+    fn node_of(&self, _: &rustls::pki_types::CertificateDer<'_>) -> Result<NodeId, String> {
+        Ok(NodeId(1))
+    }
+
+    fn takes_plain(&self) -> bool {
+        false
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_speaks_for_itself_and_for_no_other() {
     let (cluster, path) = closed(1).await;
     let files = ClusterFolder::open(&path).unwrap();
     files.issue_node(NodeId(2), &[]).unwrap();
     let tls = |path: &Path, node: u64| -> Arc<dyn PeerTls> {
-        Arc::new(Tls::load(&path.join(format!("node-{node}")), NodeId(node), false).unwrap())
+        Arc::new(
+            Tls::load(&path.join(format!("node-{node}")), NodeId(node), Required::Encryption)
+                .unwrap(),
+        )
     };
     // With a certificate nobody asks for it.
     let secret = ClusterSecret::new(b"another secret");
@@ -411,12 +466,21 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
     let other = path.with_file_name("other");
     ClusterFolder::make(&other, Uuid::new_v4()).unwrap().issue_node(NodeId(2), &[]).unwrap();
     greet(Some(tls(&other, 2)), 2).await.unwrap_err();
+    // The same where this node believes their authority, and they believe its one.
+    let both = [&path, &other].map(|it| std::fs::read(it.join("ca.crt")).unwrap()).concat();
+    std::fs::write(other.join("node-2/ca.crt"), &both).unwrap();
+    std::fs::write(path.join("node-1/ca.crt"), &both).unwrap();
+    cluster.reload_certificates(0, 1).await;
+    let stranger = Arc::new(Credulous(tls(&other, 2)));
+    greet(Some(stranger), 2).await.unwrap_err();
+    greet(Some(Arc::new(Credulous(tls(&path, 2)))), 2).await.unwrap();
     // A user of this cluster is no node.
     let user = ottla::security::UserName::new("eve").unwrap();
     let (certificate, key) = files.issue_user(&user).unwrap();
     std::fs::copy(certificate, path.join("node-2/node.crt")).unwrap();
     std::fs::copy(key, path.join("node-2/node.key")).unwrap();
-    let refused = Tls::load(&path.join("node-2"), NodeId(2), false).unwrap_err().to_string();
+    let refused =
+        Tls::load(&path.join("node-2"), NodeId(2), Required::Encryption).unwrap_err().to_string();
     assert!(refused.contains("user/eve"), "{refused}");
 }
 
@@ -451,6 +515,7 @@ async fn a_running_cluster_is_closed_without_an_outage() {
     let security = client::Security {
         authority: Some(std::fs::read(path.join("ca.crt")).unwrap()),
         user: Some((name.clone(), password.clone())),
+        certificate: None,
     };
     let closed = client::Client::secured(&addresses, crate::harness::DEADLINE, &security).unwrap();
     eventually("the first administrator is there", async || closed.users().await.ok()).await;

@@ -383,5 +383,5 @@ fn close(product: &Product, nodes: &[Node]) -> io::Result<Security> {
     }
     let user = fs::read_to_string(folder.join("admin.password"))?;
     let authority = Some(fs::read(folder.join("ca.crt"))?);
-    Ok(Security { authority, user: Security::user_of(&user) })
+    Ok(Security { authority, user: Security::user_of(&user), certificate: None })
 }

@@ -57,9 +57,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
 
     /// The certificate that the other side has shown.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.chain().first()
+    }
+
+    /// That certificate, and those of its issuers that came with it.
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
         match self {
-            Self::Plain(_) => None,
-            Self::Tls(stream) => stream.get_ref().1.peer_certificates()?.first(),
+            Self::Plain(_) => &[],
+            Self::Tls(stream) => stream.get_ref().1.peer_certificates().unwrap_or_default(),
         }
     }
 

@@ -1,10 +1,17 @@
 //! Who did what from where, and what came of it: a line of JSON each, in a file that is changed for a new one when it is
-//! large. It never holds up who is looked at: lines that cannot be written in time are left out, and counted.
+//! large, or in a topic. It never holds up who is looked at: lines that cannot be written in time are left out, and counted.
 
+use crate::broker::cluster::{Cluster, NewTopic};
+use crate::broker::replicas::{AppendTerms, Idempotence, NewRecord, Replicas};
+use crate::error::Error;
 use crate::security::UserName;
-use crate::tasks::blocking;
+use crate::tasks::{Tasks, blocking};
 use jiff::Timestamp;
+use protocol::TopicName;
+use protocol::batch::Compression;
+use raft::Acks;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -12,7 +19,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// Lines that wait for the disk.
 const QUEUE_MAX: usize = 4096;
@@ -20,6 +29,12 @@ const QUEUE_MAX: usize = 4096;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// ... and how many of the old ones stay.
 const FILES_MAX: u32 = 4;
+/// The longest action that is noted: anybody can send a longer path.
+const ACTION_BYTES_MAX: usize = 1024;
+/// `retention.bytes` of a topic that is made: anybody can cause lines.
+const TOPIC_BYTES_MAX: u64 = 1 << 30;
+/// How long lines may take to get into a topic.
+const TOPIC_PATIENCE: Duration = Duration::from_secs(30);
 
 /// What came of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -29,12 +44,14 @@ pub enum AuditOutcome {
     Done,
     /// It was allowed, and could not be done.
     Failed,
+    /// It was allowed; what became of each of its parts stands in its answer alone.
+    Allowed,
     /// It was not allowed.
     Denied,
 }
 
-/// A line.
-#[derive(Debug, Serialize)]
+/// One line of the audit log.
+#[derive(Debug, Clone, Serialize)]
 struct Line {
     time: String,
     user: String,
@@ -53,59 +70,119 @@ fn is_zero(count: &u64) -> bool {
 }
 
 /// Where lines go.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Audit(Option<Arc<Queue>>);
+pub(super) enum Sink {
+    File(PathBuf),
+    /// A topic, which is made if it is missing. The key of a record is the user.
+    Topic(TopicName, Arc<Replicas>, Arc<Cluster>),
+}
+
+/// The audit log, with a queue for each sink: a topic without a leader does not hold up the file.
+#[derive(Debug, Default)]
+pub(super) struct Audit(Vec<Queue>);
 
 #[derive(Debug)]
 struct Queue {
     lines: mpsc::Sender<Line>,
-    left_out: AtomicU64,
+    left_out: Arc<AtomicU64>,
 }
 
 impl Audit {
-    /// One that writes to a file, and what has to run for that.
-    pub(super) fn to(path: PathBuf) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (lines, queue) = mpsc::channel(QUEUE_MAX);
-        let audit = Self(Some(Arc::new(Queue { lines, left_out: AtomicU64::new(0) })));
-        (audit, write_all(path, queue))
+    /// Starts a task for each sink.
+    pub(super) fn to(sinks: impl Iterator<Item = Sink>, tasks: &Tasks) -> Self {
+        let start = |sink| {
+            let (lines, waiting) = mpsc::channel(QUEUE_MAX);
+            let left_out = Arc::default();
+            tasks.spawn("audit", write_all(sink, waiting, Arc::clone(&left_out)));
+            Queue { lines, left_out }
+        };
+        Self(sinks.map(start).collect())
     }
 
     /// Whether anything is written.
     pub(super) fn is_on(&self) -> bool {
-        self.0.is_some()
+        !self.0.is_empty()
     }
 
     pub(super) fn note(
         &self,
         (user, from): (&UserName, IpAddr),
         interface: &'static str,
-        action: String,
+        mut action: String,
         outcome: AuditOutcome,
     ) {
-        let Some(queue) = &self.0 else { return };
+        action.truncate(action.floor_char_boundary(ACTION_BYTES_MAX));
         let (time, user) = (Timestamp::now().to_string(), user.to_string());
-        let left_out = queue.left_out.swap(0, Ordering::Relaxed);
-        let line = Line { time, user, from, interface, action, outcome, left_out };
-        if queue.lines.try_send(line).is_err() {
-            queue.left_out.fetch_add(left_out + 1, Ordering::Relaxed);
+        let line = Line { time, user, from, interface, action, outcome, left_out: 0 };
+        for queue in &self.0 {
+            let left_out = queue.left_out.swap(0, Ordering::Relaxed);
+            if queue.lines.try_send(Line { left_out, ..line.clone() }).is_err() {
+                queue.left_out.fetch_add(left_out + 1, Ordering::Relaxed);
+            }
         }
     }
 }
 
-async fn write_all(path: PathBuf, mut queue: mpsc::Receiver<Line>) {
+async fn write_all(sink: Sink, mut waiting: mpsc::Receiver<Line>, left_out: Arc<AtomicU64>) {
     let mut lines = Vec::new();
     let mut is_told = false;
-    while queue.recv_many(&mut lines, QUEUE_MAX).await > 0 {
-        let (path, batch) = (path.clone(), std::mem::take(&mut lines));
-        let written = blocking(move || write(&path, &batch)).await;
-        let failed = written.map_err(io::Error::other).and_then(|written| written).err();
-        if let Some(error) = &failed
-            && !is_told
-        {
-            tracing::error!("the audit log cannot be written: {error}");
+    while waiting.recv_many(&mut lines, QUEUE_MAX).await > 0 {
+        let count = lines.iter().map(|line| line.left_out + 1).sum();
+        let written = sink.write(std::mem::take(&mut lines)).await;
+        if let Err(error) = &written {
+            left_out.fetch_add(count, Ordering::Relaxed);
+            if !is_told {
+                tracing::error!("the audit log cannot be written: {error}");
+            }
         }
-        is_told = failed.is_some();
+        is_told = written.is_err();
     }
+}
+
+impl Sink {
+    async fn write(&self, lines: Vec<Line>) -> io::Result<()> {
+        match self {
+            Self::File(path) => {
+                let path = path.clone();
+                blocking(move || write(&path, &lines)).await?
+            }
+            Self::Topic(name, replicas, cluster) => {
+                let produced = Box::pin(produce(name, replicas, cluster, &lines)).await;
+                produced.map_err(|error| io::Error::other(format!("topic {name}: {error}")))
+            }
+        }
+    }
+}
+
+async fn produce(
+    name: &TopicName,
+    replicas: &Replicas,
+    cluster: &Cluster,
+    lines: &[Line],
+) -> Result<(), Error> {
+    cluster.until_caught_up().await;
+    let deadline = Instant::now() + TOPIC_PATIENCE;
+    if cluster.metadata().topic(name).is_err() {
+        let topic = NewTopic {
+            name: name.clone(),
+            partitions: Some(1),
+            replication_factor: None,
+            config: BTreeMap::from([("retention.bytes".to_owned(), TOPIC_BYTES_MAX.to_string())]),
+            validate_only: false,
+        };
+        cluster.create_topic(topic, deadline).await?;
+    }
+    let mut append = replicas.append(name.clone(), None, Compression::None, Idempotence::None)?;
+    for line in lines {
+        let value = serde_json::to_vec(line).expect("plain data");
+        let (key, value) = (Some(line.user.as_bytes()), Some(value.as_slice()));
+        append.push(
+            NewRecord { partition: None, timestamp: None, key, value },
+            &std::iter::empty(),
+        )?;
+    }
+    let sent =
+        append.send(AppendTerms { acks: Acks::Quorum, expected_end: None, deadline }).await?;
+    sent.records(Acks::Quorum).try_for_each(|record| record.offset.map(drop).map_err(Error::clone))
 }
 
 fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
@@ -138,14 +215,17 @@ mod tests {
     async fn each_line_is_an_object_and_a_full_queue_holds_nobody_up() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
-        let (audit, writing) = Audit::to(path.clone());
+        let tasks = Tasks::new();
+        let audit = Audit::to([Sink::File(path.clone())].into_iter(), &tasks);
         let (user, from) = (UserName::new("eve").unwrap(), "10.0.0.1".parse().unwrap());
         for number in 0..=QUEUE_MAX {
             let action = format!("delete topic {number}");
             audit.note((&user, from), "http", action, AuditOutcome::Denied);
         }
         drop(audit);
-        writing.await;
+        while !tasks.running().is_empty() {
+            tokio::task::yield_now().await;
+        }
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(text.lines().count(), QUEUE_MAX, "the last one was left out");
         let first: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();

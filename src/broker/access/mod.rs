@@ -19,6 +19,7 @@ mod provider;
 mod quotas;
 
 use super::cluster::{AccessChange, Change, Cluster};
+use super::replicas::Replicas;
 use super::routing::Router;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{AccessTable, Image, UserChange};
@@ -26,10 +27,11 @@ use crate::security::quota::{Measured, Quota, QuotaOwner};
 use crate::security::signed::Expected;
 use crate::security::{Mechanism, Password, Rights, Rule, Token, TokenHash, UserName, Verifier};
 use crate::tasks::{Tasks, blocking};
-use audit::Audit;
+use audit::{Audit, Sink};
 use jiff::Timestamp;
 use logins::Logins;
 use parking_lot::Mutex;
+use protocol::TopicName;
 use provider::Provider;
 use quotas::Quotas;
 use std::collections::HashMap;
@@ -68,6 +70,10 @@ pub struct AccessOptions {
     pub provider: Option<Expected>,
     /// Where it is written who did what, if anywhere.
     pub audit_file: Option<PathBuf>,
+    /// The topic that gets the same lines, if any.
+    pub audit_topic: Option<TopicName>,
+    /// Whether `/metrics` needs no login.
+    pub public_metrics: bool,
 }
 
 /// Who calls, and what he may do.
@@ -75,6 +81,7 @@ pub struct Access {
     router: Arc<Router>,
     cluster: Arc<Cluster>,
     policy: LoginPolicy,
+    public_metrics: bool,
     logins: Logins,
     provider: Option<Provider>,
     compiled: Mutex<Compiled>,
@@ -116,15 +123,13 @@ static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::of_admin
 
 impl Access {
     pub(super) fn new(
-        (router, cluster): (Arc<Router>, Arc<Cluster>),
+        (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
         options: AccessOptions,
         tasks: &Tasks,
     ) -> Self {
-        let audit = options.audit_file.map_or_else(Audit::default, |path| {
-            let (audit, writing) = Audit::to(path);
-            tasks.spawn("audit", writing);
-            audit
-        });
+        let topic =
+            options.audit_topic.map(|name| Sink::Topic(name, replicas, Arc::clone(&cluster)));
+        let audit = Audit::to(options.audit_file.map(Sink::File).into_iter().chain(topic), tasks);
         let provider = options.provider.map(Provider::new);
         if let Some(provider) = provider.clone() {
             tasks.spawn("identity provider", provider.keep_fresh());
@@ -133,6 +138,7 @@ impl Access {
             router,
             cluster,
             policy: options.logins,
+            public_metrics: options.public_metrics,
             logins: Logins::new(),
             provider,
             compiled: Mutex::default(),
@@ -183,6 +189,16 @@ impl Access {
     /// Who has to log in.
     pub fn policy(&self) -> LoginPolicy {
         self.policy
+    }
+
+    /// Whether `/metrics` needs no login.
+    pub fn has_public_metrics(&self) -> bool {
+        self.public_metrics
+    }
+
+    /// Refuses while a closed node that has started knows only the users and rules from before: some may have been removed since.
+    pub fn check_current(&self) -> Result<(), Error> {
+        if self.policy == LoginPolicy::Required { self.cluster.check_caught_up() } else { Ok(()) }
     }
 
     /// The users and rules as this broker knows them.

@@ -148,7 +148,11 @@ fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Fail
     }
     let read = |name| std::fs::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
     let user = String::from_utf8(read(ADMIN_PASSWORD)?).unwrap_or_default();
-    let security = Security { authority: Some(read(AUTHORITY)?), user: Security::user_of(&user) };
+    let security = Security {
+        authority: Some(read(AUTHORITY)?),
+        user: Security::user_of(&user),
+        certificate: None,
+    };
     Ok(Client::secured(&brokers, timeout, &security)?)
 }
 

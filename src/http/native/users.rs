@@ -1,7 +1,7 @@
 //! `/v1/users` and `/v1/acls`: who can log in, and what is allowed to whom.
 
 use super::topic::TimeAsks;
-use crate::broker::{LoginPolicy, hashed};
+use crate::broker::hashed;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, Named};
@@ -109,15 +109,6 @@ pub(super) struct Checked {
 /// The longest name of a token.
 const TOKEN_NAME_BYTES_MAX: usize = 255;
 
-fn check_secured(state: &HttpState) -> Result<(), Error> {
-    if state.broker.access().policy() != LoginPolicy::Open {
-        return Ok(());
-    }
-    let message =
-        "this node lets everybody do everything: users and rules take effect with --secure";
-    Err(Error::new(ErrorKind::PolicyViolation, message))
-}
-
 fn user(named: &Named) -> Result<UserName, Error> {
     UserName::new(named.get("user")?)
 }
@@ -156,7 +147,7 @@ pub(super) async fn set(
     Asks(asks): Asks<TimeAsks>,
     Document(wanted): Document<UserWanted>,
 ) -> Result<StatusCode, Error> {
-    check_secured(&state)?;
+    state.check_secured()?;
     let (name, access) = (user(&named)?, state.broker.access());
     if wanted.password.is_none() && access.table().user(&name).is_none() {
         let message = format!("user {name} is new: say his password");
@@ -190,7 +181,7 @@ pub(super) async fn make_token(
     Asks(asks): Asks<TimeAsks>,
     Document(wanted): Document<TokenWanted>,
 ) -> Result<(StatusCode, Json<TokenMade>), Error> {
-    check_secured(&state)?;
+    state.check_secured()?;
     let TokenWanted { name, expires_in_seconds } = wanted;
     if name.is_empty() || name.len() > TOKEN_NAME_BYTES_MAX {
         let message = format!("the name of a token has 1 to {TOKEN_NAME_BYTES_MAX} bytes");
@@ -267,7 +258,7 @@ pub(super) async fn change_rules(
     Asks(asks): Asks<TimeAsks>,
     Document(RulesWanted { add, remove }): Document<RulesWanted>,
 ) -> Result<Json<Rules>, Error> {
-    check_secured(&state)?;
+    state.check_secured()?;
     let deadline = state.deadline(asks.timeout_ms)?;
     state.broker.access().change_rules(add, remove, deadline).await?;
     Ok(rules(State(state)).await)

@@ -6,6 +6,7 @@ use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{AtGroup, Named};
 use crate::http::state::HttpState;
+use crate::http::who::Who;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{GroupView, LagView, MemberView};
@@ -47,10 +48,11 @@ fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
 )]
 pub(super) async fn summary(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     AtGroup(group): AtGroup,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&group).await?;
+    let view = who.group(&state, &group).await?;
     let most = view.offsets.iter().max_by_key(|lag| lag.lag.unwrap_or(0)).ok_or_else(|| {
         let message = format!("group {group} has read no partition: it has no lag");
         Error::new(ErrorKind::UnknownPartition, message)
@@ -86,10 +88,11 @@ pub(super) async fn summary(
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     AtGroup(group): AtGroup,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&group).await?;
+    let view = who.group(&state, &group).await?;
     let things: Vec<Value> = view.offsets.iter().map(|lag| thing(&links, &view, lag)).collect();
     let below = format!("{}/lags", path(&view.group));
     Ok(Json(links.list("KafkaConsumerLagList", &below, &things)))
@@ -110,11 +113,12 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     named: Named,
 ) -> Result<Json<Value>, Error> {
     let (topic, partition) = (named.topic()?, named.partition()?);
-    let view = state.broker.groups().describe(&named.group()?).await?;
+    let view = who.group(&state, &named.group()?).await?;
     let mut lags = view.offsets.iter();
     let lag = lags.find(|lag| lag.topic == topic.as_str() && lag.partition == partition.0);
     let lag = lag.ok_or_else(|| {

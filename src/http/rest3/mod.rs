@@ -1,6 +1,7 @@
 //! REST Proxy v3 (Confluent): clusters, brokers, topics, configs, partitions, records to append, consumer
-//! groups and lags. Every thing has a kind, a link to itself and links to what belongs to it; the links to what is not offered here answer 404.
+//! groups, lags and access rules. Every thing has a kind, a link to itself and links to what belongs to it; the links to what is not offered here answer 404.
 
+mod acl;
 mod broker;
 mod cluster;
 mod config;
@@ -28,6 +29,8 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(cluster::show))
         .routes(routes!(broker::list))
         .routes(routes!(broker::show))
+        .routes(routes!(acl::list, acl::create, acl::delete))
+        .routes(routes!(acl::create_all))
         .routes(routes!(topic::list, topic::create))
         .routes(routes!(topic::show, topic::alter, topic::delete))
         .routes(routes!(config::list))

@@ -60,6 +60,11 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
         .group(&request.group_id, Operation::Read)
         .map_err(|error| (error, format!("no group can be called {:?}", request.group_id)))?;
     check(&request)?;
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    if let Some(topic) = topics.find(|topic| !client.may_topic(topic, Operation::Describe)) {
+        let message = format!("not allowed to describe topic {topic:?}");
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
+    }
     let id = match request.member_id.as_str() {
         "" if version > 0 => {
             return Err((ErrorCode::INVALID_REQUEST, "a member has an id".to_owned()));

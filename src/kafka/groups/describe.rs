@@ -6,7 +6,7 @@ use crate::error::ErrorKind;
 use crate::kafka::errors;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
-use crate::security::Operation;
+use crate::security::{Operation, ResourceKind};
 use bytes::Bytes;
 use protocol::kafka::consumer::encode_assignment;
 use protocol::kafka::{
@@ -67,7 +67,9 @@ pub(in crate::kafka) async fn list(
     request: list_groups::Request,
 ) -> list_groups::Response {
     let mut groups = Vec::new();
-    for name in client.broker().groups().coordinated_here() {
+    let sees_all = client.rights().may_cluster(Operation::Describe);
+    let here = client.broker().groups().coordinated_here().into_iter();
+    for name in here.filter(|name| sees_all || client.sees(ResourceKind::Group, name.as_str())) {
         // One that is gone since, or has another coordinator, is not of this node.
         let Ok(group) = client.broker().groups().group_now(&name).await else { continue };
         let Shown { state, is_classic, protocol_type } = shown(&group);

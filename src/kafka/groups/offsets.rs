@@ -8,7 +8,7 @@ use crate::kafka::errors;
 use crate::kafka::lookup;
 use crate::kafka::offsets::{EARLIEST, LATEST};
 use crate::kafka::state::Client;
-use crate::security::Operation;
+use crate::security::{Operation, ResourceKind};
 use protocol::api::CommittedOffset;
 use protocol::kafka::{ErrorCode, offset_commit, offset_delete, offset_fetch};
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -183,14 +183,19 @@ async fn stored(client: &Client, asked: &Asked) -> (Vec<Told>, ErrorCode) {
     let mut rows: BTreeMap<(String, u32), CommittedOffset> = found
         .unwrap_or_default()
         .into_iter()
+        .filter(|row| client.sees(ResourceKind::Topic, &row.topic))
         .map(|row| ((row.topic.clone(), row.partition), row))
         .collect();
     let told = match &asked.topics {
         Some(topics) => {
             let each = topics.iter().map(|(name, numbers)| {
+                let may = client.may_topic(name, Operation::Describe);
+                let error =
+                    if may { ErrorCode::NONE } else { ErrorCode::TOPIC_AUTHORIZATION_FAILED };
                 let partitions = numbers.iter().map(|number| {
                     let at = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
-                    partition(*number, rows.remove(&at))
+                    let row = partition(*number, rows.remove(&at));
+                    offset_fetch::ResponsePartitions { error_code: error.0, ..row }
                 });
                 Told { name: name.clone(), partitions: partitions.collect() }
             });

@@ -58,9 +58,10 @@ pub(super) async fn list(State(state): State<HttpState>, who: Who) -> Result<Jso
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
 ) -> Result<Json<GroupView>, Error> {
-    state.broker.groups().describe(&group).await.map(Json)
+    who.group(&state, &group).await.map(Json)
 }
 
 /// Deletes a group that has no members, and its offsets.
@@ -86,9 +87,10 @@ pub(super) async fn delete(
 )]
 pub(super) async fn lag(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
 ) -> Result<Json<Lag>, Error> {
-    let GroupView { group, lag, offsets, .. } = state.broker.groups().describe(&group).await?;
+    let GroupView { group, lag, offsets, .. } = who.group(&state, &group).await?;
     Ok(Json(Lag { group, lag, partitions: offsets }))
 }
 

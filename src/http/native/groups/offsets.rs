@@ -9,6 +9,8 @@ use crate::http::document::Document;
 use crate::http::extract::{Asks, AtGroup, AtMember};
 use crate::http::native::topic::TimeAsks;
 use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -92,12 +94,14 @@ impl CommitIn {
     }
 }
 
-fn read_all(offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
+fn read_all(who: &Who, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
     if offsets.is_empty() {
         let message = "no offsets: at least one is needed";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    offsets.into_iter().map(CommitIn::read).collect()
+    let offsets = offsets.into_iter().map(CommitIn::read).collect::<Result<Vec<_>, _>>()?;
+    who.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
+    Ok(offsets)
 }
 
 /// What a group has committed.
@@ -109,11 +113,14 @@ fn read_all(offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
 )]
 pub(super) async fn committed(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
     Asks(asks): Asks<WhichAsks>,
 ) -> Result<Json<Committed>, Error> {
     let which = asks.partitions.as_deref().map(query_places).transpose()?;
-    let offsets = state.broker.groups().committed_offsets(&group, which).await?;
+    who.check_partitions(Operation::Describe, which.iter().flatten())?;
+    let mut offsets = state.broker.groups().committed_offsets(&group, which).await?;
+    offsets.retain(|offset| who.sees(ResourceKind::Topic, &offset.topic));
     Ok(Json(Committed { offsets }))
 }
 
@@ -126,6 +133,7 @@ pub(super) async fn committed(
 )]
 pub(super) async fn commit(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
     Asks(asks): Asks<TimeAsks>,
     Document(Commit { offsets, member_id, generation }): Document<Commit>,
@@ -134,7 +142,7 @@ pub(super) async fn commit(
         Some(id) => Committer::Member { id: MemberId::new(&id)?, generation },
         None => Committer::Nobody,
     };
-    let commit = CommitOffsets { group, by, offsets: read_all(offsets)? };
+    let commit = CommitOffsets { group, by, offsets: read_all(&who, offsets)? };
     state.broker.groups().commit_offsets(commit, state.deadline(asks.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -147,6 +155,7 @@ pub(super) async fn commit(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
     Asks(asks): Asks<WhichAsks>,
 ) -> Result<StatusCode, Error> {
@@ -157,6 +166,7 @@ pub(super) async fn delete(
         let all = state.broker.groups().committed_offsets(&group, None).await?;
         all.iter().map(|each| at(&each.topic, each.partition)).collect::<Result<_, Error>>()?
     };
+    who.check_partitions(Operation::Read, &which)?;
     state.broker.groups().delete_offsets(&group, which, deadline).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -174,16 +184,20 @@ pub(super) async fn delete(
 )]
 pub(super) async fn commit_as_member(
     State(state): State<HttpState>,
+    who: Who,
     AtMember(group, member): AtMember,
     Asks(asks): Asks<TimeAsks>,
     Document(MemberCommit { offsets, generation }): Document<MemberCommit>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     match offsets {
-        None => state.broker.groups().commit_received(&group, &member, deadline).await?,
+        None => {
+            who.check_member(&state, &group, &member).await?;
+            state.broker.groups().commit_received(&group, &member, deadline).await?;
+        }
         Some(offsets) => {
             let by = Committer::Member { id: member, generation };
-            let commit = CommitOffsets { group, by, offsets: read_all(offsets)? };
+            let commit = CommitOffsets { group, by, offsets: read_all(&who, offsets)? };
             state.broker.groups().commit_offsets(commit, deadline).await?;
         }
     }

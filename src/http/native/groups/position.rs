@@ -7,6 +7,8 @@ use crate::http::document::Document;
 use crate::http::extract::AtMember;
 use crate::http::offset;
 use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -92,9 +94,11 @@ impl Place {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
+    who: Who,
     AtMember(group, member): AtMember,
 ) -> Result<Json<Positions>, Error> {
-    let positions = state.broker.groups().positions(&group, &member).await?;
+    let mut positions = state.broker.groups().positions(&group, &member).await?;
+    positions.retain(|(at, _)| who.sees(ResourceKind::Topic, at.topic.as_str()));
     let positions = positions.into_iter().map(|(at, offset)| Position {
         topic: at.topic.to_string(),
         partition: at.partition.0,
@@ -115,6 +119,7 @@ pub(super) async fn list(
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
+    who: Who,
     AtMember(group, member): AtMember,
     Document(Seek { positions }): Document<Seek>,
 ) -> Result<StatusCode, Error> {
@@ -123,6 +128,8 @@ pub(super) async fn seek(
         .iter()
         .map(|each| Ok((at(&each.topic, each.partition)?, each.offset.read()?)))
         .collect();
-    state.broker.groups().seek(&group, &member, to?).await?;
+    let to = to?;
+    who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;
+    state.broker.groups().seek(&group, &member, to).await?;
     Ok(StatusCode::NO_CONTENT)
 }

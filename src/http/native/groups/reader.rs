@@ -13,6 +13,7 @@ use crate::http::native::stream_retry::StreamRetry;
 use crate::http::native::{Bounds, End, fill};
 use crate::http::record::native_of;
 use crate::http::state::HttpState;
+use crate::http::who::Who;
 use crate::http::wire::Wire;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
@@ -36,6 +37,8 @@ const ID_BYTES_MAX: usize = 16 * 1024;
 /// A stream of a group being read.
 pub(super) struct Reader {
     pub(super) state: HttpState,
+    /// The caller, whose rights are checked for each page.
+    pub(super) who: Who,
     pub(super) framing: Framing,
     pub(super) group: GroupName,
     pub(super) member: MemberId,
@@ -180,6 +183,7 @@ impl Reader {
 
     /// Writes what was read, as far as there is room; gives where each partition ends.
     fn page(&self, polled: &Polled) -> Result<(Page, Vec<u64>), Error> {
+        self.who.check_polled(&self.state, polled)?;
         let mut page = Page {
             to: Answer::new(&self.budget),
             seen: self.seen.clone(),

@@ -4,7 +4,7 @@
 //! lost an answer on the way, and gets those records again.
 
 use super::page::{GroupPage, PageLimits, PartitionPosition};
-use crate::broker::{Delivered, Poll};
+use crate::broker::{Delivered, Poll, Polled};
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{Asks, AtMember};
 use crate::http::media::Media;
@@ -12,6 +12,7 @@ use crate::http::native::Bounds;
 use crate::http::record::shape::{TopicRecord, V2Fetched};
 use crate::http::response::typed;
 use crate::http::state::{Answers, HttpState};
+use crate::http::who::Who;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
@@ -96,8 +97,10 @@ impl PollAsks {
         )
     ))
 )]
+#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
+    who: Who,
     AtMember(group, member): AtMember,
     Asks(asks): Asks<PollAsks>,
     Answers(budget): Answers,
@@ -121,7 +124,8 @@ pub(super) async fn poll(
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
     let room = PageLimits { media, bounds, budget };
-    let Delivered { answer: page, number: delivery, receipt } = next_of(&state, poll, room).await?;
+    let Delivered { answer: page, number: delivery, receipt } =
+        next_of(&state, &who, poll, room).await?;
     let generation = page.generation;
     state.metrics.fetched(page.records, page.to.len());
     let mut response = typed(media.name(), whole(media, page, delivery));
@@ -139,12 +143,17 @@ pub(super) async fn poll(
 /// A member's next records; gives up waiting once the node is shutting down.
 pub(in crate::http) async fn next_of(
     state: &HttpState,
+    who: &Who,
     poll: Poll,
     room: PageLimits,
 ) -> Result<Delivered<GroupPage>, Error> {
+    let page = |polled: &Polled| {
+        who.check_polled(state, polled)?;
+        GroupPage::fill(polled, &room)
+    };
     tokio::select! {
         biased;
-        polled = state.broker.groups().poll(poll, |polled| GroupPage::fill(polled, &room)) => polled,
+        polled = state.broker.groups().poll(poll, page) => polled,
         () = state.stopping.cancelled() => Err(HttpState::closing()),
     }
 }

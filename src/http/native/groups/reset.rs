@@ -1,12 +1,14 @@
 //! `POST /v1/groups/{group}/reset`: where a group that has no members goes on.
 
-use super::wish::{few, places};
+use super::wish::{at, few, places};
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, AtGroup};
 use crate::http::native::topic::TimeAsks;
 use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{PlaceView, ResetRow};
@@ -112,6 +114,7 @@ fn duration(text: &str) -> Option<Duration> {
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
     Asks(asks): Asks<TimeAsks>,
     Document(Reset { to, topics, partitions, dry_run }): Document<Reset>,
@@ -119,8 +122,15 @@ pub(super) async fn reset(
     few(topics.len())?;
     let topics: Result<Vec<_>, InvalidValue> =
         topics.iter().map(|name| TopicName::new(name)).collect();
-    let (to, partitions) = (to.read()?, places(&partitions)?);
-    let reset = ResetOffsets { group, topics: topics?, partitions, to, dry_run };
+    let (to, topics, mut partitions) = (to.read()?, topics?, places(&partitions)?);
+    if topics.is_empty() && partitions.is_empty() {
+        for row in state.broker.groups().committed_offsets(&group, None).await? {
+            partitions.push(at(&row.topic, row.partition)?);
+        }
+    }
+    who.check_topics(Operation::Read, &topics)?;
+    who.check_partitions(Operation::Read, &partitions)?;
+    let reset = ResetOffsets { group, topics, partitions, to, dry_run };
     let offsets =
         state.broker.groups().reset_offsets(reset, state.deadline(asks.timeout_ms)?).await?;
     Ok(Json(ResetDone { dry_run, offsets }))

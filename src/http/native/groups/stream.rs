@@ -136,6 +136,7 @@ pub(super) async fn stream(
     let Joined { member, heartbeat_interval, .. } = joined;
     let membership = Membership { group: group.clone(), member: member.clone(), leaves };
     let reader = Reader {
+        who,
         framing,
         group,
         told: None,

@@ -9,6 +9,8 @@ use crate::http::document::Document;
 use crate::http::extract::Asks;
 use crate::http::native::{place_at, places, query_places};
 use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::security::Operation;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -129,8 +131,10 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
         (status = 204, description = "They are committed, said with `partitions` or as the Strimzi bridge does"),
     )
 )]
+#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn commit(
     State(state): State<HttpState>,
+    who: Who,
     AtInstance { group, member }: AtInstance,
     _async: Asks<AsyncAsks>,
     headers: HeaderMap,
@@ -140,6 +144,7 @@ pub(super) async fn commit(
     let answered = answer(&headers, &Vec::<CommittedIn>::new())?;
     let (offsets, answered) = match (offsets, partitions) {
         (None, None) => {
+            who.check_member(&state, &group, &member).await.map_err(as_v2)?;
             let done = state.broker.groups().commit_received(&group, &member, deadline).await;
             return done.map(|()| answered).map_err(as_v2);
         }
@@ -157,6 +162,7 @@ pub(super) async fn commit(
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
+    who.check_partitions(Operation::Read, offsets.iter().map(|offset| &offset.at))?;
     let by = Committer::Member { id: member, generation: None };
     let commit = CommitOffsets { group, by, offsets };
     state.broker.groups().commit_offsets(commit, deadline).await.map_err(as_v2)?;
@@ -178,8 +184,10 @@ pub(super) async fn commit(
         (Committed = "application/vnd.kafka.v2+json"), (Committed = "application/json"),
     )))
 )]
+#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn committed(
     State(state): State<HttpState>,
+    who: Who,
     AtInstance { group, member }: AtInstance,
     Asks(asks): Asks<WhichAsks>,
     headers: HeaderMap,
@@ -191,6 +199,7 @@ pub(super) async fn committed(
         (None, Some(named)) => query_places(named)?,
         (None, None) => places(&view.assigned)?,
     };
+    who.check_partitions(Operation::Describe, &which)?;
     let rows = state.broker.groups().committed_offsets(&group, Some(which)).await.map_err(as_v2)?;
     let row = |row: protocol::api::CommittedOffset| {
         let offset = row.offset?;

@@ -7,6 +7,8 @@ use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::native::{few, place_at, places};
 use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::security::Operation;
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::{TopicPartition, timestamp};
@@ -77,10 +79,12 @@ impl Seek {
 
 async fn go(
     state: &HttpState,
+    who: &Who,
     at: AtInstance,
     to: Vec<(TopicPartition, SeekTo)>,
 ) -> Result<StatusCode, Error> {
     let AtInstance { group, member } = at;
+    who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;
     state.broker.groups().seek(&group, &member, to).await.map_err(as_v2)?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -103,11 +107,12 @@ fn all_to(named: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, E
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
+    who: Who,
     at: AtInstance,
     Document(seek): Document<Seek>,
 ) -> Result<StatusCode, Error> {
     let to = seek.read()?;
-    go(&state, at, to).await
+    go(&state, &who, at, to).await
 }
 
 /// An instance is to read partitions from their beginning.
@@ -124,11 +129,12 @@ pub(super) async fn seek(
 )]
 pub(super) async fn to_beginning(
     State(state): State<HttpState>,
+    who: Who,
     at: AtInstance,
     Document(named): Document<Places>,
 ) -> Result<StatusCode, Error> {
     let to = all_to(&named, SeekTo::Beginning)?;
-    go(&state, at, to).await
+    go(&state, &who, at, to).await
 }
 
 /// An instance is to read of partitions only what comes.
@@ -145,9 +151,10 @@ pub(super) async fn to_beginning(
 )]
 pub(super) async fn to_end(
     State(state): State<HttpState>,
+    who: Who,
     at: AtInstance,
     Document(named): Document<Places>,
 ) -> Result<StatusCode, Error> {
     let to = all_to(&named, SeekTo::End)?;
-    go(&state, at, to).await
+    go(&state, &who, at, to).await
 }

@@ -10,6 +10,7 @@ use crate::http::native::{Bounds, PageLimits, next_of};
 use crate::http::record::shape::V2Fetched;
 use crate::http::response::typed;
 use crate::http::state::{Answers, HttpState};
+use crate::http::who::Who;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
@@ -48,8 +49,10 @@ pub(super) struct PollAsks {
         (Vec<V2Fetched> = "application/json"),
     )))
 )]
+#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
+    who: Who,
     AtInstance { group, member }: AtInstance,
     Asks(asks): Asks<PollAsks>,
     Answers(budget): Answers,
@@ -78,7 +81,7 @@ pub(super) async fn poll(
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
-    let polled = next_of(&state, poll, PageLimits { media: form, bounds, budget }).await;
+    let polled = next_of(&state, &who, poll, PageLimits { media: form, bounds, budget }).await;
     let Delivered { answer: page, receipt, .. } = polled.map_err(as_v2)?;
     state.metrics.fetched(page.records, page.to.len());
     let whole = page.to.replaced(|records| {

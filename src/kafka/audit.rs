@@ -1,0 +1,55 @@
+//! The lines of the audit log for requests of Kafka's protocol: logins, what administers, and whatever was denied.
+
+use super::state::Client;
+use crate::broker::AuditOutcome;
+use crate::security::{Operation, ResourceKind};
+use protocol::kafka::{self as api, Request};
+use std::sync::atomic::Ordering;
+
+/// The requests that are noted though they are allowed.
+const ADMINISTER: [i16; 15] = [
+    api::create_topics::Request::KEY,
+    api::delete_topics::Request::KEY,
+    api::delete_records::Request::KEY,
+    api::create_partitions::Request::KEY,
+    api::alter_configs::Request::KEY,
+    api::incremental_alter_configs::Request::KEY,
+    api::delete_groups::Request::KEY,
+    api::offset_delete::Request::KEY,
+    api::elect_leaders::Request::KEY,
+    api::alter_partition_reassignments::Request::KEY,
+    api::unregister_broker::Request::KEY,
+    api::create_acls::Request::KEY,
+    api::delete_acls::Request::KEY,
+    api::alter_user_scram_credentials::Request::KEY,
+    api::alter_client_quotas::Request::KEY,
+];
+
+impl Client {
+    /// Notes a decision about the request that is being answered, and returns it.
+    pub(super) fn decided(
+        &self,
+        operation: Operation,
+        (kind, name): (ResourceKind, &str),
+        may: bool,
+    ) -> bool {
+        let key = self.answering.load(Ordering::Relaxed);
+        if !may || ADMINISTER.contains(&key) {
+            let request = api::find_api(key).map_or("unknown", |api| api.name);
+            let outcome = if may { AuditOutcome::Allowed } else { AuditOutcome::Denied };
+            self.audit(format!("{request}: {operation:?} on {kind:?} {name}"), outcome);
+        }
+        may
+    }
+
+    /// Notes a step of a login.
+    pub(super) fn audit_login(&self) {
+        let outcome =
+            if self.login.has_failed() { AuditOutcome::Denied } else { AuditOutcome::Done };
+        self.audit(api::sasl_authenticate::Request::NAME.to_owned(), outcome);
+    }
+
+    fn audit(&self, action: String, outcome: AuditOutcome) {
+        self.broker().access().note((&self.login.user(), self.ip), "kafka", action, outcome);
+    }
+}
