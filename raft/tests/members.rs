@@ -168,3 +168,20 @@ async fn one_replica_goes_on_alone_when_the_majority_is_gone_for_good() {
     let records = cluster.values(NodeId(1), 1).await;
     assert_eq!(records, ["before", "alone", "alone again"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_replica_has_flushed_what_it_acknowledges_under_every_policy() {
+    let mut cluster = Cluster::new(2);
+    cluster.start_all().await;
+    cluster.open_with(1, FlushPolicy::Os, &[1]).await;
+    let learners = [Member::founder(NodeId(2))].into();
+    cluster.reach(1, &Membership { learners, ..voters(&[1]) }).await;
+    cluster.settle(1).await;
+    cluster.produce(1, &["a"]).await;
+    let (leader, learner) = (cluster.group(NodeId(1), 1), cluster.group(NodeId(2), 1));
+    until("the new replica has acknowledged everything", async || {
+        (leader.replicas()?[0].matching == leader.watermark().applied).then_some(())
+    })
+    .await;
+    assert!(learner.log().is_durable() && !leader.log().is_durable());
+}

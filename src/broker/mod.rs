@@ -34,6 +34,7 @@ pub(crate) use access::is_private;
 pub use access::{
     Access, AccessOptions, AuditOutcome, Identity, LoginPolicy, Meter, Proof, Requester, hashed,
 };
+pub(crate) use cluster::note_recovery;
 pub use cluster::{
     Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,
 };

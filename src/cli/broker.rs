@@ -2,12 +2,14 @@
 
 use super::exit::Exit;
 use super::failure::Failure;
-use super::moves::{DryRun, await_moves, show_plan};
+use super::moves::{
+    DryRun, Wait, await_leader_changes, await_moves, leader_changes, planned, show_plan,
+};
 use super::output::Output;
 use super::table::Table;
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan};
-use protocol::api::BrokerView;
+use protocol::api::{BrokerView, PartitionView};
 use std::time::Duration;
 use tokio::time::interval;
 
@@ -21,15 +23,15 @@ pub(super) enum BrokerCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Have a broker lead nothing and get no replicas, before it is stopped for a while
-    Drain(BrokerArgs),
+    Drain(StateArgs),
     /// Use a drained broker as before
-    Undrain(BrokerArgs),
+    Undrain(StateArgs),
     /// Move all replicas of a broker to others, dead or alive, then remove it for good
     Decommission(DecommissionArgs),
     /// Move all replicas of a broker to another one, then remove it for good
     Replace(ReplaceArgs),
     /// Stop a decommission; replicas that have moved stay where they are
-    Recommission(BrokerArgs),
+    Recommission(StateArgs),
     /// Remove a broker that does not answer and has no replicas, for good
     #[command(visible_alias = "rm")]
     Remove(BrokerArgs),
@@ -66,12 +68,15 @@ pub(super) struct ReplaceArgs {
     with: u64,
 }
 
-/// Whether to wait for the end.
+/// Flags of the commands that take leaderships from a broker, or give them back.
 #[derive(Debug, Args)]
-struct Wait {
-    /// Wait until the broker is gone, however long that takes
-    #[arg(long, short)]
-    wait: bool,
+pub(super) struct StateArgs {
+    /// The id of the broker
+    broker: u64,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
 }
 
 /// Runs one of them.
@@ -84,12 +89,9 @@ pub(super) async fn run(
         BrokerCommand::List => {
             output.result(&client.cluster().await?.brokers, |brokers| table(brokers))?;
         }
-        BrokerCommand::Drain(BrokerArgs { broker }) => {
-            set(client, output, broker, "draining").await?;
-        }
-        BrokerCommand::Undrain(BrokerArgs { broker })
-        | BrokerCommand::Recommission(BrokerArgs { broker }) => {
-            set(client, output, broker, "active").await?;
+        BrokerCommand::Drain(args) => set(args, "draining", successor, client, output).await?,
+        BrokerCommand::Undrain(args) | BrokerCommand::Recommission(args) => {
+            set(args, "active", if_preferred, client, output).await?;
         }
         BrokerCommand::Remove(BrokerArgs { broker }) => {
             client.remove_broker(broker).await?;
@@ -103,14 +105,39 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
+/// The next replica of a partition that this broker leads. One without other replicas stays where it is.
+fn successor(broker: u64, partition: &PartitionView) -> Option<u64> {
+    let next = partition.replicas.iter().copied().find(|replica| *replica != broker);
+    next.filter(|_| partition.leader == Some(broker))
+}
+
+/// The broker, if it is the preferred leader of the partition.
+fn if_preferred(broker: u64, partition: &PartitionView) -> Option<u64> {
+    partition.replicas.first().copied().filter(|preferred| *preferred == broker)
+}
+
+/// Sets the state of a broker; `leader` says which partitions get another leader by that, and which one.
 async fn set(
+    StateArgs { broker, wait, plan }: StateArgs,
+    state: &str,
+    leader: fn(u64, &PartitionView) -> Option<u64>,
     client: &Client,
     output: &mut Output,
-    broker: u64,
-    state: &str,
 ) -> Result<(), Failure> {
-    let view = client.set_broker_state(broker, state).await?;
-    output.done(&view, told)?;
+    let due = |partition: &PartitionView| leader(broker, partition);
+    if plan.dry_run {
+        if !client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
+            return Err(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
+        }
+        output.result(&leader_changes(client, None, &due).await?, |changes| {
+            if changes.is_empty() { "no leader would change".to_owned() } else { planned(changes) }
+        })?;
+        return Ok(());
+    }
+    output.done(&client.set_broker_state(broker, state).await?, told)?;
+    if wait.wait {
+        await_leader_changes(client, output, None, &due).await?;
+    }
     Ok(())
 }
 

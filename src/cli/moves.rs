@@ -6,9 +6,10 @@ use super::size::{Size, counted, whole_rate};
 use super::table::Table;
 use clap::Args;
 use client::{Client, MovePlan};
-use protocol::api::{MoveView, PlannedMove};
+use protocol::TopicName;
+use protocol::api::{MoveView, PartitionView, PlannedMove};
 use std::time::Duration;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, interval, sleep};
 
 /// Between two looks at moves that are waited for.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -16,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Whether to wait for moves.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct Wait {
-    /// Wait until the replicas are there, however long that takes
+    /// Wait until it is done, however long that takes
     #[arg(long, short, conflicts_with = "dry_run")]
     pub(super) wait: bool,
 }
@@ -109,6 +110,51 @@ pub(super) async fn await_moves(
             Size(total)
         ));
     }
+}
+
+/// The partitions of all topics, or of one, that are not led by the broker which `due` names for them.
+pub(super) async fn leader_changes(
+    client: &Client,
+    topic: Option<&TopicName>,
+    due: &impl Fn(&PartitionView) -> Option<u64>,
+) -> Result<Vec<PlannedMove>, Failure> {
+    let mut changes = Vec::new();
+    let names = client.topics().await?.into_iter().filter_map(|it| TopicName::new(&it.name).ok());
+    for name in names.filter(|name| topic.is_none_or(|topic| topic == name)) {
+        for view in client.describe(&name).await?.partitions {
+            let Some(to) = due(&view).filter(|to| view.leader != Some(*to)) else { continue };
+            changes.push(PlannedMove {
+                name: format!("{name}-{}", view.partition),
+                topic: Some(name.to_string()),
+                partition: Some(view.partition),
+                from: view.leader.into_iter().collect(),
+                to: vec![to],
+            });
+        }
+    }
+    Ok(changes)
+}
+
+/// Waits until there are no such partitions, and shows how many are left.
+pub(super) async fn await_leader_changes(
+    client: &Client,
+    output: &mut Output,
+    topic: Option<&TopicName>,
+    due: &impl Fn(&PartitionView) -> Option<u64>,
+) -> Result<(), Failure> {
+    output.flush()?;
+    let bar = output.spinner("leaders change");
+    loop {
+        let left = leader_changes(client, topic, due).await?;
+        let Some(PlannedMove { name, to, .. }) = left.first() else { break };
+        let (count, to) = (counted(left.len(), "leader"), ids(to));
+        bar.set_message(format!(
+            "{count} to change; {name} waits for broker {to} to be active and in sync"
+        ));
+        sleep(LOOK_EVERY).await;
+    }
+    bar.finish_and_clear();
+    Ok(())
 }
 
 /// What a plan moves, as a table.

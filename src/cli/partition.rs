@@ -2,13 +2,15 @@
 
 use super::exit::Exit;
 use super::failure::Failure;
-use super::moves::{Sure, Wait, await_moves, confirm_fewer, ids, planned};
+use super::moves::{
+    DryRun, Sure, Wait, await_leader_changes, await_moves, confirm_fewer, ids, planned, show_plan,
+};
 use super::output::Output;
 use super::size::Size;
 use super::table::Table;
 use clap::{Args, Subcommand};
 use client::{Client, MovePlan, MoveTo};
-use protocol::api::MoveView;
+use protocol::api::{MoveView, PartitionView};
 use protocol::{PartitionId, TopicName};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -59,6 +61,10 @@ pub(super) struct LeaderArgs {
     /// The broker; it has a replica already [default: the next of the replicas]
     #[arg(long, value_name = "BROKER")]
     to: Option<u64>,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
 }
 
 /// Flags of `ottla partition cancel`.
@@ -70,6 +76,10 @@ pub(super) struct CancelArgs {
     /// All that move
     #[arg(long, conflicts_with = "partition")]
     all: bool,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
 }
 
 /// A partition as it is called in messages: `orders-0`.
@@ -101,16 +111,28 @@ pub(super) async fn run(
             output.result(&client.moves().await?, |moves| under_way(moves))?;
             Ok(Exit::Done)
         }
-        PartitionCommand::Cancel(args) => {
-            let partition = args.partition.as_ref().map(|Partition(topic, at)| (topic, *at));
-            let stay = client.call_off_moves(partition).await?;
-            output.done(&stay, |stay| match stay.len() {
-                0 => "nothing moves".to_owned(),
-                count => format!("{count} stay where they were"),
-            })?;
-            Ok(Exit::Done)
-        }
+        PartitionCommand::Cancel(args) => cancel(args, client, output).await,
     }
+}
+
+async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
+    let partition = args.partition.as_ref().map(|Partition(topic, at)| (topic, *at));
+    if args.plan.dry_run {
+        let mut moves = client.moves().await?;
+        moves.retain(|it| partition.is_none_or(|(topic, at)| it.name == format!("{topic}-{at}")));
+        output.result(&moves, |moves| under_way(moves))?;
+        return Ok(Exit::Done);
+    }
+    let stay = client.call_off_moves(partition).await?;
+    output.done(&stay, |stay| match stay.len() {
+        0 => "nothing moves".to_owned(),
+        count => format!("{count} stay where they were"),
+    })?;
+    if args.wait.wait {
+        output.flush()?;
+        await_moves(client, output, |moving| stay.iter().any(|it| it.name == moving.name)).await?;
+    }
+    Ok(Exit::Done)
 }
 
 async fn move_partitions(
@@ -165,6 +187,9 @@ async fn move_leader(
     replicas.insert(0, to);
     let wanted = MoveTo { topic: topic.to_string(), partition: at.0, replicas };
     let plan = MovePlan { partitions: vec![wanted], ..MovePlan::default() };
+    if args.plan.dry_run {
+        return show_plan(plan, client, output).await.map(|()| Exit::Done);
+    }
     let moves = client.move_partitions(&plan).await?;
     output.done(&moves, |moves| match moves.first().and_then(|moving| moving.from.first()) {
         Some(before) => {
@@ -172,6 +197,10 @@ async fn move_leader(
         }
         None => format!("broker {to} is the preferred leader of {topic}-{at} already"),
     })?;
+    if args.wait.wait {
+        let due = |view: &PartitionView| (view.partition == at.0).then_some(to);
+        await_leader_changes(client, output, Some(&topic), &due).await?;
+    }
     Ok(Exit::Done)
 }
 

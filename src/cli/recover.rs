@@ -11,21 +11,17 @@ use super::moves::ids;
 use super::offline::{DataArgs, image};
 use super::output::Output;
 use super::table::Table;
+use crate::broker::note_recovery;
 use crate::metadata::{Command, Identity, METADATA_GROUP};
 use clap::{Args, Subcommand};
 use client::Client;
-use jiff::Timestamp;
 use protocol::api::RecoveryView;
 use raft::{Member, NodeId, members_in, take_over};
 use serde::Serialize;
+use serde_json::json;
 use std::collections::BTreeSet;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::path::Path;
+use std::io;
 use uuid::Uuid;
-
-/// Where it is written what was recovered, in the data directory.
-const RECORD: &str = "recovered.jsonl";
 
 /// What lost its majority.
 #[derive(Debug, Subcommand)]
@@ -181,21 +177,13 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
         let lost = lost.into_iter().collect();
         let struck_out = Command::Recover { lost, survivors: Vec::new() };
         let command = storage::codec::encode(&struck_out);
-        note(&args.data.dir, &view, &args.lost).map_err(failed)?;
+        note_recovery(&args.data.dir, &args.lost, &json!(view)).map_err(failed)?;
         take_over(&log, Member::founder(identity.node), vec![command]).map_err(failed)?;
         view.recovered = true;
     }
     drop(log);
     store.close().map_err(failed)?;
     Ok(view)
-}
-
-/// Writes down what is about to be done.
-fn note(dir: &Path, view: &MetadataView, lost: &[u64]) -> io::Result<()> {
-    let line = serde_json::json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": view });
-    let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECORD))?;
-    writeln!(file, "{line}")?;
-    file.sync_all()
 }
 
 fn metadata(view: &MetadataView, args: &MetadataArgs) -> String {

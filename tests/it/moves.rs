@@ -2,10 +2,13 @@
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options, eventually};
+use crate::kafka::Connection;
+use protocol::api::TopicView;
+use protocol::kafka::unregister_broker;
 use serde_json::{Value, json};
 use std::process::{Command, Output};
 
-fn nodes(nodes: usize) -> Options {
+pub fn nodes(nodes: usize) -> Options {
     Options { nodes, ..Options::three("segment") }
 }
 
@@ -16,7 +19,7 @@ async fn ottla(cluster: &Cluster, at: usize, words: &[&str]) -> Output {
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
-async fn done(cluster: &Cluster, at: usize, words: &[&str]) -> Value {
+pub async fn done(cluster: &Cluster, at: usize, words: &[&str]) -> Value {
     let output = ottla(cluster, at, words).await;
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
@@ -67,6 +70,9 @@ async fn partitions_move_while_records_come_and_their_leader_dies() {
     load.until_more(200).await;
     cluster.start_node(leader);
     until_nothing_moves(&cluster, (leader + 1) % 5).await;
+    // The node that was away tells what it knew before, until it has caught up.
+    cluster.until_healthy().await;
+    until_nothing_moves(&cluster, 0).await;
     assert_eq!(replicas(&cluster, "moving").await, to);
     load.until_more(200).await;
     cluster.until_in_sync("moving").await;
@@ -316,6 +322,8 @@ async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
     let other = "00000000-0000-0000-0000-000000000000";
     assert!(refused(&cluster, &["recover", "apply", "--cluster", other]).await.contains(&id));
     done(&cluster, 0, &["recover", "apply", "--cluster", &id]).await;
+    let audit = std::fs::read_to_string(cluster.nodes[0].data.join("recovered.jsonl")).unwrap();
+    assert!(audit.lines().count() == 2 && audit.contains("kept-1"), "{audit}");
     for partition in 0..2 {
         ledger.check(partition, &cluster.read_all(0, "kept", partition).await);
     }
@@ -365,4 +373,75 @@ async fn the_doctor_names_what_is_wrong_and_what_to_do() {
         (code == Some(7) && told).then_some(())
     })
     .await;
+}
+
+/// Waits until three replicas of each partition are in sync, and none is on these brokers.
+async fn until_repaired(cluster: &Cluster, topic: &str, lost: &[u64]) {
+    eventually("each partition has three living replicas", async || {
+        let view: TopicView = serde_json::from_value(cluster.describe(topic).await?).unwrap();
+        let mut all = view.partitions.iter();
+        let is_lost = |broker| lost.contains(broker);
+        all.all(|it| it.in_sync.len() == 3 && !it.replicas.iter().any(is_lost)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_disk_of_three_needs_only_an_empty_node_and_so_does_the_next() {
+    let mut cluster = Cluster::start(nodes(3).with_flag("--repair-after-ms", 2000)).await;
+    cluster.create_topic("kept", 3, json!({})).await;
+    let load = Load::start(&cluster, "kept", 3);
+    for lost in [&[3][..], &[2, 3]] {
+        load.until_more(100).await;
+        // The metadata has found another voter as well.
+        let gate = ["cluster", "safe-to-stop", &lost[0].to_string(), "--wait", "--timeout", "3m"];
+        done(&cluster, 0, &gate).await;
+        cluster.kill(3 - lost.len());
+        cluster.join();
+        until_repaired(&cluster, "kept", lost).await;
+    }
+    load.until_more(100).await;
+    let ledger = load.stop().await;
+    for partition in 0..3 {
+        ledger.check(partition, &cluster.read_all(4, "kept", partition).await);
+    }
+
+    // The dead ones have nothing left, and are taken out as Kafka's tools do it, or as ours does.
+    until_nothing_moves(&cluster, 0).await;
+    let mut kafka = Connection::dial(&cluster.nodes[0].kafka).await;
+    let answer = kafka.ask(0, &unregister_broker::Request { broker_id: 3 }).await;
+    assert_eq!(answer.error_code, 0, "{answer:?}");
+    done(&cluster, 0, &["broker", "decommission", "2", "--wait"]).await;
+    assert_eq!(done(&cluster, 0, &["broker", "list"]).await.as_array().unwrap().len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_three_replicas_move_at_once_and_producers_and_groups_go_on_where_they_were() {
+    let mut cluster = Cluster::start(nodes(3)).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let send = async |cluster: &Cluster| -> Value {
+        let request = cluster.client.post(cluster.url(0, "/v1/topics/t/records"));
+        let request = request.header("idempotency-key", "once");
+        let answer = request.json(&json!({"records": [{"value": "a"}]})).send().await.unwrap();
+        answer.json::<Value>().await.unwrap()["offsets"][0].take()
+    };
+    assert_eq!(send(&cluster).await["offset"], 0);
+    let offsets = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    let commit = cluster.client.put(cluster.url(0, "/v1/groups/g/offsets")).json(&offsets);
+    commit.send().await.unwrap().error_for_status().unwrap();
+    (0..3).for_each(|_| cluster.join());
+    cluster.until_healthy().await;
+
+    done(&cluster, 0, &["partition", "move", "t-0", "--to", "4,5,6", "--wait"]).await;
+    let lead = ["partition", "move-leader", "t-0", "--to", "6"];
+    done(&cluster, 0, &[&lead[..], &["--dry-run"]].concat()).await;
+    assert_eq!(replicas(&cluster, "t").await, [json!([4, 5, 6])]);
+    done(&cluster, 0, &[&lead[..], &["--wait"]].concat()).await;
+    assert_eq!(send(&cluster).await, json!({"partition": 0, "offset": 0, "duplicate": true}));
+    // The coordinators of groups go with their brokers.
+    for (old, new) in [("2", "5"), ("3", "6")] {
+        done(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait"]).await;
+    }
+    let asked = async || cluster.get(5, "/v1/groups/g/offsets").await;
+    assert_eq!(eventually("the group answers", asked).await["offsets"][0]["offset"], 1);
 }

@@ -87,8 +87,13 @@ async fn nodes_that_have_all_moved_find_each_other() {
     for at in 0..3 {
         cluster.terminate(at).await;
     }
-    for (node, address) in cluster.nodes.iter_mut().zip(free_addresses(3)) {
-        node.peer = address;
+    // As on other machines: copies of the data directories, and no address is the same.
+    for (node, addresses) in cluster.nodes.iter_mut().zip(free_addresses(9).chunks(3)) {
+        [node.http, node.peer, node.kafka] = [0, 1, 2].map(|at| addresses[at].clone());
+        let copy = node.data.with_extension("copy");
+        let copied = Command::new("cp").arg("-r").args([&node.data, &copy]).status();
+        assert!(copied.unwrap().success());
+        node.data = copy;
     }
     // One alone says whom it misses, and where it looked.
     cluster.start_node(0);

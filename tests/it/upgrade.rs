@@ -1,18 +1,24 @@
 //! An upgrade by rolling restart. The later version is this one with a higher feature level.
 
 use crate::harness::load::Load;
-use crate::harness::{Cluster, Options, eventually};
+use crate::harness::{Cluster, eventually};
+use crate::moves::{done, nodes};
 use serde_json::{Value, json};
 
+const EARLIER: &str = "1";
 const LATER: &str = "2";
 
-/// Restarts a node with the later version.
-async fn upgrade(cluster: &mut Cluster, at: usize) {
+/// Restarts a node with another version, as `docs/moves.md` has it: drained, and once the others are enough.
+async fn restart(cluster: &mut Cluster, at: usize, version: &str) {
+    let (id, other) = (cluster.nodes[at].id.to_string(), (at + 1) % cluster.nodes.len());
+    done(cluster, other, &["broker", "drain", &id, "--wait"]).await;
+    done(cluster, other, &["cluster", "safe-to-stop", &id, "--wait", "--timeout", "3m"]).await;
     cluster.terminate(at).await;
-    let mut later = cluster.command(at);
-    later.args(["--feature-level", LATER]);
-    cluster.start_node_as(at, later);
+    let mut command = cluster.command(at);
+    command.args(["--feature-level", version]);
+    cluster.start_node_as(at, command);
     cluster.until_healthy().await;
+    done(cluster, other, &["broker", "undrain", &id]).await;
 }
 
 async fn finalize(cluster: &Cluster) -> (u16, Value) {
@@ -22,21 +28,25 @@ async fn finalize(cluster: &Cluster) -> (u16, Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards() {
-    let mut cluster = Cluster::start(Options::three("segment")).await;
+    let mut cluster = Cluster::start(nodes(5)).await;
     cluster.create_topic("t", 2, json!({})).await;
     let load = Load::start(&cluster, "t", 2);
-    for at in 0..2 {
-        upgrade(&mut cluster, at).await;
+    // Until the upgrade is finalized a node may go back.
+    for (at, version) in [(2, LATER), (0, LATER), (2, EARLIER), (1, LATER), (3, LATER), (4, LATER)]
+    {
+        restart(&mut cluster, at, version).await;
+        load.until_more(20).await;
     }
     let (status, refused) = finalize(&cluster).await;
     assert_eq!(status, 409, "{refused}");
     let why = refused["message"].as_str().unwrap();
     assert!(why.contains("broker 3") && why.contains("upgrade them first"), "{why}");
 
-    upgrade(&mut cluster, 2).await;
+    restart(&mut cluster, 2, LATER).await;
     let (status, view) = finalize(&cluster).await;
     assert_eq!((status, &view["feature_level"]), (200, &json!(2)), "{view}");
     let ledger = load.stop().await;
+    assert_eq!(ledger.unknown(), 0, "each write has a definite answer");
     for partition in 0..2 {
         ledger.check(partition, &cluster.read_all(1, "t", partition).await);
     }

@@ -1,5 +1,6 @@
 //! What an administrator sees and orders over HTTP, on links that no fault touches.
 
+use protocol::api::ClusterView;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -185,6 +186,18 @@ impl Admin {
             return Ok(());
         }
         Err(answer.text().await.unwrap_or_default())
+    }
+
+    /// Who leads the metadata, as the first node that knows tells it.
+    pub async fn controller(&self) -> Option<u8> {
+        for (id, _) in &self.addresses {
+            if let Ok(ClusterView { controller: Some(leader), .. }) =
+                self.get(*id, "/v1/cluster").await
+            {
+                return u8::try_from(leader).ok();
+            }
+        }
+        None
     }
 
     /// Who coordinates a group, as the first node that knows tells it.

@@ -24,7 +24,8 @@ const SLOW: Layer = Layer {
     bytes_per_second: None,
 };
 
-/// A partition moves to one node, on to another, and back to all; in each step the node that leads it dies.
+/// A partition moves to one node, on to another, and back to all; in each step a node dies: the source, which leads it, a
+/// target, or the leader of the metadata.
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, _) = stage.a_led_partition().await?;
     let all = stage.shuffled();
@@ -137,9 +138,10 @@ pub(super) async fn until_nothing_moves(stage: &Strike) -> Result<(), Trouble> {
     arrived.await.map_err(|why| Trouble::Lasting(format!("{}: {why}", stage.kind)))
 }
 
-/// Has a partition move, and kills its leader at some time of that.
+/// Has a partition move, and kills a node that has a part in it at some time of that.
 async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble> {
     let hold = stage.dice.random_range(0.0..=1.0);
+    let part = stage.dice.random_range(0..4);
     let moment = stage.hold.mul_f64(hold);
     let mut patience = Patience::of(RECOVERY_PATIENCE);
     let lasting = |why| Trouble::Lasting(format!("partition {} to {replicas:?}: {why}", key.0));
@@ -151,8 +153,14 @@ async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble
     let asked = patience.until(async || cluster.admin.move_partition(topic, key.0, replicas).await);
     asked.await.map_err(lasting)?;
     sleep(moment).await;
-    cluster.kill(leader).await?;
-    cluster.start(leader).await?;
+    let victim = match part {
+        0 => replicas.iter().copied().find(|target| *target != leader),
+        1 => cluster.admin.controller().await,
+        _ => None,
+    };
+    let victim = victim.unwrap_or(leader);
+    cluster.kill(victim).await?;
+    cluster.start(victim).await?;
     let wanted: Vec<u64> = replicas.iter().copied().map(u64::from).collect();
     let arrived = patience.until(async || {
         let view = cluster.view().await.remove(&key).ok_or("nobody tells of it")?;

@@ -88,8 +88,8 @@ impl StateMachine {
             (None, None) => {}
             (None, Some(purged)) => {
                 return Err(broken(format!(
-                    "group {}: the log begins after {purged} and no checkpoint stands there",
-                    replica.group
+                    "{}: the log begins after {purged} and no checkpoint stands there",
+                    replica.log.name()
                 )));
             }
         }
@@ -185,7 +185,7 @@ impl StateMachine {
     }
 
     fn breach(&self, at: Position, why: &str) -> io::Error {
-        broken(format!("group {}: apply of {at}: {why}", self.replica.group))
+        broken(format!("{}: apply of {at}: {why}", self.replica.log.name()))
     }
 
     /// Before the entry after a sealed segment's end is applied: catches the state as of that end.
@@ -296,8 +296,10 @@ impl RaftStateMachine<Types> for StateMachine {
         let checkpoint = *snapshot;
         if !checkpoint.is_at(meta.last_log_id.as_ref()) {
             return Err(broken(format!(
-                "group {}: a marker of {:?} came for {:?}",
-                self.replica.group, checkpoint.at, meta.last_log_id
+                "{}: a marker of {:?} came for {:?}",
+                self.replica.log.name(),
+                checkpoint.at,
+                meta.last_log_id
             )));
         }
         if let Some(marker) = checkpoint.marker() {
@@ -360,8 +362,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
 fn stored(replica: &Replica, index: Index) -> io::Result<Checkpoint> {
     let checkpoints = replica.log.checkpoints()?;
     let found = checkpoints.iter().find(|(at, _)| at.index == index);
-    let (_, bytes) = found
-        .ok_or_else(|| broken(format!("group {}: no checkpoint at {index}", replica.group)))?;
+    let (_, bytes) =
+        found.ok_or_else(|| broken(format!("{}: no checkpoint at {index}", replica.log.name())))?;
     Checkpoint::decode(bytes)
 }
 

@@ -4,6 +4,7 @@ use crate::NodeId;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::Types;
 use crate::adapter::guard::Guard;
+use crate::adapter::log_store::blocking;
 use crate::adapter::network::{catch_up_bytes, is_records};
 use crate::group::Inner;
 use crate::quiescence::vouches_for_leader;
@@ -111,6 +112,14 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     };
     let began = (!request.entries.is_empty()).then(Instant::now);
     let answer = raft.append_entries(request).await;
+    // What a replica acknowledges before it votes is flushed under every policy: once it votes, the replica that it replaces is
+    // deleted, and a power cut must not take a whole log with it.
+    if began.is_some() && !group.replica.votes(group.member) && !group.log.is_durable() {
+        let log = group.log.clone();
+        if let Err(error) = blocking(move || log.sync()).await {
+            return refuse(error);
+        }
+    }
     let stored_within = began.map(|began| began.elapsed());
     if let Some(turn) = turn {
         turn.end();
@@ -137,7 +146,7 @@ fn understood<T>(group: &Inner, decoded: io::Result<T>) -> Result<T, Breach> {
 
 /// A breach says which group it was about.
 fn told<T>(group: &Inner, checked: Result<T, Breach>) -> Result<T, Breach> {
-    checked.map_err(|Breach(why)| Breach(format!("group {}: {why}", group.id)))
+    checked.map_err(|Breach(why)| Breach(format!("{}: {why}", group.name)))
 }
 
 fn reply<T: Serialize>(answer: Result<T, impl Display>) -> Vec<Bytes> {

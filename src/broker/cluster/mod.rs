@@ -39,6 +39,7 @@ pub(super) use access_change::AccessChange;
 pub(super) use calls::{Change, GetEnds, GetStatus, Register, Settle};
 pub(crate) use capacity::{connections_max, descriptors};
 pub(super) use membership::VOTERS_MAX;
+pub(crate) use recovery::note_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
 pub use request::{Created, NewTopic};
 pub use status::LedPartition;

@@ -10,10 +10,16 @@ use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};
 use crate::metadata::{Image, METADATA_GROUP, NewPlacement, Placement};
+use crate::tasks::blocking;
 use futures::future::join_all;
+use jiff::Timestamp;
 use protocol::api::{RecoveryView, SurvivorView};
 use raft::{Group, GroupId, NodeId};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,6 +37,17 @@ pub struct Recovery {
     survivors: Vec<NewPlacement>,
     /// The same in words and numbers.
     pub view: RecoveryView,
+}
+
+/// The audit file of recoveries, in the data directory.
+const RECOVERIES: &str = "recovered.jsonl";
+
+/// Appends a recovery that is about to be made to the audit file: the brokers that are given up, and what the survivors had.
+pub(crate) fn note_recovery(dir: &Path, lost: &[u64], had: &Value) -> io::Result<()> {
+    let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": had });
+    let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES))?;
+    writeln!(file, "{line}")?;
+    file.sync_all()
 }
 
 impl Cluster {
@@ -66,6 +83,12 @@ impl Cluster {
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         let Recovery { survivors, view } = self.plan_recovery(lost).await?;
         tracing::warn!(plan = ?view, "replicas go on without their majority, as was asked for");
+        let (dir, plan) = (self.plans.live.now().data.clone(), json!(view));
+        let ids: Vec<u64> = lost.iter().map(|node| node.0).collect();
+        // A full disk must not stand in the way of a recovery; the log has the plan too.
+        if let Ok(Err(error)) = blocking(move || note_recovery(&dir, &ids, &plan)).await {
+            tracing::error!("{RECOVERIES} cannot be written: {error}");
+        }
         let change = Change::Recover { lost: lost.to_vec(), survivors };
         self.change_and_settle(change, deadline).await?;
         Ok(view)

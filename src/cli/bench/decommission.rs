@@ -36,7 +36,6 @@ const EMPTY: u64 = 4;
 /// The data is written in requests of so many records.
 const RECORDS: usize = 32;
 const RECORD_BYTES: usize = 16 << 10;
-const PARTITIONS: u32 = 32;
 const PRODUCERS: u32 = 8;
 /// What others write meanwhile goes to so many partitions of a topic of its own.
 const LIVE_PARTITIONS: u32 = 8;
@@ -87,7 +86,7 @@ pub(super) async fn run(
 
     client.set_broker_state(EMPTY, "draining").await?;
     let ledger: Arc<Ledger> = Arc::default();
-    let filled = fill(args.size, &ledger, (nodes, client), output).await?;
+    let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
     client.set_broker_state(EMPTY, "active").await?;
     let measured = measure(args, nodes, client, output).await?;
 
@@ -114,7 +113,7 @@ pub(super) async fn run(
 
 /// Writes so many bytes of values to a topic with a replica of each partition on each of three nodes.
 async fn fill(
-    bytes: u64,
+    (bytes, partitions): (u64, u32),
     ledger: &Arc<Ledger>,
     (nodes, client): (&Nodes, &Client),
     output: &Output,
@@ -123,7 +122,7 @@ async fn fill(
     let load = Load {
         record_bytes: RECORD_BYTES,
         records_per_request: RECORDS,
-        partitions: PARTITIONS,
+        partitions,
         producers: PRODUCERS,
         ..Load::one_record()
     };

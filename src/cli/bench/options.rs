@@ -257,6 +257,10 @@ pub(in crate::cli) struct DecommissionArgs {
     /// What the node has; on disk there are three times as many bytes, and some more while it leaves
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
+    /// Partitions that have these bytes (1 to 1000)
+    #[arg(long, short, value_name = "N", default_value_t = 32)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) partitions: u32,
     /// What new replicas get a second (`move-bytes-per-second`)
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = batch::size)]
     pub(super) limit: u64,

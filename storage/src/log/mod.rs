@@ -241,6 +241,12 @@ impl Log {
     pub fn disk_bytes(&self) -> io::Result<u64> {
         self.core.backing.engine.disk_bytes(self.group())
     }
+    /// Whether all of its entries would survive a power cut.
+    pub fn is_durable(&self) -> bool {
+        let inner = self.core.lock();
+        inner.marks.durable() >= inner.next()
+    }
+
     /// Waits until everything appended so far is durable whatever the policy (clean shutdown).
     pub fn sync(&self) -> io::Result<()> {
         self.core.push_and_wait(Work::Sync)()

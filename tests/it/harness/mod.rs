@@ -102,6 +102,13 @@ pub fn free_addresses(count: usize) -> Vec<String> {
     held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
 }
 
+impl Node {
+    fn new(id: u64, addresses: &[String], dir: &Path) -> Self {
+        let [http, peer, kafka] = [0, 1, 2].map(|at| addresses[at].clone());
+        Self { id, http, peer, kafka, data: dir.join(format!("node-{id}")), child: None }
+    }
+}
+
 impl Cluster {
     /// Starts the nodes and waits until the cluster says that it is healthy.
     pub async fn start(options: Options) -> Self {
@@ -117,25 +124,24 @@ impl Cluster {
     pub fn prepare(options: Options) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let addresses = free_addresses(options.nodes * 3);
-        let nodes = (0..options.nodes)
-            .map(|at| Node {
-                id: at as u64 + 1,
-                http: addresses[at * 3].clone(),
-                peer: addresses[at * 3 + 1].clone(),
-                kafka: addresses[at * 3 + 2].clone(),
-                data: dir.path().join(format!("node-{}", at + 1)),
-                child: None,
-            })
-            .collect();
+        let node = |(addresses, id)| Node::new(id, addresses, dir.path());
+        let nodes = addresses.chunks(3).zip(1..).map(node).collect();
         client::prepare_tls();
         let client = reqwest::Client::builder().timeout(DEADLINE).build().unwrap();
         Self { nodes, client, scheme: "http", options, dir }
     }
 
+    /// Starts one more node, which joins through the first.
+    pub fn join(&mut self) {
+        let at = self.nodes.len();
+        self.nodes.push(Node::new(at as u64 + 1, &free_addresses(3), self.dir.path()));
+        self.start_node(at);
+    }
+
     /// The `--initial` list of the cluster.
     pub fn initial(&self) -> String {
         let mut list = String::new();
-        for node in &self.nodes {
+        for node in self.nodes.iter().take(self.options.nodes) {
             write!(list, "{}{}={}", if list.is_empty() { "" } else { "," }, node.id, node.peer)
                 .unwrap();
         }
@@ -153,7 +159,11 @@ impl Cluster {
             .args(["--http", &node.http])
             .args(["--peer", &node.peer])
             .args(["--kafka", &node.kafka])
-            .args(["--initial", &self.initial()])
+            .arg(if at < self.options.nodes {
+                format!("--initial={}", self.initial())
+            } else {
+                format!("--join={}", self.nodes[0].peer)
+            })
             .args(["--engine", self.options.engine])
             .args(&self.options.flags)
             // Replicas stay where a test has them, unless it says otherwise.
