@@ -12,6 +12,7 @@
 //!   who, need                              who calls, and what that route needs of him
 //!   charged                                bodies that count in a caller's quota
 //!   media, offset, extract, body, document, idempotence   what a request says
+//!   records                                produce, fetch and poll, as the dialects share them
 //!   record, objects                        JSON to records and back
 //!   inflate                                what is compressed, within the budget of its caller
 //!   metrics                                what `/metrics` shows
@@ -54,6 +55,7 @@ mod options;
 mod origin;
 mod pages;
 mod record;
+mod records;
 mod response;
 mod rest2;
 mod rest3;

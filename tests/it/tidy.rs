@@ -148,6 +148,19 @@ fn the_lower_crates_do_not_know_what_stands_on_them() {
 }
 
 #[test]
+fn the_rest_proxy_dialects_do_not_import_the_native_one() {
+    let mut broken = Vec::new();
+    for source in sources(&["src/http/rest2", "src/http/rest3", "src/http/records"]) {
+        for (line, text) in source.code() {
+            if text.contains("native::") || text.contains("http::native") {
+                broken.push(format!("{}:{line}", source.path.display()));
+            }
+        }
+    }
+    assert_none(&broken, "what dialects share belongs in src/http/records");
+}
+
+#[test]
 fn only_the_codec_speaks_bincode() {
     let broken: Vec<String> =
         sources(&["src", "protocol/src", "client/src", "raft/src", "storage/src"])

@@ -4,7 +4,6 @@
 //! caches; one that ends at the tail, or is of a compacted topic, says `no-store`.
 
 use super::follow::{self, Wanted};
-use super::page::{Bounds, End, fill};
 use super::redirect;
 use super::seen::Seen;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
@@ -14,7 +13,8 @@ use crate::http::extract::{Asks, AtPartition};
 use crate::http::media::Media;
 use crate::http::offset;
 use crate::http::record::shape::{Page, V2Fetched};
-use crate::http::record::{BASE64, Form, native, v2};
+use crate::http::record::{BASE64, native};
+use crate::http::records::{Bounds, End, Source, comma, fill, v2_page, wait};
 use crate::http::response::typed;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -22,7 +22,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use base64::Engine;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
@@ -223,28 +223,8 @@ impl FetchAsks {
     }
 }
 
-/// A fetch that gives up waiting once the node is shutting down.
-pub(in crate::http) async fn wait(state: &HttpState, fetch: Fetch) -> Result<Fetched, Error> {
-    tokio::select! {
-        biased;
-        fetched = state.broker.replicas().fetch(fetch) => fetched,
-        () = state.stopping.cancelled() => Err(HttpState::closing()),
-    }
-}
-
 fn response_bytes(fetched: &Fetched) -> usize {
     fetched.batches.iter().map(|batch| batch.bytes().len()).sum()
-}
-
-/// A partition's records on their way into an answer.
-#[derive(Clone, Copy)]
-pub(in crate::http) struct Source<'a> {
-    /// The topic of the records.
-    pub(in crate::http) topic: &'a TopicName,
-    /// The partition of the records.
-    pub(in crate::http) partition: PartitionId,
-    /// The records, with what is known of the partition.
-    pub(in crate::http) fetched: &'a Fetched,
 }
 
 fn render(
@@ -281,30 +261,6 @@ fn render(
         Media::Octets => return one_value(fetched, bounds.inflated_bytes_max, budget),
     };
     Ok((end, typed(media.name(), to.finish())))
-}
-
-/// The array of records that REST Proxy v2 answers with.
-pub(in crate::http) fn v2_page(
-    to: &mut Answer,
-    media: Media,
-    source: Source<'_>,
-    bounds: Bounds,
-) -> Result<End, Error> {
-    let Source { topic, partition, fetched } = source;
-    to.put_u8(b'[');
-    let end = fill(to, fetched, bounds, |to, record, number| {
-        comma(to, number);
-        v2(to, Form::of(media), topic.as_str(), partition.0, record);
-    })?;
-    to.put_u8(b']');
-    Ok(end)
-}
-
-/// Between the elements of an array.
-pub(in crate::http) fn comma(to: &mut BytesMut, number: u64) {
-    if number > 0 {
-        to.put_u8(b',');
-    }
 }
 
 /// The batches as they are stored; the first may begin before the offset asked for.

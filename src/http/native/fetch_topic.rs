@@ -4,9 +4,8 @@
 //! partition that has something. The pages of `max_bytes` begin with another partition each time, so
 //! that no partition waits for ever behind a full one.
 
-use super::fetch::{FetchAsks, comma, wait};
+use super::fetch::FetchAsks;
 use super::follow::{self, Wanted};
-use super::page::{Bounds, fill};
 use super::seen::Seen;
 use crate::broker::{Fetch, FetchFrom, Fetched};
 use crate::callers::{Answer, Budget};
@@ -16,6 +15,7 @@ use crate::http::media::Media;
 use crate::http::offset;
 use crate::http::record::shape::{TopicPage, V2Fetched};
 use crate::http::record::{Form, native, v2};
+use crate::http::records::{Bounds, comma, fill, wait};
 use crate::http::response::typed;
 use crate::http::state::{Answers, HttpState};
 use axum::extract::State;

@@ -9,7 +9,6 @@
 //! - Any node goes on where another ended: at what the reader has seen.
 
 use super::framing::{Ending, Framing};
-use super::page::{Bounds, fill};
 use super::seen::Seen;
 use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
@@ -17,6 +16,7 @@ use crate::callers::{Answer, Budget, Place};
 use crate::error::{Error, ErrorKind};
 use crate::http::media::Media;
 use crate::http::record::native;
+use crate::http::records::{Bounds, fill};
 use crate::http::state::HttpState;
 use axum::response::Response;
 use bytes::Bytes;

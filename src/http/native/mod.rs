@@ -12,7 +12,6 @@ mod follow;
 mod framing;
 mod groups;
 mod moves;
-mod page;
 mod produce;
 mod producers;
 mod quotas;
@@ -30,11 +29,6 @@ mod users;
 use super::boxed::routes;
 use super::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
-
-pub(super) use fetch::{Source, comma, v2_page, wait};
-pub(super) use groups::{PageLimits, few, next_of, place_at, places, query_places, subscription};
-pub(super) use page::{Bounds, End, fill};
-pub(super) use produce::read_records;
 
 /// All its routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {

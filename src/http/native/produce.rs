@@ -13,40 +13,30 @@
 //! that cannot be read whole appends nothing.
 
 use super::redirect;
-use crate::broker::{Append, AppendResult, AppendTerms, RecordResult};
-use crate::callers;
-use crate::callers::Budget;
+use crate::broker::{AppendResult, AppendTerms, RecordResult};
 use crate::error::{Error, ErrorKind};
-use crate::http::body::{self, Received};
-use crate::http::document::text;
+use crate::http::body;
 use crate::http::extract::{Asks, AtPartition, AtTopic};
 use crate::http::idempotence;
-use crate::http::inflate::{self, Unreadable};
 use crate::http::media::Media;
 use crate::http::record::shape::{Offsets, Records, V2Records};
-use crate::http::record::{BASE64, Form, Headers, Incoming, Reader};
+use crate::http::records::read_records;
 use crate::http::response::{RecordError, json};
 use crate::http::state::HttpState;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use base64::Engine;
-use bytes::{BufMut, Bytes, BytesMut};
-use protocol::batch::{BatchError, Compression, RecordBatch};
-use protocol::{PartitionId, TopicName, timestamp};
+use bytes::{BufMut, BytesMut};
+use protocol::batch::Compression;
+use protocol::{PartitionId, TopicName};
 use raft::{Acks, Offset};
 use serde::Deserialize;
-use std::borrow::Cow;
 use std::io::Write;
 use utoipa::IntoParams;
 
 const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
 const DURABILITY: HeaderName = HeaderName::from_static("durability");
-const RECORD_KEY: HeaderName = HeaderName::from_static("record-key");
-const RECORD_KEY_ENCODING: HeaderName = HeaderName::from_static("record-key-encoding");
-const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp");
-const RECORD_HEADER: &str = "record-header-";
 
 /// What is taken where the partition is open.
 const OF_TOPIC: &[Media] =
@@ -213,117 +203,6 @@ async fn produce(
     answer(state, &sent, acks, &counts)
 }
 
-/// Reads the records of a body into an append; of ready-made batches also how many records each has.
-pub(in crate::http) fn read_records<'a>(
-    state: &HttpState,
-    append: Append<'a>,
-    media: Media,
-    headers: &HeaderMap,
-    received: &Received,
-) -> Result<(Append<'a>, Vec<u32>), Error> {
-    callers::beside(received.bytes.len(), || read_now(state, append, media, headers, received))
-}
-
-fn read_now<'a>(
-    state: &HttpState,
-    mut append: Append<'a>,
-    media: Media,
-    headers: &HeaderMap,
-    received: &Received,
-) -> Result<(Append<'a>, Vec<u32>), Error> {
-    let body = &received.bytes;
-    let depth_max = state.limits.json_depth_max;
-    let mut counts = Vec::new();
-    let push = |record: Incoming<'_>| record.push_into(&mut append);
-    match media {
-        Media::Json
-        | Media::V2
-        | Media::EventStream
-        | Media::V2Json
-        | Media::V2Binary
-        | Media::V2Text => Reader::new(Form::of(media), depth_max, push).document(text(body)?)?,
-        Media::Ndjson => Reader::new(Form::Native, depth_max, push).lines(text(body)?)?,
-        Media::Octets => {
-            one_record(headers, body, push)?;
-            1
-        }
-        Media::Batches => {
-            let most = state.limits.inflated_bytes_max;
-            let batches = batches(body.clone(), most, received.share().budget())?;
-            counts = batches.iter().map(RecordBatch::record_count).collect();
-            append.push_batches(batches)?;
-            counts.len()
-        }
-    };
-    Ok((append, counts))
-}
-
-/// The body as the value of one record, the rest in headers.
-fn one_record(
-    headers: &HeaderMap,
-    body: &Bytes,
-    mut push: impl FnMut(Incoming<'_>) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
-    let key = match (headers.get(RECORD_KEY), headers.get(RECORD_KEY_ENCODING)) {
-        (None, _) => None,
-        (Some(key), None) => Some(Cow::Borrowed(key.as_bytes())),
-        (Some(key), Some(encoding)) if encoding == "base64" => {
-            let decoded = BASE64.decode(key.as_bytes()).map_err(|error| {
-                let message = format!("Record-Key is not base64: {error}");
-                Error::new(ErrorKind::NotConvertible, message)
-            })?;
-            Some(Cow::Owned(decoded))
-        }
-        (Some(_), Some(encoding)) if encoding == "utf8" => {
-            headers.get(RECORD_KEY).map(|key| Cow::Borrowed(key.as_bytes()))
-        }
-        (Some(_), Some(other)) => {
-            return Err(refuse(format!("Record-Key-Encoding {other:?}: utf8 or base64 is taken")));
-        }
-    };
-    let timestamp = match headers.get(RECORD_TIMESTAMP) {
-        None => None,
-        Some(text) => Some(
-            timestamp::parse(text.to_str().unwrap_or_default())
-                .map_err(|why| refuse(format!("Record-Timestamp {text:?}: {why}")))?,
-        ),
-    };
-    let mut record_headers = Headers::new();
-    for (name, value) in headers {
-        if let Some(name) = name.as_str().strip_prefix(RECORD_HEADER) {
-            record_headers.push(Cow::Borrowed(name), Some(Cow::Borrowed(value.as_bytes())));
-        }
-    }
-    let key = key.as_deref();
-    push(Incoming { partition: None, timestamp, key, value: Some(body), headers: &record_headers })
-}
-
-/// Ready-made batches, each checked down to its records: what one node takes, all must be able to read.
-fn batches(
-    body: Bytes,
-    inflated_bytes_max: usize,
-    budget: &Budget,
-) -> Result<Vec<RecordBatch>, Error> {
-    let batches = RecordBatch::split(body).map_err(|error| refused(&error))?;
-    for batch in &batches {
-        if batch.compression() != Compression::None {
-            let read = inflate::records(batch, inflated_bytes_max, budget);
-            let (records, _share) = read.map_err(|unreadable| match unreadable {
-                Unreadable::Busy(busy) => busy,
-                Unreadable::Batch(error) => refused(&error),
-            })?;
-            let mut each = records.iter();
-            each.try_for_each(|record| record.map(drop)).map_err(|error| refused(&error))?;
-        }
-    }
-    Ok(batches)
-}
-
-fn refused(error: &BatchError) -> Error {
-    Error::new(error.into(), error.to_string())
-}
-
 /// `counts`: of ready-made batches, how many records each has.
 fn answer(
     state: &HttpState,
@@ -453,34 +332,6 @@ mod tests {
             headers.insert(header::IF_MATCH, HeaderValue::from_static(text));
             let found = expected_end(&headers).ok().map(|end| end.map(Offset::get));
             assert_eq!(found, expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_raw_record_has_its_key_time_and_headers_beside_it() {
-        let mut headers = HeaderMap::new();
-        headers.insert(RECORD_KEY, HeaderValue::from_static("/w=="));
-        headers.insert(RECORD_KEY_ENCODING, HeaderValue::from_static("base64"));
-        headers.insert(RECORD_TIMESTAMP, HeaderValue::from_static("1970-01-01T00:00:01Z"));
-        headers.insert("Record-Header-Trace", HeaderValue::from_static("abc"));
-        let mut seen = 0;
-        one_record(&headers, &Bytes::from_static(b"value"), |record| {
-            seen += 1;
-            assert_eq!((record.key, record.value), (Some(&[0xff][..]), Some(&b"value"[..])));
-            assert_eq!(record.timestamp, Some(1000));
-            assert_eq!(record.headers.iter().collect::<Vec<_>>(), [("trace", Some(&b"abc"[..]))]);
-            Ok(())
-        })
-        .unwrap();
-        assert_eq!(seen, 1);
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn no_batch_body_panics(body in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
-            let turns = crate::callers::Inflations::new(1, std::time::Duration::ZERO);
-            let budget = Budget::new(Vec::new(), std::sync::Arc::new(turns));
-            let _either = batches(body.into(), 1000, &budget);
         }
     }
 }

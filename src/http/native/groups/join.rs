@@ -1,6 +1,5 @@
 //! `POST /v1/groups/{group}/members`: a member comes.
 
-use super::wish::{except, subscription};
 use crate::broker::{AUTO_OFFSET_RESET, JoinGroup, Joined, OffsetReset};
 use crate::coordinator::{
     Delivery, GroupName, InstanceId, MemberAssignment, MemberId, Partitions, Subscription,
@@ -9,6 +8,7 @@ use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, AtGroup};
 use crate::http::native::topic::TimeAsks;
+use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use axum::Json;

@@ -1,12 +1,12 @@
 //! `GET`, `PATCH` and `DELETE /v1/groups/{group}/members/{member}`, and its heartbeat.
 
 use super::join::Share;
-use super::wish::{except, subscription};
 use crate::broker::Heartbeat;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, AtMember};
 use crate::http::native::topic::TimeAsks;
+use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use axum::Json;

@@ -7,7 +7,6 @@
 //!   join       a member comes            member    it lives, wants something else, goes
 //!   records    a member's next records   position  where it reads
 //!   stream     a connection that is a member while it lives: membership, reader
-//!   page      records of several topics in one answer
 //! ```
 
 mod group;
@@ -15,21 +14,15 @@ mod join;
 mod member;
 mod membership;
 mod offsets;
-mod page;
 mod position;
 mod reader;
 mod records;
 mod reset;
 mod stream;
-mod wish;
 
 use crate::http::boxed::routes;
 use crate::http::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
-
-pub(in crate::http) use page::PageLimits;
-pub(in crate::http) use records::next_of;
-pub(in crate::http) use wish::{at as place_at, few, places, query_places, subscription};
 
 /// All its routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {

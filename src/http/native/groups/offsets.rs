@@ -1,13 +1,13 @@
 //! `GET`, `PUT` and `DELETE /v1/groups/{group}/offsets`, and `POST …/members/{member}/offsets`: how far a
 //! group has come.
 
-use super::wish::{at, query_places};
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, AtGroup, AtMember};
 use crate::http::native::topic::TimeAsks;
+use crate::http::records::{place_at, query_places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
@@ -90,7 +90,7 @@ impl CommitIn {
             let message = format!("offset {offset} of {topic}-{partition}: beyond the largest");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        Ok(NewOffset { at: at(&topic, partition)?, offset, metadata, leader_epoch })
+        Ok(NewOffset { at: place_at(&topic, partition)?, offset, metadata, leader_epoch })
     }
 }
 
@@ -164,7 +164,9 @@ pub(super) async fn delete(
         query_places(named)?
     } else {
         let all = state.broker.groups().committed_offsets(&group, None).await?;
-        all.iter().map(|each| at(&each.topic, each.partition)).collect::<Result<_, Error>>()?
+        all.iter()
+            .map(|each| place_at(&each.topic, each.partition))
+            .collect::<Result<_, Error>>()?
     };
     who.check_partitions(Operation::Read, &which)?;
     state.broker.groups().delete_offsets(&group, which, deadline).await?;

@@ -1,11 +1,11 @@
 //! `GET` and `POST /v1/groups/{group}/members/{member}/positions`: where a member reads next.
 
-use super::wish::{at, few};
 use crate::broker::{FetchFrom, SeekTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::AtMember;
 use crate::http::offset;
+use crate::http::records::{few, place_at};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
@@ -126,7 +126,7 @@ pub(super) async fn seek(
     few(positions.len())?;
     let to: Result<Vec<_>, Error> = positions
         .iter()
-        .map(|each| Ok((at(&each.topic, each.partition)?, each.offset.read()?)))
+        .map(|each| Ok((place_at(&each.topic, each.partition)?, each.offset.read()?)))
         .collect();
     let to = to?;
     who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;

@@ -3,13 +3,12 @@
 //! A delivery has a number. Who says it with the next request has received it; who says an older one
 //! lost an answer on the way, and gets those records again.
 
-use super::page::{GroupPage, PageLimits, PartitionPosition};
-use crate::broker::{Delivered, Poll, Polled};
+use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{Asks, AtMember};
 use crate::http::media::Media;
-use crate::http::native::Bounds;
 use crate::http::record::shape::{TopicRecord, V2Fetched};
+use crate::http::records::{Bounds, GroupPage, PageLimits, PartitionPosition, next_of};
 use crate::http::response::typed;
 use crate::http::state::{Answers, HttpState};
 use crate::http::who::Who;
@@ -138,24 +137,6 @@ pub(super) async fn poll(
     to.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     to.insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
-}
-
-/// A member's next records; gives up waiting once the node is shutting down.
-pub(in crate::http) async fn next_of(
-    state: &HttpState,
-    who: &Who,
-    poll: Poll,
-    room: PageLimits,
-) -> Result<Delivered<GroupPage>, Error> {
-    let page = |polled: &Polled| {
-        who.check_polled(state, polled)?;
-        GroupPage::fill(polled, &room)
-    };
-    tokio::select! {
-        biased;
-        polled = state.broker.groups().poll(poll, page) => polled,
-        () = state.stopping.cancelled() => Err(HttpState::closing()),
-    }
 }
 
 /// What stands around the records.

@@ -1,11 +1,11 @@
 //! `POST /v1/groups/{group}/reset`: where a group that has no members goes on.
 
-use super::wish::{at, few, places};
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{Asks, AtGroup};
 use crate::http::native::topic::TimeAsks;
+use crate::http::records::{few, place_at, places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::Operation;
@@ -125,7 +125,7 @@ pub(super) async fn reset(
     let (to, topics, mut partitions) = (to.read()?, topics?, places(&partitions)?);
     if topics.is_empty() && partitions.is_empty() {
         for row in state.broker.groups().committed_offsets(&group, None).await? {
-            partitions.push(at(&row.topic, row.partition)?);
+            partitions.push(place_at(&row.topic, row.partition)?);
         }
     }
     who.check_topics(Operation::Read, &topics)?;

@@ -13,7 +13,6 @@
 use super::membership::Membership;
 use super::reader::{Commits, Reader};
 use super::records::PollAsks;
-use super::wish::{except, subscription};
 use crate::broker::{JoinGroup, Joined, OffsetReset};
 use crate::callers::Budget;
 use crate::coordinator::{Delivery, GroupName, InstanceId};
@@ -23,6 +22,7 @@ use crate::http::media::Media;
 use crate::http::native::framing::Framing;
 use crate::http::native::seen::{Seen, Spot};
 use crate::http::native::stream_retry::StreamRetry;
+use crate::http::records::{except, subscription};
 use crate::http::state::{Answers, HttpState};
 use crate::http::who::Who;
 use crate::http::wire::Wire;

@@ -7,13 +7,13 @@ mod filter;
 
 use super::fetch_topic::places;
 use super::framing::Framing;
-use super::page::{Bounds, fill};
 use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
 use crate::callers::{Answer, Budget, Place};
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::{Asks, AtTopic};
 use crate::http::record::native;
+use crate::http::records::{Bounds, fill};
 use crate::http::state::{Answers, HttpState};
 use axum::extract::State;
 use axum::response::Response;

@@ -5,7 +5,7 @@ use crate::broker::Heartbeat;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::native::subscription;
+use crate::http::records::subscription;
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use axum::extract::State;

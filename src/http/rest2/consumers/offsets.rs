@@ -7,7 +7,7 @@ use crate::coordinator::Committer;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::Asks;
-use crate::http::native::{place_at, places, query_places};
+use crate::http::records::{place_at, places, query_places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::Operation;

@@ -5,7 +5,7 @@ use super::{AtInstance, as_v2};
 use crate::broker::SeekTo;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::native::{few, place_at, places};
+use crate::http::records::{few, place_at, places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::Operation;

@@ -4,7 +4,7 @@ use super::{AtInstance, answer, as_v2};
 use crate::coordinator::Subscription;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::native::subscription;
+use crate::http::records::subscription;
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use axum::extract::State;

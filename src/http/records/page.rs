@@ -5,7 +5,7 @@ use crate::broker::Fetched;
 use crate::callers::Answer;
 use crate::error::{Error, ErrorKind};
 use crate::http::inflate::{self, Unreadable};
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
 
 /// Where a page ends, whatever comes first.
@@ -100,6 +100,13 @@ pub(in crate::http) fn fill(
     Ok(end)
 }
 
+/// Between the elements of an array.
+pub(in crate::http) fn comma(to: &mut BytesMut, number: u64) {
+    if number > 0 {
+        to.put_u8(b',');
+    }
+}
+
 fn bytes_of(record: &RecordRef<'_>) -> usize {
     let headers = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
     record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + headers.sum::<usize>()
@@ -111,7 +118,6 @@ mod tests {
     use crate::broker::LogEnds;
     use crate::callers::Inflations;
     use crate::callers::{Budget, Purse};
-    use bytes::BufMut;
     use protocol::batch::{BatchBuilder, Compression, RecordBatch, stamped_head};
     use std::sync::Arc;
     use std::time::Duration;

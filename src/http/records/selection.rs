@@ -62,11 +62,11 @@ pub(in crate::http) fn few(count: usize) -> Result<(), Error> {
 /// Partitions as documents name them.
 pub(in crate::http) fn places(named: &[PlaceView]) -> Result<Vec<TopicPartition>, Error> {
     few(named.len())?;
-    named.iter().map(|place| at(&place.topic, place.partition)).collect()
+    named.iter().map(|place| place_at(&place.topic, place.partition)).collect()
 }
 
 /// A partition of a topic, both checked.
-pub(in crate::http) fn at(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
+pub(in crate::http) fn place_at(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
     Ok(TopicPartition::new(TopicName::new(topic)?, PartitionId(partition)))
 }
 
@@ -81,7 +81,7 @@ pub(in crate::http) fn query_places(text: &str) -> Result<Vec<TopicPartition>, E
                 let message = format!("partitions: {pair:?} is not topic:partition");
                 Error::new(ErrorKind::InvalidRequest, message)
             })?;
-            at(topic, partition)
+            place_at(topic, partition)
         })
         .collect()
 }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn partitions_of_a_query_are_read() {
         let read = query_places("orders:0,a.b-c:17").unwrap();
-        assert_eq!(read, [at("orders", 0).unwrap(), at("a.b-c", 17).unwrap()]);
+        assert_eq!(read, [place_at("orders", 0).unwrap(), place_at("a.b-c", 17).unwrap()]);
         assert_eq!(query_places("").unwrap(), []);
         for wrong in ["orders", "orders:", "orders:x", ":1", "orders:-1"] {
             assert!(query_places(wrong).is_err(), "{wrong}");

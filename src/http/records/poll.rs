@@ -1,12 +1,14 @@
-//! An answer with records of several topics, in any of their forms. A partition's records are put in as
+//! The answer to a poll: records of several topics, in any of their forms. A partition's records are put in as
 //! far as there is room; what is not in the answer is not delivered, and comes with the next one.
 
-use crate::broker::{Polled, PolledPartition};
+use super::page::{Bounds, End, comma, fill};
+use crate::broker::{Delivered, Poll, Polled, PolledPartition};
 use crate::callers::{Answer, Budget};
 use crate::error::Error;
 use crate::http::media::Media;
-use crate::http::native::{Bounds, End, comma, fill};
 use crate::http::record::{Form, native_of, v2};
+use crate::http::state::HttpState;
+use crate::http::who::Who;
 use bytes::BufMut;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -100,5 +102,23 @@ impl GroupPage {
             log_start_offset: found.tail.log_start,
         });
         Ok(end.next)
+    }
+}
+
+/// A member's next records; gives up waiting once the node is shutting down.
+pub(in crate::http) async fn next_of(
+    state: &HttpState,
+    who: &Who,
+    poll: Poll,
+    room: PageLimits,
+) -> Result<Delivered<GroupPage>, Error> {
+    let page = |polled: &Polled| {
+        who.check_polled(state, polled)?;
+        GroupPage::fill(polled, &room)
+    };
+    tokio::select! {
+        biased;
+        polled = state.broker.groups().poll(poll, page) => polled,
+        () = state.stopping.cancelled() => Err(HttpState::closing()),
     }
 }
