@@ -8,7 +8,8 @@ use crate::heartbeat::{Heartbeat, beat, wake};
 use crate::loss::Loss;
 use crate::pace::CatchUpPaces;
 use crate::proposal::{
-    Ordered, Payload, Proposal, ProposalProgress, Room, leading_term, propose, propose_sequence,
+    Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
+    propose_sequence,
 };
 use crate::quiescence::Quiescence;
 use crate::tally::Tally;
@@ -105,7 +106,7 @@ pub(crate) struct Inner {
     pub(crate) role: watch::Sender<Role>,
     pub(crate) broken: Mutex<Option<String>>,
     /// Bytes in flight, of all groups.
-    pub(crate) room: Room,
+    pub(crate) room: ProposalBudget,
     /// Who may append data: many, or one that knows the end.
     pub(crate) turns: Arc<RwLock<()>>,
     pub(crate) heartbeat: Heartbeat,

@@ -12,7 +12,7 @@ use crate::heartbeat::{self, Heartbeat};
 use crate::loss::Loss;
 use crate::offline::{found, take_over};
 use crate::pace::CatchUpPaces;
-use crate::proposal::Room;
+use crate::proposal::ProposalBudget;
 use crate::quiescence::{self, Quiescence};
 use crate::succession;
 use crate::supervisor::{START_AFTER, supervise};
@@ -90,7 +90,7 @@ struct Inner {
     options: NodeOptions,
     transport: Transport,
     registry: Arc<GroupRegistry>,
-    room: Room,
+    room: ProposalBudget,
     tally: Arc<Tally>,
     announcer: Arc<Announcer>,
     paces: Arc<CatchUpPaces>,
@@ -215,7 +215,7 @@ impl Node {
         let transport = Transport::start(limits, us, endpoint, handler)?;
         let node = Self {
             inner: Arc::new(Inner {
-                room: Room::new(options.proposal_bytes_max),
+                room: ProposalBudget::new(options.proposal_bytes_max),
                 paces: Arc::new(CatchUpPaces::new(options.catch_up_bytes_per_second)),
                 options,
                 transport,

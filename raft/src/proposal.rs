@@ -109,12 +109,12 @@ impl ProposalProgress {
 
 /// The bytes of proposals that openraft is not done with, over all groups of a node.
 #[derive(Debug, Clone)]
-pub(crate) struct Room {
+pub(crate) struct ProposalBudget {
     bytes: Arc<Semaphore>,
     bytes_max: u32,
 }
 
-impl Room {
+impl ProposalBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX);
         let permits = usize::try_from(bytes_max).expect("usize has at least 32 bits");

@@ -62,7 +62,7 @@ impl Due {
 
 /// What the table says of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum SessionAction {
     Expel,
     Revoke,
     /// To be looked at again then.
@@ -95,13 +95,13 @@ impl Sessions {
             roll.note(group, now);
             for (id, member) in group.members() {
                 match roll.fate(id, member, now) {
-                    Fate::Expel => due.commands.push(expire(name, member, now_ms)),
-                    Fate::Revoke => due.commands.push(Command::Revoke {
+                    SessionAction::Expel => due.commands.push(expire(name, member, now_ms)),
+                    SessionAction::Revoke => due.commands.push(Command::Revoke {
                         group: name.clone(),
                         member: id.clone(),
                         generation: roll.generation,
                     }),
-                    Fate::Stay(until) => due.look_at(until),
+                    SessionAction::Stay(until) => due.look_at(until),
                 }
             }
         }
@@ -129,23 +129,23 @@ impl GroupSessions {
         }
     }
 
-    fn fate(&self, id: &MemberId, member: &Member, now: Instant) -> Fate {
+    fn fate(&self, id: &MemberId, member: &Member, now: Instant) -> SessionAction {
         let spec = member.spec();
         let heard = self.members.get(id).map_or(now, |heard| heard.at);
         let silent = heard + milliseconds(spec.session_timeout_ms);
         if now >= silent {
-            return Fate::Expel;
+            return SessionAction::Expel;
         }
         if !member.has_to_release() {
-            return Fate::Stay(silent);
+            return SessionAction::Stay(silent);
         }
         let late = self.generation_seen + milliseconds(spec.rebalance_timeout_ms);
         if now < late {
-            return Fate::Stay(silent.min(late));
+            return SessionAction::Stay(silent.min(late));
         }
         match spec.delivery {
-            Delivery::Client => Fate::Expel,
-            Delivery::Server => Fate::Revoke,
+            Delivery::Client => SessionAction::Expel,
+            Delivery::Server => SessionAction::Revoke,
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct AtGroup(pub(super) GroupName);
 pub(super) struct AtMember(pub(super) GroupName, pub(super) MemberId);
 
 /// A query string; names that it does not have are refused where its type says so.
-pub(super) struct Asks<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
 /// Any parameters of the path.
 pub(super) struct Named(RawPathParams);
@@ -96,7 +96,7 @@ impl<S: Send + Sync> FromRequestParts<S> for AtMember {
     }
 }
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Asks<T> {
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
         let Query(value) = Query::try_from_uri(&parts.uri).map_err(|rejection| {

@@ -19,11 +19,11 @@ const SHORT_BYTES: u16 = 16 * 1024;
 const SHORT_TIME: Duration = Duration::from_secs(1);
 
 /// Knows whether a request's body was read.
-pub(super) struct Left(Option<Arc<Mutex<Fate>>>);
+pub(super) struct Left(Option<Arc<Mutex<BodyState>>>);
 
 /// What became of a body.
 #[derive(Default)]
-enum Fate {
+enum BodyState {
     #[default]
     Reading,
     Read,
@@ -33,7 +33,7 @@ enum Fate {
 
 struct Watched {
     body: Body,
-    fate: Arc<Mutex<Fate>>,
+    fate: Arc<Mutex<BodyState>>,
 }
 
 impl Left {
@@ -51,7 +51,7 @@ impl Left {
     /// Passes over the rest of the body, or says in the answer that the connection ends with it.
     pub(super) async fn tell(&self, response: &mut Response) {
         let Some(fate) = &self.0 else { return };
-        let Fate::Dropped(rest) = std::mem::take(&mut *fate.lock()) else { return };
+        let BodyState::Dropped(rest) = std::mem::take(&mut *fate.lock()) else { return };
         let is_short =
             rest.size_hint().upper().is_some_and(|bytes| bytes <= u64::from(SHORT_BYTES));
         let passed_over = async {
@@ -76,7 +76,7 @@ impl HttpBody for Watched {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if matches!(polled, Poll::Ready(None)) || self.body.is_end_stream() {
-            *self.fate.lock() = Fate::Read;
+            *self.fate.lock() = BodyState::Read;
         }
         polled
     }
@@ -93,8 +93,8 @@ impl HttpBody for Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         let mut fate = self.fate.lock();
-        if matches!(*fate, Fate::Reading) && !self.body.is_end_stream() {
-            *fate = Fate::Dropped(std::mem::take(&mut self.body));
+        if matches!(*fate, BodyState::Reading) && !self.body.is_end_stream() {
+            *fate = BodyState::Dropped(std::mem::take(&mut self.body));
         }
     }
 }

@@ -18,7 +18,7 @@ mod disk;
 
 pub(crate) use disk::ReservedDisk;
 
-use crate::disk::{Disk, Room};
+use crate::disk::{Disk, FileSystemSize};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -230,7 +230,7 @@ impl Space {
     }
 
     fn look(&self) -> io::Result<DiskSpace> {
-        let Room { total, free } = self.disk.room(&self.dir)?;
+        let FileSystemSize { total, free } = self.disk.room(&self.dir)?;
         let mut now = self.lock();
         now.written = 0;
         let state = self.limits.state(now.space.state, free);

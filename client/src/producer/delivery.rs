@@ -50,10 +50,10 @@ impl From<Error> for SendError {
 /// The base offset of a batch, once it is known.
 pub(super) type Outcome = Result<u64, SendError>;
 /// The future of a batch, shared by its records.
-pub(super) type Fate = Shared<oneshot::Receiver<Outcome>>;
+pub(super) type OutcomeFuture = Shared<oneshot::Receiver<Outcome>>;
 
 /// A batch's fate, and the way to seal it.
-pub(super) fn fate() -> (oneshot::Sender<Outcome>, Fate) {
+pub(super) fn fate() -> (oneshot::Sender<Outcome>, OutcomeFuture) {
     let (tell, told) = oneshot::channel();
     (tell, told.shared())
 }
@@ -62,7 +62,7 @@ pub(super) fn fate() -> (oneshot::Sender<Outcome>, Fate) {
 /// nothing for the record.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    pub(super) fate: Fate,
+    pub(super) fate: OutcomeFuture,
     pub(super) partition: PartitionId,
     /// Its place in its batch.
     pub(super) place: u32,

@@ -9,7 +9,7 @@
 //!
 //! While the lane has no room batches grow, so that a slow cluster gets fewer and larger requests.
 
-use super::delivery::{Delivery, Fate, Outcome, fate};
+use super::delivery::{Delivery, Outcome, OutcomeFuture, fate};
 use super::record::NewRecord;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::PartitionId;
@@ -61,7 +61,7 @@ struct Gathered {
     flushed: bool,
     next_number: u64,
     /// Of every batch that is not told yet.
-    fates: BTreeMap<u64, Fate>,
+    fates: BTreeMap<u64, OutcomeFuture>,
 }
 
 impl Queue {
@@ -164,7 +164,7 @@ impl Queue {
     }
 
     /// Lets nothing linger; gives the fates of everything that is not told yet.
-    pub(super) fn flush(&self) -> Vec<Fate> {
+    pub(super) fn flush(&self) -> Vec<OutcomeFuture> {
         let mut gathered = self.gathered();
         gathered.flushed = gathered.open.is_some();
         let fates = gathered.fates.values().cloned().collect();

@@ -31,7 +31,7 @@ const MARKER: u8 = 5;
 const ANSWER_PATIENCE: Duration = Duration::from_secs(20);
 
 /// What he says, in words, and how.
-type Said = (&'static str, Lane, u8, Bytes);
+type ForgedRequest = (&'static str, Lane, u8, Bytes);
 
 pub(super) async fn speaks(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
@@ -89,7 +89,7 @@ async fn connect(cluster: &Cluster, node: u8, lane: Lane) -> Result<Probe, Troub
     Probe::greet(&address, lane, &hello, &secret).await?.map_err(refused)
 }
 
-fn said(term: u64) -> [Said; 5] {
+fn said(term: u64) -> [ForgedRequest; 5] {
     [
         ("a vote", Lane::Control, VOTE, vote(term)),
         ("a vote of the last term", Lane::Control, VOTE, vote(u64::MAX)),

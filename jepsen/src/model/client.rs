@@ -15,7 +15,7 @@ use crate::history::{
 
 /// How an operation will end.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum PlannedOutcome {
     /// It takes effect, and its answer arrives.
     Ok,
     /// It does not, and says so.
@@ -40,7 +40,7 @@ pub(super) enum Effect {
 pub(super) struct Busy {
     pub(super) intent: Operation,
     pub(super) detail: Detail,
-    pub(super) fate: Fate,
+    pub(super) fate: PlannedOutcome,
     pub(super) node: usize,
     pub(super) effect: Effect,
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::client::{Busy, Client, Effect, Fate};
+use super::client::{Busy, Client, Effect, PlannedOutcome};
 use super::cluster::Cluster;
 use super::shape::{Shape, Workload};
 use crate::history::{
@@ -142,10 +142,10 @@ impl Run<'_> {
     fn begin(&mut self, client: &mut Client) {
         let (intent, mut detail) = client.intent(&self.shape, &mut self.value, &mut self.rng);
         let fate = match self.rng.random_range(0..100) {
-            0..94 => Fate::Ok,
-            94..97 => Fate::Fail,
-            97 | 98 => Fate::Lost,
-            _ => Fate::Late,
+            0..94 => PlannedOutcome::Ok,
+            94..97 => PlannedOutcome::Fail,
+            97 | 98 => PlannedOutcome::Lost,
+            _ => PlannedOutcome::Late,
         };
         let node = self.rng.random_range(0..NODES);
         detail.node = Some(node_name(node));
@@ -160,7 +160,7 @@ impl Run<'_> {
             Micro::Send(key, _) => self.blocked.get(key).is_some_and(|until| *until > self.time),
             Micro::Poll(_) => false,
         });
-        let acts = matches!(busy.fate, Fate::Ok | Fate::Lost);
+        let acts = matches!(busy.fate, PlannedOutcome::Ok | PlannedOutcome::Lost);
         if acts && matches!(busy.effect, Effect::Pending) {
             if !held_up {
                 busy.effect = match self.effect(client, &busy) {
@@ -174,25 +174,26 @@ impl Run<'_> {
         let process = Process::Client(client.process);
         let effect = std::mem::replace(&mut busy.effect, Effect::Pending);
         match (busy.fate, effect) {
-            (Fate::Ok, Effect::Taken(operation, detail)) => {
+            (PlannedOutcome::Ok, Effect::Taken(operation, detail)) => {
                 self.heard(client, &operation, &detail);
                 let detail = Detail { node: Some(node_name(busy.node)), ..*detail };
                 self.emit(process, Kind::Ok, operation, detail);
             }
-            (Fate::Ok | Fate::Fail, _) => {
+            (PlannedOutcome::Ok | PlannedOutcome::Fail, _) => {
                 let error = Some("refused".to_owned());
                 self.emit(process, Kind::Fail, busy.intent, Detail { error, ..busy.detail });
-                if matches!(self.shape.workload, Workload::Group) && busy.fate == Fate::Ok {
+                if matches!(self.shape.workload, Workload::Group) && busy.fate == PlannedOutcome::Ok
+                {
                     // A member that is told so is none any more.
                     self.retire(client);
                 }
             }
-            (Fate::Lost | Fate::Late, _) => {
+            (PlannedOutcome::Lost | PlannedOutcome::Late, _) => {
                 let error = Some("timed out".to_owned());
                 let detail = Detail { error, ..busy.detail.clone() };
                 self.emit(process, Kind::Info, busy.intent.clone(), detail);
                 let gone = self.retire(client);
-                if busy.fate == Fate::Late {
+                if busy.fate == PlannedOutcome::Late {
                     self.late.push((gone, busy));
                 }
             }

@@ -27,7 +27,7 @@ pub(super) type Answer = Result<Bytes, CallError>;
 
 /// A request that is to be sent.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct OutboundRequest {
     pub(super) kind: u8,
     pub(super) group: GroupId,
     pub(super) body: Vec<Bytes>,
@@ -71,7 +71,7 @@ enum Prospect {
 
 #[derive(Debug)]
 struct Waiting {
-    ask: Ask,
+    ask: OutboundRequest,
     deadline: Instant,
     answer: oneshot::Sender<Answer>,
 }
@@ -108,7 +108,7 @@ impl Calls {
     /// Puts a call into the queue, or says at once why it will not be sent.
     pub(super) fn enqueue(
         self: &Arc<Self>,
-        ask: Ask,
+        ask: OutboundRequest,
         deadline: Instant,
     ) -> Result<Ticket, CallError> {
         let body_bytes = body_bytes(&ask.body);
@@ -173,7 +173,7 @@ impl Calls {
                 break;
             }
             let Some((correlation, waiting)) = state.pop() else { break };
-            let Ask { kind, group, body } = waiting.ask;
+            let OutboundRequest { kind, group, body } = waiting.ask;
             frame.push(&Message { class: Class::Request, kind, group, correlation, body });
             state.written.insert(correlation, waiting.answer);
             state.owed_since.get_or_insert(now);
@@ -344,7 +344,7 @@ mod tests {
     const TWO: NodeId = NodeId(2);
 
     fn asked(calls: &Arc<Calls>) -> Ticket {
-        let ask = Ask { kind: 1, group: GroupId::ZERO, body: Vec::new() };
+        let ask = OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new() };
         calls.enqueue(ask, Instant::now() + Duration::from_mins(1)).unwrap()
     }
 

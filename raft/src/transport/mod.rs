@@ -70,7 +70,7 @@ pub use secret::ClusterSecret;
 pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
 
 use bytes::Bytes;
-use calls::Ask;
+use calls::OutboundRequest;
 use listener::Listener;
 use local::Local;
 use peer::Peers;
@@ -243,7 +243,8 @@ impl Transport {
             return Err(CallError::NotSent { to, why: "its address is unknown".into() });
         };
         let lane = lane.stand_in().filter(|_| !peer.is_connected(lane)).unwrap_or(lane);
-        let ticket = peer.calls.of(lane).enqueue(Ask { kind, group, body }, deadline)?;
+        let ticket =
+            peer.calls.of(lane).enqueue(OutboundRequest { kind, group, body }, deadline)?;
         ticket.wait(deadline).await
     }
 

@@ -1,7 +1,7 @@
 //! Which replicas move so that no broker has much more than others: a pure function of where they are and of how large
 //! their logs are.
 
-use super::room::Room;
+use super::room::PlacementCapacity;
 use crate::metadata::placement::Candidate;
 use crate::metadata::{Image, NewPlacement};
 use raft::{GroupId, NodeId};
@@ -40,7 +40,7 @@ struct Shift {
 /// The groups that are to be elsewhere. `sizes` are the bytes of their logs.
 pub(super) fn balance(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     sizes: &BTreeMap<GroupId, u64>,
 ) -> Vec<NewPlacement> {
     let mut brokers = room.sites(image, None);
@@ -201,19 +201,19 @@ mod tests {
 
     #[test]
     fn a_new_broker_gets_its_part_and_then_nothing_moves() {
-        let (image, room) = (image(&[None; 4], 12), Room::of(&[1, 2, 3, 4]));
+        let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let plan = balance(&image, &room, &BTreeMap::new());
         assert_eq!(counts(&image, &plan), [9; 4]);
         assert!(plan.len() <= 9, "no replica moves for nothing: {plan:?}");
         let leads = |moved: &&NewPlacement| moved.replicas[0] == NodeId(4);
         assert_eq!(plan.iter().filter(leads).count(), 3, "{plan:?}");
-        let room = Room::of(&[1, 2, 3]);
+        let room = PlacementCapacity::of(&[1, 2, 3]);
         assert_eq!(balance(&image, &room, &BTreeMap::new()), []);
     }
 
     #[test]
     fn large_logs_count_more_than_many_small_ones() {
-        let (image, room) = (image(&[None; 4], 12), Room::of(&[1, 2, 3, 4]));
+        let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let sizes = BTreeMap::from([(GroupId::new(1), 10 << 30), (GroupId::new(2), 10 << 30)]);
         let plan = balance(&image, &room, &sizes);
         let to_new = |group| {
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn replicas_stay_on_as_many_racks() {
         let racks = [Some("a"), Some("b"), Some("c"), Some("c")];
-        let (image, room) = (image(&racks, 12), Room::of(&[1, 2, 3, 4]));
+        let (image, room) = (image(&racks, 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let plan = balance(&image, &room, &BTreeMap::new());
         assert_eq!(counts(&image, &plan), [12, 12, 6, 6]);
     }

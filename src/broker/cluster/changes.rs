@@ -4,7 +4,7 @@
 use super::calls::{Change, Changed, Register, Settle};
 use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
-use super::room::Room;
+use super::room::PlacementCapacity;
 use super::{Cluster, capacity, relocation, summary};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::config::{Config, ConfigError, check_live};
@@ -372,7 +372,7 @@ fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), Error> {
 
 fn plan_create(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     defaults: &Config,
     new: &NewTopic,
 ) -> Result<Plan, Error> {
@@ -419,7 +419,12 @@ fn plan_create(
     Ok(Plan::Propose { command, created: Some(created) })
 }
 
-fn plan_growth(image: &Image, room: &Room, name: &TopicName, wanted: u32) -> Result<Plan, Error> {
+fn plan_growth(
+    image: &Image,
+    room: &PlacementCapacity,
+    name: &TopicName,
+    wanted: u32,
+) -> Result<Plan, Error> {
     let topic = image.topic(name)?;
     check_partitions(name, wanted)?;
     let have = topic.partition_count();

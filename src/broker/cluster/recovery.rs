@@ -5,7 +5,7 @@
 
 use super::Cluster;
 use super::calls::{Change, GetEnds, ReplicaEnd};
-use super::room::Room;
+use super::room::PlacementCapacity;
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};
@@ -163,7 +163,7 @@ fn end_of(group: &Group) -> ReplicaEnd {
 
 fn plan(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     lost: &[NodeId],
     (broken, ends): (&[&Placement], &Ends),
 ) -> Recovery {
@@ -239,7 +239,7 @@ mod tests {
         let broken: Vec<&Placement> = topic.partitions.iter().collect();
         let of_first = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
         let ends = Ends::from([(GroupId::new(1), of_first)]);
-        let room = Room::of(&[4, 5]);
+        let room = PlacementCapacity::of(&[4, 5]);
         let Recovery { survivors, view } =
             plan(&image, &room, &nodes(&[1, 2, 3]), (&broken, &ends));
         assert_eq!(survivors, [NewPlacement { group: GroupId::new(1), replicas: nodes(&[5]) }]);

@@ -2,7 +2,7 @@
 //! says what would happen. A pure function of the metadata and of which brokers answer.
 
 use super::request::{REPLICATION_FACTORS, count};
-use super::room::Room;
+use super::room::PlacementCapacity;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};
 use crate::metadata::{BrokerState, Image, MoveCause, NewPlacement, Placement};
@@ -69,7 +69,7 @@ impl MoveRequest {
 /// Where the replicas are to be, as of an image; only of groups for which that is new.
 pub(super) fn plan(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     request: &MoveRequest,
 ) -> Result<Vec<NewPlacement>, Error> {
     let mut plan = match request {
@@ -113,7 +113,11 @@ fn invalid<T>(message: String) -> Result<T, Error> {
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
-fn explicit(image: &Image, room: &Room, wanted: &PartitionMove) -> Result<NewPlacement, Error> {
+fn explicit(
+    image: &Image,
+    room: &PlacementCapacity,
+    wanted: &PartitionMove,
+) -> Result<NewPlacement, Error> {
     let PartitionMove { topic, partition, replicas } = wanted;
     let (_, placed) = image.partition(topic, *partition)?;
     let name = format!("{topic}-{partition}");
@@ -128,7 +132,7 @@ fn explicit(image: &Image, room: &Room, wanted: &PartitionMove) -> Result<NewPla
 }
 
 /// Refuses brokers that cannot take a replica now.
-fn check_room(image: &Image, room: &Room, wanted: &NewPlacement) -> Result<(), Error> {
+fn check_room(image: &Image, room: &PlacementCapacity, wanted: &NewPlacement) -> Result<(), Error> {
     let name = image.name_of(wanted.group);
     for node in &wanted.replicas {
         check_exists(image, *node)
@@ -150,7 +154,7 @@ fn check_factor(name: &str, factor: usize) -> Result<(), Error> {
 
 fn resize(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     name: &TopicName,
     factor: u32,
 ) -> Result<Vec<NewPlacement>, Error> {
@@ -202,7 +206,7 @@ fn call_off(
 /// Another broker for each replica on `away`. A repair leaves out what has no other place.
 fn empty(
     image: &Image,
-    room: &Room,
+    room: &PlacementCapacity,
     (away, to): (&[NodeId], Option<NodeId>),
     cause: MoveCause,
 ) -> Result<Vec<NewPlacement>, Error> {
@@ -251,7 +255,7 @@ fn empty(
 
 fn next(
     sites: &mut [Candidate],
-    room: &Room,
+    room: &PlacementCapacity,
     replicas: &[NodeId],
     away: &[NodeId],
 ) -> Option<NodeId> {
@@ -260,7 +264,12 @@ fn next(
 
 /// The error of a plan for which no broker is left. A broker that does not answer may do so soon, and be the one: right after a
 /// start none has answered yet.
-fn too_few((name, factor): (&str, usize), room: &Room, image: &Image, away: &[NodeId]) -> Error {
+fn too_few(
+    (name, factor): (&str, usize),
+    room: &PlacementCapacity,
+    image: &Image,
+    away: &[NodeId],
+) -> Error {
     let may_return = image.brokers().any(|broker| {
         let is_wanted = image.state_of(broker.id) == BrokerState::Active;
         is_wanted && !room.is_live(broker.id) && !away.contains(&broker.id)
@@ -320,7 +329,7 @@ mod tests {
     #[test]
     fn a_broker_is_emptied_to_the_others_evenly_and_in_place() {
         let image = image(5);
-        let room = Room::of(&[1, 2, 4, 5]);
+        let room = PlacementCapacity::of(&[1, 2, 4, 5]);
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Repair };
         let plan = plan(&image, &room, &request).unwrap();
@@ -340,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_broker_that_does_not_exist_is_refused_by_name() {
-        let (image, room) = (image(3), Room::of(&[1, 2, 3]));
+        let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
         let away = |from, to| MoveRequest::Away {
             brokers: nodes(&[from]),
             to: Some(NodeId(to)),
@@ -360,7 +369,7 @@ mod tests {
 
     #[test]
     fn a_broker_stays_whose_replicas_have_no_other_place() {
-        let (image, room) = (image(3), Room::of(&[1, 2, 3]));
+        let (image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
         let request =
             MoveRequest::Away { brokers: nodes(&[3]), to: None, cause: MoveCause::Decommission };
         let error = plan(&image, &room, &request).unwrap_err();
@@ -373,9 +382,9 @@ mod tests {
 
     #[test]
     fn a_topic_gets_more_replicas_or_fewer() {
-        let (image, room) = (image(5), Room::of(&[1, 2, 4, 5]));
+        let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 4, 5]));
         let to = |factor| MoveRequest::ReplicationFactor { topic: topic(), factor };
-        let nobody_answers_yet = plan(&image, &Room::of(&[1]), &to(5)).unwrap_err();
+        let nobody_answers_yet = plan(&image, &PlacementCapacity::of(&[1]), &to(5)).unwrap_err();
         assert_eq!(nobody_answers_yet.kind, ErrorKind::BrokerUnavailable);
         let fewer = replicas(&plan(&image, &room, &to(1)).unwrap());
         assert_eq!(fewer[..3], [nodes(&[1]), nodes(&[2]), nodes(&[1])], "3 does not answer");
@@ -384,13 +393,14 @@ mod tests {
             plan(&image, &room, &to(2)).unwrap_err().kind,
             ErrorKind::InvalidReplicationFactor
         );
-        let more = replicas(&plan(&image, &Room::of(&[1, 2, 3, 4, 5]), &to(5)).unwrap());
+        let more =
+            replicas(&plan(&image, &PlacementCapacity::of(&[1, 2, 3, 4, 5]), &to(5)).unwrap());
         assert!(more.iter().all(|replicas| replicas.len() == 5));
     }
 
     #[test]
     fn a_partition_goes_where_it_is_told_if_it_can() {
-        let (image, room) = (image(5), Room::of(&[1, 2, 3, 4]));
+        let (image, room) = (image(5), PlacementCapacity::of(&[1, 2, 3, 4]));
         let to = |replicas: &[u64]| {
             let (topic, partition) = (topic(), PartitionId(0));
             let moves = vec![PartitionMove { topic, partition, replicas: nodes(replicas) }];
@@ -410,7 +420,7 @@ mod tests {
 
     #[test]
     fn only_what_moves_is_called_off() {
-        let (mut image, room) = (image(4), Room::of(&[1, 2, 3, 4]));
+        let (mut image, room) = (image(4), PlacementCapacity::of(&[1, 2, 3, 4]));
         let of = |partition| MoveRequest::CallOff(vec![(topic(), PartitionId(partition))]);
         assert_eq!(plan(&image, &room, &of(0)).unwrap_err().kind, ErrorKind::NotFound);
         let group = image.topic(&topic()).unwrap().partitions[0].group;

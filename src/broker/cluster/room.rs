@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// The brokers that new replicas can be placed on, as of one moment.
 #[derive(Debug, Clone)]
-pub(super) struct Room {
+pub(super) struct PlacementCapacity {
     /// The brokers that answer, and that are to get replicas.
     live: Vec<NodeId>,
     /// The nodes that belong to the cluster and have not registered yet.
@@ -23,9 +23,9 @@ pub(super) struct Room {
 
 impl Cluster {
     /// The room there is now.
-    pub(super) fn room(&self, image: &Image) -> Room {
+    pub(super) fn room(&self, image: &Image) -> PlacementCapacity {
         let brokers = || image.brokers().map(|broker| broker.id);
-        Room {
+        PlacementCapacity {
             live: brokers()
                 .filter(|broker| {
                     self.is_alive(*broker) && image.state_of(*broker) == BrokerState::Active
@@ -38,7 +38,7 @@ impl Cluster {
     }
 }
 
-impl Room {
+impl PlacementCapacity {
     /// How many brokers the cluster has: those that have registered, and those that will.
     pub(super) fn brokers(&self, image: &Image) -> usize {
         image.brokers().count() + self.absent.len()
@@ -148,7 +148,7 @@ impl Room {
 }
 
 #[cfg(test)]
-impl Room {
+impl PlacementCapacity {
     /// Room on these brokers.
     pub(super) fn of(live: &[u64]) -> Self {
         let live = live.iter().copied().map(NodeId).collect();
@@ -160,8 +160,8 @@ impl Room {
 mod tests {
     use super::*;
 
-    fn room(live: &[u64], replicas_max: usize) -> Room {
-        Room { replicas_max, ..Room::of(live) }
+    fn room(live: &[u64], replicas_max: usize) -> PlacementCapacity {
+        PlacementCapacity { replicas_max, ..PlacementCapacity::of(live) }
     }
 
     #[test]
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_broker_whose_disk_is_full_gets_no_replica_that_another_can_have() {
-        let room = Room { full: vec![NodeId(2)], ..room(&[1, 2, 3, 4], 100) };
+        let room = PlacementCapacity { full: vec![NodeId(2)], ..room(&[1, 2, 3, 4], 100) };
         let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 3).unwrap();
         assert!(placed.iter().flatten().all(|node| *node != NodeId(2)));
         let placed = room.place(&Image::with_brokers(4), ("topic t", None), 12, 4).unwrap();
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_broker_that_has_not_registered_yet_is_waited_for() {
-        let room = Room { absent: vec![NodeId(3)], ..room(&[1, 2], 100) };
+        let room = PlacementCapacity { absent: vec![NodeId(3)], ..room(&[1, 2], 100) };
         assert_eq!(room.brokers(&Image::with_brokers(2)), 3);
         let error = room.place(&Image::with_brokers(2), ("topic t", None), 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);

@@ -33,7 +33,7 @@ type IsBroken = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// What became of an answer.
 #[derive(Clone)]
-enum Fate {
+enum ReceiptState {
     Underway,
     Written(IsBroken),
     Received,
@@ -48,7 +48,7 @@ type Whose = (GroupName, MemberId);
 struct Answer {
     /// The delivery that is in it.
     number: u64,
-    fate: watch::Receiver<Fate>,
+    fate: watch::Receiver<ReceiptState>,
 }
 
 /// The last answers of this node.
@@ -66,32 +66,32 @@ struct Generations {
 #[derive(Debug, Clone)]
 pub struct Receipt(Arc<Teller>);
 
-struct Teller(watch::Sender<Fate>);
+struct Teller(watch::Sender<ReceiptState>);
 
 impl Receipt {
     /// The whole answer was written to its connection; `is_broken` looks at that one when it matters.
     pub fn written(&self, is_broken: impl Fn() -> bool + Send + Sync + 'static) {
-        self.0.0.send_replace(Fate::Written(Arc::new(is_broken)));
+        self.0.0.send_replace(ReceiptState::Written(Arc::new(is_broken)));
     }
 
     /// The caller has all of it.
     pub fn received(&self) {
-        self.0.0.send_replace(Fate::Received);
+        self.0.0.send_replace(ReceiptState::Received);
     }
 
     /// The caller did not take all of it.
     pub fn lost(&self) {
-        self.0.0.send_replace(Fate::Lost);
+        self.0.0.send_replace(ReceiptState::Lost);
     }
 }
 
 impl fmt::Debug for Teller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fate = match *self.0.borrow() {
-            Fate::Underway => "underway",
-            Fate::Written(_) => "written",
-            Fate::Received => "received",
-            Fate::Lost => "lost",
+            ReceiptState::Underway => "underway",
+            ReceiptState::Written(_) => "written",
+            ReceiptState::Received => "received",
+            ReceiptState::Lost => "lost",
         };
         f.write_str(fate)
     }
@@ -100,9 +100,9 @@ impl fmt::Debug for Teller {
 impl Drop for Teller {
     fn drop(&mut self) {
         self.0.send_if_modified(|fate| {
-            let is_underway = matches!(fate, Fate::Underway);
+            let is_underway = matches!(fate, ReceiptState::Underway);
             if is_underway {
-                *fate = Fate::Lost;
+                *fate = ReceiptState::Lost;
             }
             is_underway
         });
@@ -112,13 +112,13 @@ impl Drop for Teller {
 impl Answer {
     /// Whether the caller has it, as far as can be known.
     async fn arrived(mut self) -> bool {
-        let settled = self.fate.wait_for(|fate| !matches!(fate, Fate::Underway));
+        let settled = self.fate.wait_for(|fate| !matches!(fate, ReceiptState::Underway));
         // Out of patience, or the one who tells is gone: it is lost either way.
         let Ok(Ok(fate)) = timeout(UNDERWAY_PATIENCE, settled).await else { return false };
         match &*fate {
-            Fate::Received => true,
-            Fate::Written(is_broken) => !is_broken(),
-            Fate::Underway | Fate::Lost => false,
+            ReceiptState::Received => true,
+            ReceiptState::Written(is_broken) => !is_broken(),
+            ReceiptState::Underway | ReceiptState::Lost => false,
         }
     }
 }
@@ -126,7 +126,7 @@ impl Answer {
 impl Receipts {
     /// An answer with a delivery is about to be written.
     pub(super) fn issue(&self, group: &GroupName, member: &MemberId, number: u64) -> Receipt {
-        let (teller, fate) = watch::channel(Fate::Underway);
+        let (teller, fate) = watch::channel(ReceiptState::Underway);
         let mut known = self.0.lock();
         if known.young.len() >= ANSWERS_MAX / 2 {
             known.old = std::mem::take(&mut known.young);

@@ -3,7 +3,7 @@
 
 use super::fetcher::Fetcher;
 use super::options::Path;
-use super::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX, Shelf, Sum};
+use super::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest, Sum};
 use super::record::{self, Tally};
 use super::recorder::Recorder;
 use super::schedule::Schedule;
@@ -45,7 +45,7 @@ pub(super) struct Scan {
     pub(super) path: Path,
     pub(super) schedule: Schedule,
     /// What each partition holds.
-    pub(super) shelves: Arc<[Shelf]>,
+    pub(super) shelves: Arc<[PartitionDigest]>,
     pub(super) recorder: Arc<Recorder>,
 }
 
@@ -123,7 +123,8 @@ impl Scan {
             let held = self.shelves.get(usize::try_from(partition).ok()?)?;
             (held.end > 0).then_some((partition, *held))
         };
-        let shelves: Vec<(u32, Shelf)> = self.partitions.iter().filter_map(held).collect();
+        let shelves: Vec<(u32, PartitionDigest)> =
+            self.partitions.iter().filter_map(held).collect();
         let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX).like_writers(self.path);
         for &(partition, held) in shelves.iter().cycle() {
             if Instant::now() >= self.schedule.until {
@@ -136,7 +137,7 @@ impl Scan {
 
     async fn partition(
         &self,
-        (partition, held): (u32, Shelf),
+        (partition, held): (u32, PartitionDigest),
         fetcher: &mut Fetcher<'_>,
         scanned: &mut Scanned,
     ) -> Result<(), Failure> {

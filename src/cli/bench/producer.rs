@@ -65,7 +65,7 @@ pub(super) struct Producer {
 }
 
 /// What became of a request.
-pub(super) enum Fate {
+pub(super) enum RequestOutcome {
     /// It is done.
     Acknowledged,
     /// Whether the records were appended is not known.
@@ -150,17 +150,17 @@ impl Producer {
                     connections.extend(connection.map(|kept| (broker.to_owned(), kept)));
                     fate.map_err(|why| refused(broker, &why))?
                 }
-                Ok(Err(_)) | Err(_) => Fate::Unknown,
+                Ok(Err(_)) | Err(_) => RequestOutcome::Unknown,
             };
             match fate {
-                Fate::Acknowledged => {
+                RequestOutcome::Acknowledged => {
                     self.ledger.acknowledged(request.tally, &request.numbers);
                     let tally = request.tally;
                     self.recorder.request(due.elapsed(), tally.records, tally.bytes);
                     return Ok(());
                 }
-                Fate::Unknown => return self.ledger.unknown(&request.numbers),
-                Fate::Refused => {
+                RequestOutcome::Unknown => return self.ledger.unknown(&request.numbers),
+                RequestOutcome::Refused => {
                     self.recorder.refusal();
                     sleep(TURNED_AWAY).await;
                     if self.path == Path::Kafka {
@@ -181,7 +181,7 @@ impl Producer {
         &self,
         connection: Connection,
         request: &[u8],
-    ) -> io::Result<(Result<Fate, String>, Option<Connection>)> {
+    ) -> io::Result<(Result<RequestOutcome, String>, Option<Connection>)> {
         if self.path == Path::Kafka {
             let (answer, connection) = kafka::send(connection, request).await?;
             return Ok((judge_partition(&answer), Some(connection)));
@@ -197,10 +197,10 @@ impl Producer {
 }
 
 /// By the table above; the error of what cannot succeed.
-pub(super) fn judge(answer: &Answer) -> Result<Fate, String> {
+pub(super) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
     match answer.status {
-        200 | 202 => return Ok(Fate::Acknowledged),
-        207 => return Ok(Fate::Unknown),
+        200 | 202 => return Ok(RequestOutcome::Acknowledged),
+        207 => return Ok(RequestOutcome::Unknown),
         _ => {}
     }
     let status = answer.status;
@@ -209,18 +209,22 @@ pub(super) fn judge(answer: &Answer) -> Result<Fate, String> {
         format!("HTTP {status}: {error}: {start:?}")
     })?;
     match (error.outcome, error.retriable) {
-        (Some(WriteOutcome::Unknown), _) => Ok(Fate::Unknown),
-        (_, true) => Ok(Fate::Refused),
+        (Some(WriteOutcome::Unknown), _) => Ok(RequestOutcome::Unknown),
+        (_, true) => Ok(RequestOutcome::Refused),
         (_, false) => Err(format!("HTTP {status}: {}", error.message)),
     }
 }
 
 /// The same of an answer by Kafka's protocol.
-fn judge_partition(answer: &PartitionProduceResponse) -> Result<Fate, String> {
+fn judge_partition(answer: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
     match ErrorCode(answer.error_code) {
-        ErrorCode::NONE => Ok(Fate::Acknowledged),
-        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => Ok(Fate::Unknown),
-        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS => Ok(Fate::Refused),
+        ErrorCode::NONE => Ok(RequestOutcome::Acknowledged),
+        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => {
+            Ok(RequestOutcome::Unknown)
+        }
+        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS => {
+            Ok(RequestOutcome::Refused)
+        }
         error => {
             let message = answer.error_message.as_deref().unwrap_or_default();
             Err(format!("{}: {message}", error.name().unwrap_or("an unknown error")))

@@ -28,7 +28,7 @@ const CRC: std::ops::Range<usize> = 17..21;
 
 /// What a partition held, as it was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Shelf {
+pub(super) struct PartitionDigest {
     /// The offset after its last record.
     pub(super) end: u64,
     /// Over all batches below the end.
@@ -52,7 +52,7 @@ pub(super) enum Item<'a> {
 pub(super) struct Readback {
     pub(super) consumed: Consumed,
     /// What was read of each partition.
-    pub(super) shelves: Vec<Shelf>,
+    pub(super) shelves: Vec<PartitionDigest>,
 }
 
 impl Sum {
@@ -76,7 +76,7 @@ pub(super) async fn read(
     let reads = (0..partitions).map(|partition| partition_of(target, partition, unknown, &records));
     let mut reads = pin!(futures::stream::iter(reads).buffered(AT_ONCE).try_collect());
     let mut tell = interval_at(began + TELL_EVERY, TELL_EVERY);
-    let shelves: Vec<(Consumed, Shelf)> = loop {
+    let shelves: Vec<(Consumed, PartitionDigest)> = loop {
         tokio::select! {
             shelves = &mut reads => break shelves?,
             now = tell.tick() => {
@@ -98,7 +98,7 @@ async fn partition_of(
     partition: u32,
     unknown: &Unknown,
     records: &AtomicU64,
-) -> Result<(Consumed, Shelf), Failure> {
+) -> Result<(Consumed, PartitionDigest), Failure> {
     let (mut consumed, mut sum) = (Consumed::default(), Sum::default());
     let end = walk(target, partition, |item| match item {
         Item::Batch(batch) => {
@@ -108,7 +108,7 @@ async fn partition_of(
         Item::Record(value) => consumed.take(value, unknown),
     })
     .await?;
-    Ok((consumed, Shelf { end, sum }))
+    Ok((consumed, PartitionDigest { end, sum }))
 }
 
 /// Shows everything of a partition, from its beginning to its end now, which it gives.

@@ -238,7 +238,7 @@ impl Report {
     fn baselines(&self) -> Option<String> {
         let baseline = self.baseline.as_ref()?;
         let (written, read) = (&baseline.written_as_fraction_of, &baseline.read_as_fraction_of);
-        let titles = ["ROOF", "RECORDS/S", "MB/S", "WRITTEN / ROOF", "READ / ROOF"];
+        let titles = ["BASELINE", "RECORDS/S", "MB/S", "WRITTEN / BASELINE", "READ / BASELINE"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
         let megabytes = |value: f64| format!("{value:.1}");
         let part = |of: &Option<FractionOf>, value: fn(&FractionOf) -> Option<f64>| {

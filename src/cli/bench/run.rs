@@ -16,7 +16,7 @@ use super::meter::{self, Meter, Side};
 use super::nodes::{Nodes, check_disk};
 use super::options::{Load, Path, SpanArgs};
 use super::producer::Goal;
-use super::readback::{self, Readback, Shelf};
+use super::readback::{self, PartitionDigest, Readback};
 use super::record::Tally;
 use super::recorder::Recorder;
 use super::report::{Delivered, Report};
@@ -80,7 +80,7 @@ struct Stage {
     load: Arc<Load>,
     ledger: Arc<Ledger>,
     /// What was there before, by partition.
-    shelves: Arc<[Shelf]>,
+    shelves: Arc<[PartitionDigest]>,
 }
 
 impl Kind {

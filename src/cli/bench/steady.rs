@@ -3,7 +3,7 @@
 
 use super::connection::Connection;
 use super::options::{Path, RECORD_BYTES};
-use super::producer::{Fate, judge};
+use super::producer::{RequestOutcome, judge};
 use super::record::RecordWriter;
 use super::recorder::Recorder;
 use super::request;
@@ -101,11 +101,13 @@ impl Writing {
                 Ok(Ok((answer, connection))) => {
                     let told = |why| Failure::new(Exit::Failed, format!("{}: {why}", line.broker));
                     match judge(&answer).map_err(told)? {
-                        Fate::Acknowledged => {
+                        RequestOutcome::Acknowledged => {
                             line.connection = connection;
                             return Ok(());
                         }
-                        Fate::Unknown | Fate::Refused => self.next_broker(line).await,
+                        RequestOutcome::Unknown | RequestOutcome::Refused => {
+                            self.next_broker(line).await;
+                        }
                     }
                 }
                 Ok(Err(_)) | Err(_) => self.next_broker(line).await,

@@ -5,7 +5,7 @@ use super::consumer::{Ends, Scan, Scanned, Tail};
 use super::ledger::{Consumed, Ledger};
 use super::options::Load;
 use super::producer::{Goal, Producer};
-use super::readback::Shelf;
+use super::readback::PartitionDigest;
 use super::record::{RecordWriter, Tally};
 use super::recorder::Recorder;
 use super::request::Writer;
@@ -148,7 +148,7 @@ impl Workers {
     pub(super) fn scan(
         &mut self,
         consumers: u32,
-        shelves: &Arc<[Shelf]>,
+        shelves: &Arc<[PartitionDigest]>,
         recorder: &Arc<Recorder>,
     ) {
         for number in 0..consumers {

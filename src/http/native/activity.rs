@@ -2,7 +2,7 @@
 
 use super::framing::Framing;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::media::Media;
 use crate::http::state::{Answers, HttpState};
 use axum::Json;
@@ -35,7 +35,7 @@ const SKEW_MS: i64 = 10_000;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct EventsAsks {
+pub(super) struct EventsParams {
     /// From this time on, in milliseconds since 1970; all that the nodes remember if missing, and of a stream those that
     /// come.
     since_ms: Option<i64>,
@@ -63,13 +63,13 @@ pub(super) struct Activity {
 /// Each node remembers its last 10,000 events since its start. As `text/event-stream` or `application/x-ndjson` the answer does
 /// not end, and gives events as they come.
 #[utoipa::path(
-    get, path = "/v1/events", tag = "cluster", params(EventsAsks),
+    get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
         content((Events = "application/json"), (String = "text/event-stream"), (String = "application/x-ndjson"))))
 )]
 pub(super) async fn events(
     State(state): State<HttpState>,
-    Asks(asks): Asks<EventsAsks>,
+    QueryParams(asks): QueryParams<EventsParams>,
     Answers(budget): Answers,
     headers: HeaderMap,
 ) -> Result<Response, Error> {

@@ -1,9 +1,9 @@
 //! `PATCH` and `DELETE /v1/brokers/{broker}`: brokers that are drained, emptied or removed.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, Named};
+use crate::http::extract::{Named, QueryParams};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::BrokerState;
@@ -33,14 +33,14 @@ pub(super) struct BrokerChange {
 /// `leaving` is refused with 409 if some replica of the broker has no other place.
 #[utoipa::path(
     patch, path = "/v1/brokers/{broker}", tag = "cluster",
-    params(("broker" = u64, Path, description = "The id of the broker"), TimeAsks),
+    params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
     request_body = BrokerChange,
     responses((status = 200, description = "The broker", body = BrokerView))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(change): Document<BrokerChange>,
 ) -> Result<Json<BrokerView>, Error> {
     let (cluster, broker) = (state.broker.cluster(), id(&named)?);
@@ -58,13 +58,13 @@ pub(super) async fn alter(
 /// Removes a broker that does not answer and has no replicas, for good: its id is never used again.
 #[utoipa::path(
     delete, path = "/v1/brokers/{broker}", tag = "cluster",
-    params(("broker" = u64, Path, description = "The id of the broker"), TimeAsks),
+    params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let broker = id(&named)?;
     state.broker.cluster().remove_broker(broker, state.deadline(asks.timeout_ms)?).await?;

@@ -1,8 +1,8 @@
 //! `GET /v1/cluster`, `/v1/brokers` and `/v1/cluster/health`; `POST /v1/cluster/finalize`.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::error::Error;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -31,12 +31,12 @@ pub(super) async fn cluster(State(state): State<HttpState>) -> Json<ClusterView>
 /// Raises the feature level of the cluster to the highest that all its brokers support. From then on older versions are
 /// refused. 409 while a broker runs an older version than others.
 #[utoipa::path(
-    post, path = "/v1/cluster/finalize", tag = "cluster", params(TimeAsks),
+    post, path = "/v1/cluster/finalize", tag = "cluster", params(TimeParams),
     responses((status = 200, description = "The cluster with its level", body = ClusterView))
 )]
 pub(super) async fn finalize(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<Json<ClusterView>, Error> {
     state.broker.cluster().finalize(state.deadline(asks.timeout_ms)?).await.map(Json)
 }

@@ -1,10 +1,10 @@
 //! `GET` and `PATCH /v1/cluster/config`: settings of all brokers that can change while they run.
 
 use super::config::Settings;
-use super::topic::{TimeAsks, plain};
+use super::topic::{TimeParams, plain};
 use crate::error::Error;
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
@@ -25,13 +25,13 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 
 /// Changes such settings on all brokers; `null` has each broker take its own value again.
 #[utoipa::path(
-    patch, path = "/v1/cluster/config", tag = "cluster", params(TimeAsks),
+    patch, path = "/v1/cluster/config", tag = "cluster", params(TimeParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All such settings as they are now", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(changes): Document<BTreeMap<String, Option<Scalar>>>,
 ) -> Result<Json<Settings>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

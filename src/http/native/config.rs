@@ -1,9 +1,9 @@
 //! `GET` and `PATCH /v1/topics/{topic}/config`.
 
-use super::topic::{TimeAsks, plain};
+use super::topic::{TimeParams, plain};
 use crate::error::Error;
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtTopic};
+use crate::http::extract::{AtTopic, QueryParams};
 use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
@@ -37,14 +37,14 @@ pub(super) async fn show(
 /// Changes a topic's settings; `null` resets one to its default.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}/config", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeAsks),
+    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = BTreeMap<String, Option<String>>,
     responses((status = 200, description = "All settings as they are now", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
     AtTopic(topic): AtTopic,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(changes): Document<BTreeMap<String, Option<Scalar>>>,
 ) -> Result<Json<Settings>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

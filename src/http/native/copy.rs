@@ -1,10 +1,10 @@
 //! `POST /v1/topics/{topic}/partitions/{partition}/copy`.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use super::trim::Ends;
 use crate::error::Error;
 use crate::http::body;
-use crate::http::extract::{Asks, AtPartition};
+use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::media::Media;
 use crate::http::state::HttpState;
 use axum::Json;
@@ -22,7 +22,7 @@ use protocol::batch::RecordBatch;
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
-        TimeAsks
+        TimeParams
     ),
     request_body(description = "Record batches", content(
         (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
@@ -33,7 +33,7 @@ use protocol::batch::RecordBatch;
 pub(super) async fn copy(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     request: Request,
 ) -> Result<Json<Ends>, Error> {
     let (head, body) = request.into_parts();

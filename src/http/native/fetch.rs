@@ -9,7 +9,7 @@ use super::seen::Seen;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
 use crate::callers::{Answer, Budget, counted};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtPartition};
+use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::media::Media;
 use crate::http::offset;
 use crate::http::record::shape::{Page, V2Fetched};
@@ -51,7 +51,7 @@ const OFFERED: &[Media] = &[
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct FetchAsks {
+pub(super) struct FetchParams {
     /// `N`, `earliest` (default), `latest`, `-N` (the last N), `@RFC3339` or `@milliseconds`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     pub(super) offset: Option<String>,
@@ -78,7 +78,7 @@ pub(super) struct FetchAsks {
     pub(super) last_event_id: Option<String>,
 }
 
-impl FetchAsks {
+impl FetchParams {
     /// The fetch of a partition that is asked for.
     pub(super) fn fetch(
         &self,
@@ -140,7 +140,7 @@ impl FetchAsks {
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
         ("Last-Event-ID" = Option<String>, Header, description = "A stream goes on after this event"),
-        FetchAsks
+        FetchParams
     ),
     responses(
         (status = 200, description = "A page of records, possibly empty",
@@ -169,7 +169,7 @@ impl FetchAsks {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<FetchAsks>,
+    QueryParams(asks): QueryParams<FetchParams>,
     head: Parts,
 ) -> Result<Response, Error> {
     let (Parts { uri, headers, .. }, budget) = (&head, state.answers(&head.extensions));
@@ -216,7 +216,7 @@ pub(super) async fn fetch(
     Ok(response)
 }
 
-impl FetchAsks {
+impl FetchParams {
     /// How many records a stream gives before it ends after all.
     pub(super) fn bounds_of_stream(&self) -> u64 {
         self.max_records.unwrap_or(u64::MAX)

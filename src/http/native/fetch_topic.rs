@@ -4,13 +4,13 @@
 //! partition that has something. The pages of `max_bytes` begin with another partition each time, so
 //! that no partition waits for ever behind a full one.
 
-use super::fetch::FetchAsks;
+use super::fetch::FetchParams;
 use super::follow::{self, Wanted};
 use super::seen::Seen;
 use crate::broker::{Fetch, FetchFrom, Fetched};
 use crate::callers::{Answer, Budget};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtTopic};
+use crate::http::extract::{AtTopic, QueryParams};
 use crate::http::media::Media;
 use crate::http::offset;
 use crate::http::record::shape::{TopicPage, V2Fetched};
@@ -47,7 +47,7 @@ static TURN: AtomicUsize = AtomicUsize::new(0);
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct TopicAsks {
+pub(super) struct TopicParams {
     /// `partition:offset,…`, each offset as for a partition; all partitions at `offset` if missing.
     #[param(example = "0:earliest")]
     offsets: Option<String>,
@@ -87,7 +87,7 @@ pub(super) struct TopicAsks {
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("Last-Event-ID" = Option<String>, Header, description = "A stream goes on after this event"),
-        TopicAsks
+        TopicParams
     ),
     responses(
         (status = 200, description = "Records, possibly none", content(
@@ -103,14 +103,14 @@ pub(super) struct TopicAsks {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     AtTopic(topic): AtTopic,
-    Asks(asks): Asks<TopicAsks>,
+    QueryParams(asks): QueryParams<TopicParams>,
     Answers(budget): Answers,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let media = Media::accepted(&headers, OFFERED)?;
     let partitions = state.broker.cluster().topic(&topic)?.partitions;
     let places = places(asks.offsets.as_deref(), asks.offset.as_deref(), &topic, partitions)?;
-    let each = FetchAsks {
+    let each = FetchParams {
         offset: None,
         max_bytes: asks.max_bytes,
         max_records: asks.max_records,
@@ -232,7 +232,7 @@ fn answer(
     (media, budget): (Media, &Budget),
     topic: &TopicName,
     reads: &[Read],
-    (asks, of_each): (&FetchAsks, u64),
+    (asks, of_each): (&FetchParams, u64),
 ) -> Response {
     let to = Answer::new(budget);
     let mut page = TopicSheet { topic, media, to, places: Vec::new(), records: 0 };

@@ -1,10 +1,10 @@
 //! `GET`, `POST` and `DELETE /v1/moves`: replicas that move from broker to broker.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::broker::{MoveRequest, PartitionMove};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::MoveCause;
@@ -77,7 +77,7 @@ pub(super) struct Moves {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct CallOffAsks {
+pub(super) struct CallOffParams {
     /// The topic; all moves if missing.
     topic: Option<String>,
     /// The partition.
@@ -101,12 +101,12 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
 /// The answer comes once that is noted; `GET /v1/moves` says how far it is. A partition is produced to and read from all the
 /// while, and keeps at least as many replicas as it had. The same again changes nothing; another place replaces the last one.
 #[utoipa::path(
-    post, path = "/v1/moves", tag = "cluster", params(TimeAsks), request_body = MovesWanted,
+    post, path = "/v1/moves", tag = "cluster", params(TimeParams), request_body = MovesWanted,
     responses((status = 200, description = "What moves, or would", body = Planned))
 )]
 pub(super) async fn begin(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<MovesWanted>,
 ) -> Result<Json<Planned>, Error> {
     if let Some(version) = wanted.version.filter(|version| *version != 1) {
@@ -158,12 +158,12 @@ fn request(wanted: MovesWanted) -> Result<MoveRequest, Error> {
 ///
 /// The cluster does that by itself, while all its brokers are there and nothing else moves.
 #[utoipa::path(
-    post, path = "/v1/cluster/balance", tag = "cluster", params(TimeAsks), request_body = BalanceWanted,
+    post, path = "/v1/cluster/balance", tag = "cluster", params(TimeParams), request_body = BalanceWanted,
     responses((status = 200, description = "What moves, or would", body = Planned))
 )]
 pub(super) async fn balance(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<BalanceWanted>,
 ) -> Result<Json<Planned>, Error> {
     let cluster = state.broker.cluster();
@@ -178,12 +178,12 @@ pub(super) async fn balance(
 
 /// Calls moves off: replicas stay where they were.
 #[utoipa::path(
-    delete, path = "/v1/moves", tag = "cluster", params(CallOffAsks),
+    delete, path = "/v1/moves", tag = "cluster", params(CallOffParams),
     responses((status = 200, description = "What stays where it was", body = Planned))
 )]
 pub(super) async fn call_off(
     State(state): State<HttpState>,
-    Asks(asks): Asks<CallOffAsks>,
+    QueryParams(asks): QueryParams<CallOffParams>,
 ) -> Result<Json<Planned>, Error> {
     let partitions = match (asks.topic, asks.partition) {
         (Some(topic), Some(partition)) => vec![(TopicName::new(&topic)?, PartitionId(partition))],

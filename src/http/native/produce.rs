@@ -16,7 +16,7 @@ use super::redirect;
 use crate::broker::{AppendResult, AppendTerms, RecordResult};
 use crate::error::{Error, ErrorKind};
 use crate::http::body;
-use crate::http::extract::{Asks, AtPartition, AtTopic};
+use crate::http::extract::{AtPartition, AtTopic, QueryParams};
 use crate::http::idempotence;
 use crate::http::media::Media;
 use crate::http::record::shape::{Offsets, Records, V2Records};
@@ -56,7 +56,7 @@ const OF_PARTITION: &[Media] = &[
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(in crate::http) struct ProduceAsks {
+pub(in crate::http) struct ProduceParams {
     /// When to answer: `quorum` (default), `leader` or `none`.
     #[param(pattern = "^(quorum|all|-1|leader|1|none|0)$", example = "quorum")]
     pub(in crate::http) acks: Option<String>,
@@ -84,7 +84,7 @@ pub(in crate::http) struct ProduceAsks {
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("Idempotency-Key" = Option<String>, Header, description = "Names the request, 1 to 256 bytes"),
-        ProduceAsks
+        ProduceParams
     ),
     request_body(description = "Records, or one record as raw bytes", content(
         (Records = "application/json"),
@@ -104,7 +104,7 @@ pub(in crate::http) struct ProduceAsks {
 pub(super) async fn to_topic(
     State(state): State<HttpState>,
     AtTopic(topic): AtTopic,
-    Asks(asks): Asks<ProduceAsks>,
+    QueryParams(asks): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
     let to = To { topic, partition: asks.partition.map(PartitionId), taken: OF_TOPIC };
@@ -132,7 +132,7 @@ pub(super) async fn to_topic(
         ("Producer-Epoch" = Option<u16>, Header, description = "0 if missing, at most 32767"),
         ("Producer-Seq" = Option<u32>, Header, description = "The number of the first record, at most 2147483647, after which comes 0"),
         ("Idempotency-Key" = Option<String>, Header, description = "Names the request, 1 to 256 bytes; not with Producer-Id"),
-        ProduceAsks
+        ProduceParams
     ),
     request_body(description = "Records, one record as raw bytes, or record batches", content(
         (Records = "application/json"),
@@ -153,7 +153,7 @@ pub(super) async fn to_topic(
 pub(super) async fn to_partition(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<ProduceAsks>,
+    QueryParams(asks): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
     if asks.partition.is_some_and(|named| named != partition.0) {
@@ -174,7 +174,7 @@ struct To {
 async fn produce(
     state: &HttpState,
     to: To,
-    wishes: &ProduceAsks,
+    wishes: &ProduceParams,
     request: Request,
 ) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
@@ -282,7 +282,7 @@ fn read_acks(text: Option<&str>) -> Result<Acks, Error> {
     }
 }
 
-fn compression(wishes: &ProduceAsks) -> Result<Compression, Error> {
+fn compression(wishes: &ProduceParams) -> Result<Compression, Error> {
     wishes.compression.as_deref().map_or(Ok(Compression::None), |name| {
         name.parse().map_err(|error: protocol::batch::UnknownCompression| {
             Error::new(ErrorKind::InvalidRequest, error.to_string())

@@ -1,8 +1,8 @@
 //! `POST /v1/producers`.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::error::Error;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -27,12 +27,12 @@ pub(super) struct Producer {
 /// needs none.
 #[utoipa::path(
     post, path = "/v1/producers", tag = "records",
-    params(TimeAsks),
+    params(TimeParams),
     responses((status = 201, description = "A new producer", body = Producer))
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<(StatusCode, Json<Producer>), Error> {
     let id = state.broker.cluster().new_producer(state.deadline(asks.timeout_ms)?).await?;
     Ok((StatusCode::CREATED, Json(Producer { producer_id: id.get(), epoch: 0 })))

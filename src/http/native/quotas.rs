@@ -1,9 +1,9 @@
 //! `/v1/quotas`: how much callers may do in a second, and how often an address may connect.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::error::Error;
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::state::HttpState;
 use crate::security::quota::{Quota, QuotaOwner};
 use axum::Json;
@@ -43,13 +43,13 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Quotas> {
 /// Sets the quota of somebody, or removes it where no limit is said.
 #[utoipa::path(
     put, path = "/v1/quotas", tag = "security",
-    params(TimeAsks),
+    params(TimeParams),
     request_body = OwnedQuota,
     responses((status = 200, description = "The quotas that there are now", body = Quotas))
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(OwnedQuota { owner, quota }): Document<OwnedQuota>,
 ) -> Result<Json<Quotas>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

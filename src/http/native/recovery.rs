@@ -1,9 +1,9 @@
 //! `POST /v1/cluster/recovery`: partitions that lost their majority for good.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use axum::Json;
@@ -31,12 +31,12 @@ pub(super) struct Losses {
 /// Of each such partition the replica that has most goes on alone, and others join it. Records that only the lost brokers
 /// had are lost. The lost brokers are removed, so that they cannot come back and elect each other. 409 if one of them answers.
 #[utoipa::path(
-    post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeAsks), request_body = Losses,
+    post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
     responses((status = 200, description = "What goes on, or would", body = RecoveryView))
 )]
 pub(super) async fn recover(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(Losses { lost, cluster_id }): Document<Losses>,
 ) -> Result<Json<RecoveryView>, Error> {
     let (cluster, lost) =

@@ -2,7 +2,7 @@
 
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtPartition};
+use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::state::HttpState;
 use axum::body::Body;
 use axum::extract::State;
@@ -15,7 +15,7 @@ use utoipa::IntoParams;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct TailAsks {
+pub(super) struct TailParams {
     /// `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
@@ -30,7 +30,7 @@ pub(super) struct TailAsks {
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
-        TailAsks
+        TailParams
     ),
     responses((status = 200, description = "The partition exists", headers(
         ("High-Watermark" = u64, description = "The offset after the last committed record"),
@@ -42,7 +42,7 @@ pub(super) struct TailAsks {
 pub(super) async fn tail(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<TailAsks>,
+    QueryParams(asks): QueryParams<TailParams>,
 ) -> Result<Response, Error> {
     let freshness = match asks.read.as_deref() {
         None | Some("leader") => Freshness::Leader,

@@ -3,7 +3,7 @@
 use crate::broker::{Created, MoveRequest, NewTopic};
 use crate::error::Error;
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtTopic};
+use crate::http::extract::{AtTopic, QueryParams};
 use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
@@ -52,7 +52,7 @@ pub(super) struct TopicChange {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(in crate::http) struct TimeAsks {
+pub(in crate::http) struct TimeParams {
     /// How long the request may take, at most 120000; 30000 if missing.
     #[param(minimum = 0, maximum = 120_000)]
     pub(in crate::http) timeout_ms: Option<u64>,
@@ -76,7 +76,7 @@ pub(super) async fn describe(
 /// The same again is no error: 200 says that it exists with exactly these settings.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeAsks),
+    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = TopicToMake,
     responses(
         (status = 201, description = "It is new", body = TopicSummary),
@@ -87,7 +87,7 @@ pub(super) async fn create(
     State(state): State<HttpState>,
     who: Who,
     AtTopic(name): AtTopic,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<TopicToMake>,
 ) -> Result<(StatusCode, Json<TopicSummary>), Error> {
     let TopicToMake { partitions, replication_factor, config, validate_only } = wanted;
@@ -105,7 +105,7 @@ pub(super) async fn create(
 /// Changes a topic: its settings, to more partitions, or to more or fewer replicas of each.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeAsks),
+    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = TopicChange,
     responses((status = 200, description = "It is changed", body = TopicSummary))
 )]
@@ -113,7 +113,7 @@ pub(super) async fn alter(
     State(state): State<HttpState>,
     who: Who,
     AtTopic(name): AtTopic,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(change): Document<TopicChange>,
 ) -> Result<Json<TopicSummary>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
@@ -143,14 +143,14 @@ pub(super) fn plain(changes: BTreeMap<String, Option<Scalar>>) -> BTreeMap<Strin
 /// Deletes a topic and all its records.
 #[utoipa::path(
     delete, path = "/v1/topics/{topic}", tag = "topics",
-    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeAsks),
+    params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     who: Who,
     AtTopic(name): AtTopic,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     state.broker.access().delete_topic(who.requester(), &name, deadline).await?;

@@ -1,10 +1,10 @@
 //! `POST /v1/topics/{topic}/partitions/{partition}/trim`.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::broker::LogEnds;
 use crate::error::Error;
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtPartition};
+use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -41,7 +41,7 @@ impl Ends {
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
-        TimeAsks
+        TimeParams
     ),
     request_body = Trim,
     responses((status = 200, description = "The ends as they are now", body = Ends))
@@ -49,7 +49,7 @@ impl Ends {
 pub(super) async fn trim(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(Trim { offset }): Document<Trim>,
 ) -> Result<Json<Ends>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

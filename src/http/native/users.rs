@@ -1,10 +1,10 @@
 //! `/v1/users` and `/v1/acls`: who can log in, and what is allowed to whom.
 
-use super::topic::TimeAsks;
+use super::topic::TimeParams;
 use crate::broker::hashed;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, Named};
+use crate::http::extract::{Named, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
 use crate::security::{Mechanism, Operation, ResourceKind, Rule, Token, TokenHash, UserName};
@@ -77,7 +77,7 @@ pub(super) struct RulesWanted {
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct CheckAsks {
+pub(super) struct CheckParams {
     /// The name of the user.
     #[param(example = "alice")]
     user: String,
@@ -137,14 +137,14 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Users> {
 /// Makes a user, or gives him another password.
 #[utoipa::path(
     put, path = "/v1/users/{user}", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeAsks),
+    params(("user" = String, Path, description = "His name"), TimeParams),
     request_body = UserWanted,
     responses((status = 204, description = "He is as wanted"))
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<UserWanted>,
 ) -> Result<StatusCode, Error> {
     state.check_secured()?;
@@ -171,14 +171,14 @@ pub(super) async fn set(
 /// Makes a token for a user: a password for a program, with a name and, if wished, an end.
 #[utoipa::path(
     post, path = "/v1/users/{user}/tokens", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeAsks),
+    params(("user" = String, Path, description = "His name"), TimeParams),
     request_body = TokenWanted,
     responses((status = 201, description = "The token; it is never shown again", body = TokenMade))
 )]
 pub(super) async fn make_token(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<TokenWanted>,
 ) -> Result<(StatusCode, Json<TokenMade>), Error> {
     state.check_secured()?;
@@ -201,14 +201,14 @@ pub(super) async fn make_token(
     params(
         ("user" = String, Path, description = "His name"),
         ("token" = String, Path, description = "What the token is called"),
-        TimeAsks
+        TimeParams
     ),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn remove_token(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     let access = state.broker.access();
@@ -224,13 +224,13 @@ fn token_view((_, token): (&TokenHash, &Token)) -> TokenView {
 /// Removes a user. The last administrator stays.
 #[utoipa::path(
     delete, path = "/v1/users/{user}", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeAsks),
+    params(("user" = String, Path, description = "His name"), TimeParams),
     responses((status = 204, description = "He is gone"))
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
     named: Named,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     state.broker.access().remove_user(user(&named)?, deadline).await?;
@@ -249,13 +249,13 @@ pub(super) async fn rules(State(state): State<HttpState>) -> Json<Rules> {
 /// Adds access rules and removes others, all at once.
 #[utoipa::path(
     post, path = "/v1/acls", tag = "security",
-    params(TimeAsks),
+    params(TimeParams),
     request_body = RulesWanted,
     responses((status = 200, description = "The rules that there are now", body = Rules))
 )]
 pub(super) async fn change_rules(
     State(state): State<HttpState>,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(RulesWanted { add, remove }): Document<RulesWanted>,
 ) -> Result<Json<Rules>, Error> {
     state.check_secured()?;
@@ -267,14 +267,14 @@ pub(super) async fn change_rules(
 /// Says whether a user may do something, and which rules decide that.
 #[utoipa::path(
     get, path = "/v1/acls/check", tag = "security",
-    params(CheckAsks),
+    params(CheckParams),
     responses((status = 200, description = "The decision", body = Checked))
 )]
 pub(super) async fn check(
     State(state): State<HttpState>,
-    Asks(asks): Asks<CheckAsks>,
+    QueryParams(asks): QueryParams<CheckParams>,
 ) -> Result<Json<Checked>, Error> {
-    let CheckAsks { user, operation, resource, name, host } = asks;
+    let CheckParams { user, operation, resource, name, host } = asks;
     let (user, host) = (UserName::new(&user)?, host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     let access = state.broker.access();
     let rights = access.rights(&user, host);

@@ -4,7 +4,7 @@
 use crate::broker::{Fetch, FetchFrom, Freshness};
 use crate::callers::Answer;
 use crate::error::Error;
-use crate::http::extract::{Asks, AtPartition};
+use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::media::Media;
 use crate::http::offset;
 use crate::http::record::shape::V2Fetched;
@@ -26,7 +26,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 /// What is wanted. What is beyond our limits is cut to them: existing clients ask for the moon.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct FetchAsks {
+pub(super) struct FetchParams {
     /// Where it begins; `earliest` if missing.
     #[param(example = "0")]
     offset: Option<String>,
@@ -42,7 +42,7 @@ pub(super) struct FetchAsks {
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
-        FetchAsks
+        FetchParams
     ),
     responses((status = 200, description = "Records, possibly none", content(
         (Vec<V2Fetched> = "application/vnd.kafka.binary.v2+json"),
@@ -54,7 +54,7 @@ pub(super) struct FetchAsks {
 pub(super) async fn fetch(
     State(state): State<HttpState>,
     AtPartition(topic, partition): AtPartition,
-    Asks(asks): Asks<FetchAsks>,
+    QueryParams(asks): QueryParams<FetchParams>,
     Answers(budget): Answers,
     headers: HeaderMap,
 ) -> Result<Response, Error> {

@@ -28,13 +28,13 @@ const RETRIABLE: u32 = 50003;
 
 #[derive(Serialize)]
 struct Answer<'a> {
-    offsets: Vec<Fate<'a>>,
+    offsets: Vec<RecordOutcome<'a>>,
     key_schema_id: Option<u32>,
     value_schema_id: Option<u32>,
 }
 
 #[derive(Serialize)]
-struct Fate<'a> {
+struct RecordOutcome<'a> {
     partition: u32,
     offset: Option<u64>,
     error_code: Option<u32>,
@@ -110,7 +110,7 @@ async fn produce(
     let offsets = sent.records(acks).map(|record| {
         let (partition, error) = (record.partition, record.offset.err());
         let code = |error: &Error| if error.row().retriable { RETRIABLE } else { NOT_RETRIABLE };
-        Fate {
+        RecordOutcome {
             partition,
             offset: record.offset.ok().flatten(),
             error_code: error.map(code),

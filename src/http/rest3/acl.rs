@@ -3,7 +3,7 @@
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::state::HttpState;
 use crate::security::filter::{ANY, LITERAL, MATCH, PREFIXED, RuleFilter};
 use crate::security::{Operation, Permission, ResourceKind, Rule};
@@ -145,7 +145,7 @@ async fn add(state: &HttpState, acls: Vec<Acl>) -> Result<StatusCode, Error> {
 pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
-    Asks(filter): Asks<Acl>,
+    QueryParams(filter): QueryParams<Acl>,
 ) -> Result<Json<Value>, Error> {
     Ok(Json(links.list("KafkaAclList", "/acls", &things(&links, &filter.selected(&state)?))))
 }
@@ -189,7 +189,7 @@ pub(super) async fn create_all(
 pub(super) async fn delete(
     State(state): State<HttpState>,
     links: Links,
-    Asks(filter): Asks<Acl>,
+    QueryParams(filter): QueryParams<Acl>,
 ) -> Result<Json<Value>, Error> {
     // A request that lost its query must not remove every rule.
     let Acl {

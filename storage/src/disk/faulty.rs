@@ -21,7 +21,7 @@ mod file_state;
 mod machine;
 mod names;
 
-use super::{Disk, DiskFile, Room};
+use super::{Disk, DiskFile, FileSystemSize};
 use crate::planted;
 use file_state::{FileState, SECTOR_BYTES};
 use machine::{Machine, Power};
@@ -266,8 +266,8 @@ impl Disk for FaultyDisk {
         Ok(self.on()?.mount)
     }
 
-    fn room(&self, _dir: &Path) -> io::Result<Room> {
-        Ok(Room { total: TOTAL_BYTES, free: self.on()?.space.unwrap_or(TOTAL_BYTES) })
+    fn room(&self, _dir: &Path) -> io::Result<FileSystemSize> {
+        Ok(FileSystemSize { total: TOTAL_BYTES, free: self.on()?.space.unwrap_or(TOTAL_BYTES) })
     }
 }
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// How much a file system holds, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct FileSystemSize {
     /// All of it.
     pub total: u64,
     /// What this process may still write.
@@ -52,7 +52,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Whether the directory is a file system of its own (a mount point).
     fn is_mount(&self, dir: &Path) -> io::Result<bool>;
     /// How much the directory's file system holds.
-    fn room(&self, dir: &Path) -> io::Result<Room>;
+    fn room(&self, dir: &Path) -> io::Result<FileSystemSize>;
 }
 
 /// An open file. Offsets in bytes; no cursor.

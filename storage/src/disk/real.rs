@@ -1,6 +1,6 @@
 //! The operating system's file system.
 
-use super::{Disk, DiskFile, Room};
+use super::{Disk, DiskFile, FileSystemSize};
 use crate::{fault, planted};
 use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fdatasync, seek, statvfs, syncfs};
@@ -69,10 +69,10 @@ impl Disk for RealDisk {
         Ok(own.dev() != parent.dev() || own.ino() == parent.ino())
     }
 
-    fn room(&self, dir: &Path) -> io::Result<Room> {
+    fn room(&self, dir: &Path) -> io::Result<FileSystemSize> {
         let found = statvfs(dir).map_err(|error| named(dir, &error.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok(Room { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
+        Ok(FileSystemSize { total: bytes(found.f_blocks), free: bytes(found.f_bavail) })
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::Space;
 use crate::Fault;
-use crate::disk::{Disk, DiskFile, Room};
+use crate::disk::{Disk, DiskFile, FileSystemSize};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Disk for ReservedDisk {
         self.disk.is_mount(dir)
     }
 
-    fn room(&self, dir: &Path) -> io::Result<Room> {
+    fn room(&self, dir: &Path) -> io::Result<FileSystemSize> {
         self.disk.room(dir)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use storage::disk::{Disk, DiskFile, Room};
+use storage::disk::{Disk, DiskFile, FileSystemSize};
 
 /// A file may not be longer.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -87,8 +87,8 @@ impl Disk for Files {
         Ok(false)
     }
 
-    fn room(&self, _dir: &Path) -> io::Result<Room> {
-        Ok(Room { total: 1 << 40, free: 1 << 40 })
+    fn room(&self, _dir: &Path) -> io::Result<FileSystemSize> {
+        Ok(FileSystemSize { total: 1 << 40, free: 1 << 40 })
     }
 }
 

@@ -1,8 +1,8 @@
 //! `GET /v1/groups`, `GET` and `DELETE /v1/groups/{group}`, `GET /v1/groups/{group}/lag`.
 
 use crate::error::Error;
-use crate::http::extract::{Asks, AtGroup};
-use crate::http::native::topic::TimeAsks;
+use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::ResourceKind;
@@ -67,13 +67,13 @@ pub(super) async fn describe(
 /// Deletes a group that has no members, and its offsets.
 #[utoipa::path(
     delete, path = "/v1/groups/{group}", tag = "groups",
-    params(("group" = String, Path, description = "The group"), TimeAsks),
+    params(("group" = String, Path, description = "The group"), TimeParams),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     state.broker.groups().delete(&group, state.deadline(asks.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)

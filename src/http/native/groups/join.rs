@@ -6,8 +6,8 @@ use crate::coordinator::{
 };
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtGroup};
-use crate::http::native::topic::TimeAsks;
+use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
@@ -186,7 +186,7 @@ impl NewMember {
 /// come with `GET …/records`, which is its sign of life too; with `client` it heartbeats.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeAsks),
+    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
     request_body = NewMember,
     responses((status = 201, description = "It is in", body = Member, headers(
         ("Location" = String, description = "The member"),
@@ -195,7 +195,7 @@ impl NewMember {
 pub(super) async fn join(
     State(state): State<HttpState>,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     who: Who,
     Document(wanted): Document<NewMember>,
 ) -> Result<(StatusCode, HeaderMap, Json<Member>), Error> {

@@ -4,8 +4,8 @@ use super::join::Share;
 use crate::broker::Heartbeat;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtMember};
-use crate::http::native::topic::TimeAsks;
+use crate::http::extract::{AtMember, QueryParams};
+use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
@@ -68,7 +68,7 @@ pub(super) async fn describe(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeAsks
+        TimeParams
     ),
     request_body = OtherWish,
     responses((status = 200, description = "The member", body = MemberView))
@@ -76,7 +76,7 @@ pub(super) async fn describe(
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
     AtMember(group, member): AtMember,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     who: Who,
     Document(wish): Document<OtherWish>,
 ) -> Result<Json<MemberView>, Error> {
@@ -98,14 +98,14 @@ pub(super) async fn subscribe(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeAsks
+        TimeParams
     ),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn leave(
     State(state): State<HttpState>,
     AtMember(group, member): AtMember,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     state.broker.groups().leave(&group, &member, state.deadline(asks.timeout_ms)?).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -117,7 +117,7 @@ pub(super) async fn leave(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeAsks
+        TimeParams
     ),
     request_body = Beat,
     responses((status = 200, description = "What it has", body = Share))
@@ -125,7 +125,7 @@ pub(super) async fn leave(
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,
     AtMember(group, member): AtMember,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(Beat { generation, wait_ms }): Document<Beat>,
 ) -> Result<Json<Share>, Error> {
     let wait = state.wait(wait_ms)?;

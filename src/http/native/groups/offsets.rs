@@ -5,8 +5,8 @@ use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtGroup, AtMember};
-use crate::http::native::topic::TimeAsks;
+use crate::http::extract::{AtGroup, AtMember, QueryParams};
+use crate::http::native::topic::TimeParams;
 use crate::http::records::{place_at, query_places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
@@ -29,7 +29,7 @@ pub(super) struct Committed {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct WhichAsks {
+pub(super) struct WhichParams {
     /// `topic:partition,…`; all that are committed if missing.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
@@ -107,7 +107,7 @@ fn read_all(who: &Who, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> 
 /// What a group has committed.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group"), WhichAsks),
+    params(("group" = String, Path, description = "The group"), WhichParams),
     responses((status = 200, description = "Its offsets; null where partitions were named that have none",
         body = Committed))
 )]
@@ -115,7 +115,7 @@ pub(super) async fn committed(
     State(state): State<HttpState>,
     who: Who,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<WhichAsks>,
+    QueryParams(asks): QueryParams<WhichParams>,
 ) -> Result<Json<Committed>, Error> {
     let which = asks.partitions.as_deref().map(query_places).transpose()?;
     who.check_partitions(Operation::Describe, which.iter().flatten())?;
@@ -127,7 +127,7 @@ pub(super) async fn committed(
 /// Commits offsets, for a member or for nobody in particular.
 #[utoipa::path(
     put, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeAsks),
+    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
     request_body = Commit,
     responses((status = 204, description = "They are committed"))
 )]
@@ -135,7 +135,7 @@ pub(super) async fn commit(
     State(state): State<HttpState>,
     who: Who,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(Commit { offsets, member_id, generation }): Document<Commit>,
 ) -> Result<StatusCode, Error> {
     let by = match member_id {
@@ -150,14 +150,14 @@ pub(super) async fn commit(
 /// Forgets offsets of partitions that no member has.
 #[utoipa::path(
     delete, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group"), WhichAsks),
+    params(("group" = String, Path, description = "The group"), WhichParams),
     responses((status = 204, description = "They are gone"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     who: Who,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<WhichAsks>,
+    QueryParams(asks): QueryParams<WhichParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     let which = if let Some(named) = asks.partitions.as_deref() {
@@ -179,7 +179,7 @@ pub(super) async fn delete(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeAsks
+        TimeParams
     ),
     request_body = MemberCommit,
     responses((status = 204, description = "It is committed"))
@@ -188,7 +188,7 @@ pub(super) async fn commit_as_member(
     State(state): State<HttpState>,
     who: Who,
     AtMember(group, member): AtMember,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(MemberCommit { offsets, generation }): Document<MemberCommit>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

@@ -5,7 +5,7 @@
 
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtMember};
+use crate::http::extract::{AtMember, QueryParams};
 use crate::http::media::Media;
 use crate::http::record::shape::{TopicRecord, V2Fetched};
 use crate::http::records::{Bounds, GroupPage, PageLimits, PartitionPosition, next_of};
@@ -30,7 +30,7 @@ const DELIVERY: HeaderName = HeaderName::from_static("delivery");
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct PollAsks {
+pub(super) struct PollParams {
     /// How long to wait for the first record; 0 if missing.
     #[param(minimum = 0, maximum = 30000)]
     wait_ms: Option<u64>,
@@ -60,7 +60,7 @@ pub(super) struct DeliveredBody {
     partitions: Vec<PartitionPosition>,
 }
 
-impl PollAsks {
+impl PollParams {
     /// How many bytes are asked for, checked.
     pub(super) fn bytes_max(asked: Option<usize>, state: &HttpState) -> Result<usize, Error> {
         let (bytes, most) = (asked.unwrap_or(BYTES_DEFAULT), state.limits.fetch_bytes_max);
@@ -81,7 +81,7 @@ impl PollAsks {
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        PollAsks
+        PollParams
     ),
     responses((status = 200, description = "Records, possibly none",
         content(
@@ -101,7 +101,7 @@ pub(super) async fn poll(
     State(state): State<HttpState>,
     who: Who,
     AtMember(group, member): AtMember,
-    Asks(asks): Asks<PollAsks>,
+    QueryParams(asks): QueryParams<PollParams>,
     Answers(budget): Answers,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
@@ -114,7 +114,7 @@ pub(super) async fn poll(
         group,
         member,
         wait: state.wait(asks.wait_ms.unwrap_or(0))?,
-        bytes_max: PollAsks::bytes_max(asks.max_bytes, &state)?,
+        bytes_max: PollParams::bytes_max(asks.max_bytes, &state)?,
         delivered: asks.delivery,
     };
     let bounds = Bounds {

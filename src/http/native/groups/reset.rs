@@ -3,8 +3,8 @@
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::{Asks, AtGroup};
-use crate::http::native::topic::TimeAsks;
+use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::native::topic::TimeParams;
 use crate::http::records::{few, place_at, places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
@@ -108,7 +108,7 @@ fn duration(text: &str) -> Option<Duration> {
 /// Puts the committed offsets of a group elsewhere; `dry_run` tells what that would do.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/reset", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeAsks),
+    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
     request_body = Reset,
     responses((status = 200, description = "From where to where", body = ResetDone))
 )]
@@ -116,7 +116,7 @@ pub(super) async fn reset(
     State(state): State<HttpState>,
     who: Who,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<TimeAsks>,
+    QueryParams(asks): QueryParams<TimeParams>,
     Document(Reset { to, topics, partitions, dry_run }): Document<Reset>,
 ) -> Result<Json<ResetDone>, Error> {
     few(topics.len())?;

@@ -12,12 +12,12 @@
 
 use super::membership::Membership;
 use super::reader::{Commits, Reader};
-use super::records::PollAsks;
+use super::records::PollParams;
 use crate::broker::{JoinGroup, Joined, OffsetReset};
 use crate::callers::Budget;
 use crate::coordinator::{Delivery, GroupName, InstanceId};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtGroup};
+use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::media::Media;
 use crate::http::native::framing::Framing;
 use crate::http::native::seen::{Seen, Spot};
@@ -45,7 +45,7 @@ const MEMBER_ID: HeaderName = HeaderName::from_static("member-id");
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct StreamAsks {
+pub(super) struct StreamParams {
     /// The topics, `orders,users`. These or a pattern.
     #[param(example = "orders")]
     topics: Option<String>,
@@ -102,7 +102,7 @@ impl FromRequestParts<HttpState> for Carrier {
     params(
         ("group" = String, Path, description = "The group; made if there is none"),
         ("Last-Event-ID" = Option<String>, Header, description = "It goes on after this event"),
-        StreamAsks
+        StreamParams
     ),
     responses((status = 200, description = "A stream without end",
         content((String = "text/event-stream"), (String = "application/x-ndjson")),
@@ -114,13 +114,13 @@ impl FromRequestParts<HttpState> for Carrier {
 pub(super) async fn stream(
     State(state): State<HttpState>,
     AtGroup(group): AtGroup,
-    Asks(asks): Asks<StreamAsks>,
+    QueryParams(asks): QueryParams<StreamParams>,
     Carrier(wire, budget, who): Carrier,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let framing = Framing::of(Media::accepted(&headers, OFFERED)?).expect("all of these stream");
     let resumed = Seen::<Spot>::of(&headers, asks.last_event_id.as_deref())?.unwrap_or_default();
-    let bytes_max = PollAsks::bytes_max(asks.max_bytes, &state)?;
+    let bytes_max = PollParams::bytes_max(asks.max_bytes, &state)?;
     let records_max = asks.max_records.unwrap_or(u64::MAX);
     if records_max == 0 {
         let message = "max_records 0: at least 1 is taken";
@@ -162,7 +162,7 @@ pub(super) async fn stream(
     Ok(response)
 }
 
-impl StreamAsks {
+impl StreamParams {
     fn join(self, group: GroupName) -> Result<JoinGroup, Error> {
         let topics = self.topics.map(|names| {
             let names = names.split(',').filter(|name| !name.is_empty());

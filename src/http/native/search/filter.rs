@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(in crate::http::native) struct SearchAsks {
+pub(in crate::http::native) struct SearchParams {
     /// Bytes that the key or the value contains.
     #[param(example = "timeout")]
     pub(super) contains: Option<String>,
@@ -51,7 +51,7 @@ pub(super) struct RecordFilter {
 
 impl RecordFilter {
     /// Reads what was asked for.
-    pub(super) fn new(asks: &SearchAsks) -> Result<Self, Error> {
+    pub(super) fn new(asks: &SearchParams) -> Result<Self, Error> {
         let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
         let time = |name: &str, text: Option<&String>| {
             let read = |text: &String| {
@@ -113,7 +113,7 @@ mod tests {
     use protocol::batch::{BatchBuilder, Compression};
 
     /// Whether a record with the key `k`, this value, a header `source: web` and the time 1000 is taken.
-    fn takes(asks: &SearchAsks, value: &str) -> bool {
+    fn takes(asks: &SearchParams, value: &str) -> bool {
         let filter = RecordFilter::new(asks).unwrap();
         let mut builder = BatchBuilder::new();
         let header = ("source", Some(b"web".as_slice()));
@@ -126,39 +126,39 @@ mod tests {
     fn a_record_is_taken_that_is_all_that_was_asked_for() {
         let text = |text: &str| Some(text.to_owned());
         let value = r#"{"customer": {"id": 17, "name": "Ada"}, "paid": true}"#;
-        let none = SearchAsks::default;
+        let none = SearchParams::default;
         let rows = [
             (none(), true),
-            (SearchAsks { contains: text("Ada"), ..none() }, true),
-            (SearchAsks { contains: text("ada"), ..none() }, false),
-            (SearchAsks { contains: text("k"), ..none() }, true),
-            (SearchAsks { key: text("k"), ..none() }, true),
-            (SearchAsks { key: text(""), ..none() }, false),
-            (SearchAsks { header: text("source"), ..none() }, true),
-            (SearchAsks { header: text("source=web"), ..none() }, true),
-            (SearchAsks { header: text("source=app"), ..none() }, false),
-            (SearchAsks { header: text("other"), ..none() }, false),
-            (SearchAsks { json: text("/customer/id=17"), ..none() }, true),
-            (SearchAsks { json: text("/customer/name=Ada"), ..none() }, true),
-            (SearchAsks { json: text("/paid=true"), ..none() }, true),
-            (SearchAsks { json: text("/paid=false"), ..none() }, false),
-            (SearchAsks { since: text("1000"), ..none() }, true),
-            (SearchAsks { since: text("1001"), ..none() }, false),
-            (SearchAsks { key: text("k"), contains: text("Bob"), ..none() }, false),
+            (SearchParams { contains: text("Ada"), ..none() }, true),
+            (SearchParams { contains: text("ada"), ..none() }, false),
+            (SearchParams { contains: text("k"), ..none() }, true),
+            (SearchParams { key: text("k"), ..none() }, true),
+            (SearchParams { key: text(""), ..none() }, false),
+            (SearchParams { header: text("source"), ..none() }, true),
+            (SearchParams { header: text("source=web"), ..none() }, true),
+            (SearchParams { header: text("source=app"), ..none() }, false),
+            (SearchParams { header: text("other"), ..none() }, false),
+            (SearchParams { json: text("/customer/id=17"), ..none() }, true),
+            (SearchParams { json: text("/customer/name=Ada"), ..none() }, true),
+            (SearchParams { json: text("/paid=true"), ..none() }, true),
+            (SearchParams { json: text("/paid=false"), ..none() }, false),
+            (SearchParams { since: text("1000"), ..none() }, true),
+            (SearchParams { since: text("1001"), ..none() }, false),
+            (SearchParams { key: text("k"), contains: text("Bob"), ..none() }, false),
         ];
         for (asks, expected) in rows {
             assert_eq!(takes(&asks, value), expected, "{asks:?}");
         }
-        assert!(!takes(&SearchAsks { json: text("/a=1"), ..none() }, "no JSON"));
+        assert!(!takes(&SearchParams { json: text("/a=1"), ..none() }, "no JSON"));
     }
 
     #[test]
     fn what_cannot_be_meant_is_refused() {
         let text = |text: &str| Some(text.to_owned());
         for asks in [
-            SearchAsks { json: text("customer=17"), ..SearchAsks::default() },
-            SearchAsks { json: text("/customer"), ..SearchAsks::default() },
-            SearchAsks { since: text("yesterday"), ..SearchAsks::default() },
+            SearchParams { json: text("customer=17"), ..SearchParams::default() },
+            SearchParams { json: text("/customer"), ..SearchParams::default() },
+            SearchParams { since: text("yesterday"), ..SearchParams::default() },
         ] {
             assert_eq!(RecordFilter::new(&asks).unwrap_err().kind, ErrorKind::InvalidRequest);
         }

@@ -11,14 +11,14 @@ use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
 use crate::callers::{Answer, Budget, Place};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{Asks, AtTopic};
+use crate::http::extract::{AtTopic, QueryParams};
 use crate::http::record::native;
 use crate::http::records::{Bounds, fill};
 use crate::http::state::{Answers, HttpState};
 use axum::extract::State;
 use axum::response::Response;
 use bytes::{BufMut, Bytes};
-use filter::{RecordFilter, SearchAsks};
+use filter::{RecordFilter, SearchParams};
 use futures::stream;
 use protocol::PartitionId;
 use serde::Serialize;
@@ -83,14 +83,14 @@ struct Search {
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
-        SearchAsks
+        SearchParams
     ),
     responses((status = 200, description = "Records, and how far it is", body = String, content_type = "application/x-ndjson"))
 )]
 pub(super) async fn search(
     State(state): State<HttpState>,
     AtTopic(topic): AtTopic,
-    Asks(asks): Asks<SearchAsks>,
+    QueryParams(asks): QueryParams<SearchParams>,
     Answers(budget): Answers,
 ) -> Result<Response, Error> {
     let filter = RecordFilter::new(&asks)?;

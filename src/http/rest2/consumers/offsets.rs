@@ -6,7 +6,7 @@ use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::Committer;
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::records::{place_at, places, query_places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
@@ -58,7 +58,7 @@ pub(super) struct Which {
 /// Which partitions, for callers whose `GET` has no body.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct WhichAsks {
+pub(super) struct WhichParams {
     /// `topic:partition,…`
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
@@ -67,7 +67,7 @@ pub(super) struct WhichAsks {
 /// Whether the commit may be answered before it is done.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct AsyncAsks {
+pub(super) struct AsyncParams {
     /// Taken; the answer comes when it is committed all the same.
     #[serde(rename = "async")]
     #[param(rename = "async")]
@@ -118,7 +118,7 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
-        AsyncAsks
+        AsyncParams
     ),
     request_body(description = "What", content(
         (Commit = "application/vnd.kafka.v2+json"), (Commit = "application/json"),
@@ -136,7 +136,7 @@ pub(super) async fn commit(
     State(state): State<HttpState>,
     who: Who,
     AtInstance { group, member }: AtInstance,
-    _async: Asks<AsyncAsks>,
+    _async: QueryParams<AsyncParams>,
     headers: HeaderMap,
     Document(Commit { offsets, partitions }): Document<Commit>,
 ) -> Result<Response, Error> {
@@ -175,7 +175,7 @@ pub(super) async fn commit(
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
-        WhichAsks
+        WhichParams
     ),
     request_body(description = "Of which partitions", content(
         (Which = "application/vnd.kafka.v2+json"), (Which = "application/json"),
@@ -189,7 +189,7 @@ pub(super) async fn committed(
     State(state): State<HttpState>,
     who: Who,
     AtInstance { group, member }: AtInstance,
-    Asks(asks): Asks<WhichAsks>,
+    QueryParams(asks): QueryParams<WhichParams>,
     headers: HeaderMap,
     Document(which): Document<Which>,
 ) -> Result<Response, Error> {

@@ -4,7 +4,7 @@ use super::instance::{FORMAT, REQUEST_TIMEOUT};
 use super::{AtInstance, as_v2};
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::Asks;
+use crate::http::extract::QueryParams;
 use crate::http::media::{self, Media};
 use crate::http::record::shape::V2Fetched;
 use crate::http::records::{Bounds, PageLimits, next_of};
@@ -26,7 +26,7 @@ const BYTES_DEFAULT: usize = 1024 * 1024;
 /// How much, and when. What is beyond our limits is cut to them.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct PollAsks {
+pub(super) struct PollParams {
     /// How long to wait for a record, ms; what the instance says if missing.
     timeout: Option<u64>,
     /// Bytes of batches as they are stored; 1048576 if missing.
@@ -39,7 +39,7 @@ pub(super) struct PollAsks {
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
-        PollAsks
+        PollParams
     ),
     responses((status = 200, description = "Records, possibly none", content(
         (Vec<V2Fetched> = "application/vnd.kafka.binary.v2+json"),
@@ -54,7 +54,7 @@ pub(super) async fn poll(
     State(state): State<HttpState>,
     who: Who,
     AtInstance { group, member }: AtInstance,
-    Asks(asks): Asks<PollAsks>,
+    QueryParams(asks): QueryParams<PollParams>,
     Answers(budget): Answers,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
