@@ -75,7 +75,7 @@ pub struct Config {
     /// This node's id, from 1; never given to another disk
     #[arg(long, env = "OTTLA_NODE_ID", value_name = "N", default_value = "1")]
     pub node_id: u64,
-    /// Data directory
+    /// Directory for this node's data
     #[arg(long, env = "OTTLA_DATA", value_name = "DIR", default_value = "ottla-data")]
     pub data: PathBuf,
     /// Where HTTP listens
@@ -203,7 +203,7 @@ pub struct Config {
     /// Writes the bound addresses to this file as JSON, for ports given as 0
     #[arg(long, env = "OTTLA_ADDRESSES_FILE", value_name = "PATH")]
     pub addresses_file: Option<PathBuf>,
-    /// Storage engine
+    /// Storage engine that keeps the logs
     #[arg(long, env = "OTTLA_ENGINE", value_enum, default_value = "segment")]
     pub engine: Engine,
     /// Form of the log lines

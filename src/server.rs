@@ -59,7 +59,7 @@ pub struct Failure {
 /// What a node cannot live with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// Its disk.
+    /// A fault of the node's disk.
     Disk(Fault),
     /// Its cluster does not take it, and will not after a restart either.
     Refused,

@@ -18,7 +18,7 @@ pub struct Handshake {
 /// What is to move, as `/v1/moves` takes it; the partitions are as Kafka's tools write them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
-    /// The partitions.
+    /// The partitions to move, each with its new brokers.
     #[serde(default)]
     pub partitions: Vec<MoveTo>,
     /// Brokers whose replicas are to go to others.
@@ -41,9 +41,9 @@ pub struct MovePlan {
 /// Where one partition is to have its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveTo {
-    /// The topic.
+    /// The topic of the partition to move.
     pub topic: String,
-    /// The partition.
+    /// The number of the partition to move.
     pub partition: u32,
     /// The brokers, the preferred leader first.
     pub replicas: Vec<u64>,

@@ -237,7 +237,7 @@ impl Answer {
         self.status == StatusCode::CREATED
     }
 
-    /// The body.
+    /// The bytes of the response body.
     pub fn body(&self) -> &Bytes {
         &self.body
     }

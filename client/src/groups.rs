@@ -73,7 +73,7 @@ pub struct Joined {
 pub struct Heartbeat<'a> {
     /// The group that the member is in.
     pub group: &'a str,
-    /// The member.
+    /// The member that sends the heartbeat.
     pub member: &'a str,
     /// What it acknowledges.
     pub generation: Option<u32>,
@@ -84,7 +84,7 @@ pub struct Heartbeat<'a> {
 /// How far a group has come in a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Commit {
-    /// The partition.
+    /// The partition that the offset belongs to.
     #[serde(flatten)]
     pub at: TopicPartition,
     /// The next offset to read.
@@ -96,7 +96,7 @@ pub struct Commit {
 /// What a group has committed in a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Committed {
-    /// The partition.
+    /// The partition that the offset belongs to.
     #[serde(flatten)]
     pub at: TopicPartition,
     /// The next offset to read; `None` if nothing was committed.
@@ -109,7 +109,7 @@ pub struct Committed {
 /// The member for which offsets are committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committer {
-    /// The member.
+    /// The id of the member that commits.
     pub member: String,
     /// The generation that it has acknowledged.
     pub generation: Option<u32>,

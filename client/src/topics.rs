@@ -37,9 +37,9 @@ struct Settings {
 /// Where a batch is to be appended.
 #[derive(Debug, Clone)]
 pub struct AppendAt<'a> {
-    /// The topic.
+    /// The topic to append to.
     pub topic: &'a TopicName,
-    /// The partition.
+    /// The partition to append to.
     pub partition: PartitionId,
     /// When a batch counts as appended.
     pub acks: Acks,
@@ -53,9 +53,9 @@ pub struct AppendAt<'a> {
 /// Where a partition is to be read.
 #[derive(Debug, Clone)]
 pub struct FetchAt<'a> {
-    /// The topic.
+    /// The topic to read from.
     pub topic: &'a TopicName,
-    /// The partition.
+    /// The partition to read from.
     pub partition: PartitionId,
     /// The first record wanted.
     pub offset: u64,

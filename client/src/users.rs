@@ -60,7 +60,7 @@ pub struct OwnedQuota {
 /// What a user is to be; what is not said stays.
 #[derive(Clone, Default, PartialEq, Eq, Serialize)]
 pub struct UserWanted {
-    /// His password.
+    /// The password to set for the user.
     pub password: Option<String>,
     /// Whether he may do everything.
     pub admin: Option<bool>,

@@ -20,7 +20,7 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// Every assignor.
+    /// The list of all assignors.
     pub const ALL: &'static [Self] = &[Self::Sticky, Self::RoundRobin, Self::Range];
 
     /// Its name, as callers say it.

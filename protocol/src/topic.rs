@@ -34,7 +34,7 @@ impl TopicName {
         Err(InvalidValue::new(ErrorKind::InvalidTopic, format!("topic name {shown:?} {why}")))
     }
 
-    /// The name.
+    /// The name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -74,9 +74,9 @@ impl fmt::Display for PartitionId {
 /// A partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
-    /// The topic.
+    /// The topic that the partition belongs to.
     pub topic: TopicName,
-    /// The partition.
+    /// The number of the partition within its topic.
     pub partition: PartitionId,
 }
 

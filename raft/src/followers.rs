@@ -22,7 +22,7 @@ pub trait FollowerObserver: fmt::Debug + Send + Sync + 'static {
 /// What a follower did, by the clock of its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredBy {
-    /// The follower.
+    /// The follower that stored the entries.
     pub follower: NodeId,
     /// When it began: the way there and the way back are taken to be equally long.
     pub began: Instant,

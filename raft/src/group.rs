@@ -38,7 +38,7 @@ const LEASE_PATIENCE: Duration = Duration::from_millis(200);
 #[expect(clippy::struct_excessive_bools, reason = "two facts, independent of each other")]
 #[derive(Debug, Clone)]
 pub struct GroupSpec {
-    /// The group.
+    /// The id of the Raft group.
     pub id: GroupId,
     /// What it is called in log lines.
     pub name: String,
@@ -62,7 +62,7 @@ pub struct GroupSpec {
 #[expect(clippy::struct_excessive_bools, reason = "two facts, independent of each other")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaProgress {
-    /// The replica.
+    /// The replica whose progress this is.
     pub member: Member,
     /// Whether it votes.
     pub voter: bool,

@@ -16,7 +16,7 @@ const HEADERS: u64 = 4096;
 pub struct LastVote {
     /// In which term.
     pub term: Term,
-    /// For whom.
+    /// The member that received the vote.
     pub member: Member,
 }
 

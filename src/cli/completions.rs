@@ -13,7 +13,7 @@ Examples:
   ottla completions zsh > \"${fpath[1]}/_ottla\"
   ottla completions fish > ~/.config/fish/completions/ottla.fish")]
 pub(super) struct CompletionsArgs {
-    /// The shell
+    /// The shell to write completions for
     shell: clap_complete::Shell,
 }
 

@@ -20,25 +20,25 @@ pub(super) enum ConfigCommand {
     List,
     /// Print the value of one
     Get {
-        /// The setting
+        /// The setting to print
         name: String,
     },
     /// Say what a setting of brokers or topics does, its value, default and bounds, and how it is changed
     Explain {
-        /// The setting
+        /// The setting to explain
         name: String,
     },
     /// Set one on all brokers, at once and after each restart
     Set {
-        /// The setting
+        /// The setting to change
         name: String,
-        /// Its value
+        /// The new value of the setting
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
     /// Have each broker take the value of its own flags, environment or file again
     Reset {
-        /// The setting
+        /// The setting to reset
         name: String,
     },
 }

@@ -45,7 +45,7 @@ pub(super) enum ContextCommand {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Context {
-    /// Its brokers.
+    /// The addresses of the cluster's brokers.
     pub(super) server: Vec<String>,
     /// Who vouches for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -180,7 +180,7 @@ impl Declaration {
         Ok(())
     }
 
-    /// Its topics.
+    /// The names of the declared topics.
     pub(super) fn topic_names(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)
     }

@@ -38,7 +38,7 @@ struct DirectoryView {
     logs: Vec<LogView>,
 }
 
-/// One log.
+/// The summary of one log in the data directory.
 #[derive(Debug, Serialize)]
 struct LogView {
     /// Its name: `orders-3`, `coordinator 0`, `the metadata`.

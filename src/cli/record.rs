@@ -46,7 +46,7 @@ pub(super) struct InBatch<'a> {
     pub(super) topic: &'a TopicName,
     /// The partition of the record.
     pub(super) partition: PartitionId,
-    /// The record.
+    /// The record, borrowed from its batch.
     pub(super) record: &'a RecordRef<'a>,
 }
 

@@ -74,7 +74,7 @@ struct Whom {
     /// A node and the host names or addresses under which it is reached, joined by +
     #[arg(long, value_name = "ID=HOST")]
     node: Option<NodeNames>,
-    /// A user
+    /// The user that the certificate is for
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }

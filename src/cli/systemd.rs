@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// It serves.
+/// Notifies systemd that the server is ready.
 pub(super) fn ready() {
     tell(NotifyState::Ready);
 }

@@ -41,7 +41,7 @@ struct Rates {
     groups: Vec<GroupLagView>,
 }
 
-/// A broker.
+/// The current rates of one broker.
 #[derive(Debug, Serialize)]
 struct BrokerRates {
     broker: u64,

@@ -27,7 +27,7 @@ pub(super) enum UserCommand {
     /// Remove a user
     #[command(visible_alias = "rm")]
     Delete {
-        /// His name
+        /// The user to remove
         name: String,
     },
 }
@@ -35,7 +35,7 @@ pub(super) enum UserCommand {
 /// Flags of `ottla user create` and `alter`.
 #[derive(Debug, Args)]
 pub(super) struct SetArgs {
-    /// His name
+    /// The name that the user logs in with
     name: String,
     /// File with his password, or - for standard input
     #[arg(long, value_name = "PATH")]
@@ -83,9 +83,9 @@ pub(super) enum AclCommand {
 /// Whether a rule allows.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum Permission {
-    /// It allows
+    /// The rule allows the operation
     Allow,
-    /// It forbids
+    /// The rule denies the operation
     Deny,
 }
 
@@ -113,7 +113,7 @@ struct What {
     /// A consumer group, named in the same way
     #[arg(long)]
     group: Option<String>,
-    /// The cluster
+    /// The cluster as a whole
     #[arg(long)]
     cluster: bool,
 }

@@ -17,61 +17,61 @@ use uuid::Uuid;
 pub enum Command {
     /// A member comes; its group is made if there is none.
     Join {
-        /// The group.
+        /// The group to join.
         group: GroupName,
-        /// The member.
+        /// The description of the joining member.
         spec: MemberSpec,
         /// The coordinator's time.
         at_ms: i64,
     },
     /// A member goes.
     Leave {
-        /// The group.
+        /// The group to leave.
         group: GroupName,
-        /// The member.
+        /// The member that leaves.
         member: MemberId,
         /// The coordinator's time.
         at_ms: i64,
     },
     /// A member wants other topics.
     Subscribe {
-        /// The group.
+        /// The group that the member belongs to.
         group: GroupName,
-        /// The member.
+        /// The member whose subscription changes.
         member: MemberId,
         /// What it wants now.
         subscription: Subscription,
     },
     /// A member knows `generation` and has stopped reading what is not its own in it.
     Acknowledge {
-        /// The group.
+        /// The group that the member belongs to.
         group: GroupName,
-        /// The member.
+        /// The member that acknowledges.
         member: MemberId,
-        /// The generation.
+        /// The generation that is acknowledged.
         generation: u32,
     },
     /// The leader computed who is to have what.
     Assign {
-        /// The group.
+        /// The group that gets a new target assignment.
         group: GroupName,
         /// Who is to have what, and what that was computed from.
         target: Target,
     },
     /// The leader takes from a member what it has to release in `generation`; for [`super::Delivery::Server`].
     Revoke {
-        /// The group.
+        /// The group that the member belongs to.
         group: GroupName,
-        /// The member.
+        /// The member whose partitions are revoked.
         member: MemberId,
         /// The generation that it was to acknowledge.
         generation: u32,
     },
     /// The leader expels a member that was silent for too long, or did not release in time.
     Expire {
-        /// The group.
+        /// The group that the member belongs to.
         group: GroupName,
-        /// The member.
+        /// The member to expel.
         member: MemberId,
         /// The join that is meant.
         attempt: Uuid,
@@ -97,9 +97,9 @@ pub enum Command {
     },
     /// Removes stored offsets of partitions that no member owns.
     DeleteOffsets {
-        /// The group.
+        /// The group whose offsets are removed.
         group: GroupName,
-        /// The partitions.
+        /// The partitions whose offsets are removed.
         #[serde(with = "by_topic")]
         partitions: Partitions,
     },
@@ -110,19 +110,19 @@ pub enum Command {
     },
     /// Removes a group without members and its offsets.
     DeleteGroup {
-        /// The group.
+        /// The group to delete.
         group: GroupName,
     },
     /// The leader removes a group that nobody used for long.
     Abandon {
-        /// The group.
+        /// The unused group to remove.
         group: GroupName,
         /// Since when it had not been used: if it was used meanwhile, it stays.
         idle_since_ms: i64,
     },
     /// The leader found where a group begins that wants only what comes. Stored where nothing is.
     Begin {
-        /// The group.
+        /// The group whose start offsets are stored.
         group: GroupName,
         /// Where it begins.
         starts: Vec<OffsetCommit>,
@@ -133,9 +133,9 @@ pub enum Command {
     },
     /// A classic group is stable, or empty, as its leader has it.
     StoreClassic {
-        /// The group.
+        /// The group whose state is stored.
         group: GroupName,
-        /// Its state.
+        /// The state of the group to replicate.
         classic: ClassicGroup,
     },
 }
@@ -145,7 +145,7 @@ pub enum Command {
 pub struct Orphan {
     /// The group whose offset is dropped.
     pub group: GroupName,
-    /// The partition.
+    /// The partition of the deleted topic.
     pub partition: TopicPartition,
     /// The identity of the topic: one made anew under the name is not meant.
     pub topic_id: Uuid,

@@ -93,7 +93,7 @@ pub struct PollStart {
 /// How far one partition is moved by a delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
-    /// The partition.
+    /// The partition whose position advances.
     pub at: TopicPartition,
     /// Where the draw said it was.
     pub before: Option<u64>,

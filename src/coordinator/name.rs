@@ -23,7 +23,7 @@ macro_rules! name {
                 Ok(Self(name.into()))
             }
 
-            /// The name.
+            /// The name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }

@@ -66,7 +66,7 @@ pub enum CommitRule {
 /// One row of a commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetCommit {
-    /// The partition.
+    /// The partition that the offset belongs to.
     pub partition: TopicPartition,
     /// The identity of its topic.
     pub topic_id: Uuid,

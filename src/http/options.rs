@@ -18,7 +18,7 @@ pub(super) type TellMemory = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
 pub struct OtherMetrics {
     /// Registers its metrics.
     pub metrics: RegisterMetrics,
-    /// Its memory.
+    /// Reports the memory that this part uses.
     pub memory: TellMemory,
 }
 

@@ -75,7 +75,7 @@ pub(super) struct Client {
     pub(super) state: KafkaState,
     /// The listener that it came to: the addresses of that are what it is told.
     pub(super) listener: Arc<str>,
-    /// Its address.
+    /// The address that the client connects from.
     pub(super) host: String,
     pub(super) ip: IpAddr,
     /// Whether nobody else can read what it sends.

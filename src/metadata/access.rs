@@ -20,7 +20,7 @@ pub struct User {
 /// What is to be new of a user; the rest stays.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
-    /// His password.
+    /// The password to set for the user.
     pub password: Option<Password>,
     /// Whether he may do everything.
     pub is_admin: Option<bool>,

@@ -41,7 +41,7 @@ impl MoveCause {
 /// Where the replicas of one group are to be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPlacement {
-    /// The group.
+    /// The Raft group whose replicas are placed.
     pub group: GroupId,
     /// Its replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
@@ -72,7 +72,7 @@ pub enum Command {
     },
     /// Appends partitions to a topic.
     AddPartitions {
-        /// The topic.
+        /// The topic that gets more partitions.
         name: TopicName,
         /// The revision of the image the placement was computed from.
         placed_at: u64,
@@ -81,14 +81,14 @@ pub enum Command {
     },
     /// Sets (`Some`) or resets (`None`) settings, checked by the proposer.
     AlterTopic {
-        /// The topic.
+        /// The topic whose settings change.
         name: TopicName,
         /// Name to value.
         changes: BTreeMap<String, Option<String>>,
     },
     /// Removes a topic; its group ids are never used again.
     DeleteTopic {
-        /// The topic.
+        /// The topic to delete.
         name: TopicName,
         /// Its identity: a topic made anew under the name is not meant.
         id: Uuid,
@@ -106,7 +106,7 @@ pub enum Command {
     ReserveProducerIds,
     /// A broker runs a version of Ottla.
     NoteSoftware {
-        /// The broker.
+        /// The broker that reports its version.
         broker: NodeId,
         /// The version that it runs.
         software: Software,
@@ -118,7 +118,7 @@ pub enum Command {
     },
     /// A broker says where clients of Kafka's protocol reach it.
     NoteListeners {
-        /// The broker.
+        /// The broker that reports its listeners.
         broker: NodeId,
         /// The address that each of its listeners tells clients.
         listeners: Listeners,
@@ -135,21 +135,21 @@ pub enum Command {
     },
     /// The members of a group are those that a move wanted.
     FinishMove {
-        /// The group.
+        /// The Raft group whose move is complete.
         group: GroupId,
         /// The revision of the image that asked for the move.
         since: u64,
     },
     /// A broker is to get no replicas, or no leaderships either, or is as usual again.
     SetBrokerState {
-        /// The broker.
+        /// The broker whose state changes.
         broker: NodeId,
         /// What it is to be.
         state: BrokerState,
     },
     /// A broker leaves the cluster for good. Nobody else is ever registered with its id.
     RemoveBroker {
-        /// The broker.
+        /// The broker to remove.
         broker: NodeId,
     },
     /// Brokers are gone for good, and groups have lost their majority with them.
@@ -161,7 +161,7 @@ pub enum Command {
     },
     /// Sets a user, or removes him.
     SetUser {
-        /// His name.
+        /// The name of the user to set or remove.
         name: UserName,
         /// His password and what he is; nothing to remove him.
         user: Option<User>,

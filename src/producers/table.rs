@@ -127,9 +127,9 @@ struct Row {
 /// An idempotent producer, as it is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Known {
-    /// Its id.
+    /// The id of the idempotent producer.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The current epoch of the producer.
     pub epoch: i16,
     /// The sequence number of its last record.
     pub last_sequence: i32,

@@ -42,7 +42,7 @@ const ADMIN_NAME: &str = "admin";
 /// What the first administrator is recognised by.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FirstAdmin {
-    /// His name.
+    /// The user name of the first administrator.
     pub name: UserName,
     /// His password, as a verifier.
     pub password: Password,

@@ -37,7 +37,7 @@ pub enum Measured {
 )]
 #[serde(default)]
 pub struct QuotaOwner {
-    /// The user.
+    /// The user that the quota applies to.
     #[schema(example = "alice")]
     pub user: Option<String>,
     /// The client id of Kafka's protocol. Anybody can call himself so.

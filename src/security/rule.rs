@@ -48,9 +48,9 @@ numbered! {
         All = 2,
         /// Reads records, or takes part in a group.
         Read = 3,
-        /// Appends records.
+        /// Appends records to a topic.
         Write = 4,
-        /// Makes topics.
+        /// Creates new topics.
         Create = 5,
         /// Deletes topics, records or groups.
         Delete = 6,
@@ -60,9 +60,9 @@ numbered! {
         Describe = 8,
         /// What brokers do among themselves.
         ClusterAction = 9,
-        /// Sees settings.
+        /// Reads the settings of a resource.
         DescribeConfigs = 10,
-        /// Changes settings.
+        /// Changes the settings of a resource.
         AlterConfigs = 11,
         /// Appends as an idempotent producer. Whoever may write may do that too.
         IdempotentWrite = 12,
@@ -90,9 +90,9 @@ numbered! {
     ResourceKind {
         /// Topics and their records.
         Topic = 2,
-        /// Consumer groups.
+        /// Consumer groups, selected by name.
         Group = 3,
-        /// The cluster.
+        /// The cluster as a whole.
         Cluster = 4,
         /// Producers of transactions.
         TransactionalId = 5,
@@ -104,12 +104,12 @@ numbered! {
     Permission {
         /// It forbids, whatever else allows it.
         Deny = 2,
-        /// It allows.
+        /// The rule allows the operation.
         Allow = 3,
     }
 }
 
-/// One rule.
+/// An access rule, which allows or denies an operation on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 pub struct Rule {
     /// Whom it is about: `User:alice`, `Role:support` for all who have that role, or `User:*` for all.

@@ -34,7 +34,7 @@ pub struct Expected {
 /// Who a token is of, and until when.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signed {
-    /// The user.
+    /// The user that the token was issued to.
     pub user: UserName,
     /// The last second in which it counts, from 1970 on.
     pub until: i64,

@@ -44,7 +44,7 @@ impl UserName {
         self.0 == ANONYMOUS
     }
 
-    /// The name.
+    /// The name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

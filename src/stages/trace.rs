@@ -13,7 +13,7 @@ const LENGTH: usize = 55;
 /// A trace, and whose part of it a request is.
 #[derive(Debug, Clone)]
 pub(crate) struct Trace {
-    /// The trace.
+    /// The id that all spans of the trace share.
     pub(crate) id: u128,
     /// The span of the caller; none if the trace begins here.
     pub(crate) parent: Option<u64>,

@@ -12,11 +12,11 @@ pub struct Counters {
     pub barriers: u64,
     /// Cycles of the commit thread that did any work.
     pub group_commits: u64,
-    /// Entries written.
+    /// The number of entries written.
     pub entries: u64,
     /// Payload bytes written.
     pub bytes: u64,
-    /// Votes stored.
+    /// The number of votes stored.
     pub votes: u64,
     /// How long barriers and state flushes took.
     pub flushes: DurationCounts,

@@ -137,7 +137,7 @@ fn value(name: &str, number: u32) -> String {
     format!("{name}:{number:09}")
 }
 
-/// A batch.
+/// A batch that the test sends.
 struct Sent<'a> {
     topic: &'a str,
     partition: u32,

@@ -205,7 +205,7 @@ fn a_file_is_named_after_its_noun() {
 }
 
 #[test]
-fn a_doc_comment_says_more_than_a_word() {
+fn a_doc_comment_says_more_than_two_words() {
     let mut broken = Vec::new();
     for source in every_source() {
         let lines: Vec<&str> = source.text.lines().map(str::trim).collect();
@@ -216,7 +216,7 @@ fn a_doc_comment_says_more_than_a_word() {
             let Some(doc) = line.strip_prefix("///") else { continue };
             let is_alone = !is_doc(at.checked_sub(1)) && !is_doc(Some(at + 1));
             // A piece of code or JSON may be all there is to say.
-            if is_alone && doc.split_whitespace().count() == 1 && !doc.contains('`') {
+            if is_alone && matches!(doc.split_whitespace().count(), 1 | 2) && !doc.contains('`') {
                 broken.push(format!("{}:{}: {line}", source.path.display(), at + 1));
             }
         }

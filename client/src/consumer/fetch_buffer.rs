@@ -75,7 +75,7 @@ impl FetchBuffer {
         self.readings.remove(at)?.position
     }
 
-    /// The partitions.
+    /// The partitions that the consumer reads.
     pub(super) fn partitions(&self) -> impl Iterator<Item = &Arc<TopicPartition>> {
         self.readings.keys()
     }

@@ -14,7 +14,7 @@ pub struct Record {
     pub offset: u64,
     /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The key.
+    /// The record's key, if it has one.
     pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,

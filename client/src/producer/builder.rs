@@ -95,7 +95,7 @@ impl ProducerBuilder {
         self
     }
 
-    /// Compresses batches.
+    /// Sets the codec that batches are compressed with.
     #[must_use]
     pub const fn compression(mut self, compression: Compression) -> Self {
         self.sending.compression = compression;

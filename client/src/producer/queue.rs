@@ -33,7 +33,7 @@ pub(super) struct Limits {
 pub(super) struct Batch {
     /// Counts the batches of the partition.
     pub(super) number: u64,
-    /// The records.
+    /// The records gathered into this batch.
     pub(super) records: BatchBuilder,
     /// When the first was sent.
     pub(super) since: Instant,

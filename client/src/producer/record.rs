@@ -13,13 +13,13 @@ use protocol::PartitionId;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewRecord<'a> {
-    /// The topic.
+    /// The topic that the record is sent to.
     pub topic: &'a str,
     /// The partition; `None` lets the partitioner choose.
     pub partition: Option<PartitionId>,
     /// Milliseconds since the Unix epoch; `None` is when it is sent.
     pub timestamp: Option<i64>,
-    /// The key.
+    /// The record's key, if it has one.
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,

@@ -36,7 +36,7 @@ const LATEST: i64 = -1;
 /// The ids that the cluster gave to the producers of a run.
 type Producers = Arc<parking_lot::Mutex<BTreeMap<u64, i64>>>;
 
-/// One identity.
+/// One client of the test, which uses Kafka's protocol.
 #[derive(Debug)]
 pub(super) struct KafkaClient {
     connections: Connections,
@@ -52,7 +52,7 @@ enum Tried {
     At(u64),
     /// Another node leads; nothing was done.
     Elsewhere(Option<u8>),
-    /// It failed.
+    /// The attempt ended with this failure.
     Failed(Failure),
 }
 

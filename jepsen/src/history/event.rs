@@ -128,7 +128,7 @@ pub struct Event {
     pub process: Process,
     /// Beginning or end.
     pub kind: Kind,
-    /// The operation.
+    /// The operation that this event belongs to.
     pub operation: Operation,
     /// What is known beside the operation.
     pub detail: Detail,

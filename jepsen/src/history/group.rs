@@ -9,7 +9,7 @@ use super::Key;
 /// A join, heartbeat or leave: who asked, and on completion what was granted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// The group.
+    /// The name of the consumer group.
     pub group: String,
     /// The member; empty before the coordinator has named it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -25,7 +25,7 @@ pub struct Membership {
 /// The coordinator's own view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupView {
-    /// The group.
+    /// The name of the consumer group.
     pub group: String,
     /// Its generation; `None` in an invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,7 +44,7 @@ pub struct GroupView {
 /// A commit of offsets: the next offset to read, per partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
-    /// The group.
+    /// The consumer group that the commit is for.
     pub group: String,
     /// Who commits; empty for a caller outside the group.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -62,7 +62,7 @@ pub struct Commit {
 /// A question for committed offsets; answered with `None` for a partition that has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// The group.
+    /// The consumer group whose offsets are read.
     pub group: String,
     /// What was committed, per partition; empty in an invocation.
     #[serde(default)]

@@ -19,7 +19,7 @@ pub struct Topic {
 /// A topic's setting that is written or read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// The topic.
+    /// The topic that the setting belongs to.
     pub topic: String,
     /// The name of the setting.
     pub name: String,

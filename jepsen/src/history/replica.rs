@@ -7,7 +7,7 @@ use super::{Key, Seen};
 /// Where a term begins in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TermStart {
-    /// The term.
+    /// The Raft term that starts here.
     pub term: u64,
     /// The first offset written in it.
     pub offset: u64,

@@ -69,14 +69,14 @@ pub struct MetadataAct {
 pub enum MetadataBody {
     /// A topic came to be, or ceased to.
     Exists {
-        /// The topic.
+        /// The topic that was created or deleted.
         topic: u32,
         /// Whether it exists from then on.
         exists: bool,
     },
     /// A topic was looked for.
     Described {
-        /// The topic.
+        /// The topic that was looked up.
         topic: u32,
         /// Whether it was there; `None` if the answer does not say.
         exists: Option<bool>,

@@ -81,7 +81,7 @@ pub struct Note {
 /// A value that stands at several offsets.
 #[derive(Clone, Debug)]
 pub struct Duplicate {
-    /// The value.
+    /// The value that is in the log more than once.
     pub value: u64,
     /// The offsets that have the value, ascending.
     pub offsets: Vec<u64>,

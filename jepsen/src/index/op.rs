@@ -152,7 +152,7 @@ pub struct Mark {
     pub key: Key,
     /// Which end of the log it is.
     pub kind: MarkKind,
-    /// The offset.
+    /// The offset at which that end was seen.
     pub offset: u64,
     /// From which node, if told.
     pub node: Option<u32>,

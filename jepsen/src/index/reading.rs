@@ -18,7 +18,7 @@ pub enum Reading {
     Odd {
         /// Of which log.
         key: Key,
-        /// The offset.
+        /// The offset at which the values differ.
         offset: u64,
         /// What it showed.
         value: u64,

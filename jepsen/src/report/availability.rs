@@ -19,7 +19,7 @@ pub(super) fn seconds(nanos: u64) -> f64 {
 /// A time in which a partition acknowledged nothing though it was asked to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The partition.
+    /// The partition that was unavailable.
     pub key: Key,
     /// When it was asked first after the last acknowledgement before.
     pub from: u64,

@@ -17,9 +17,9 @@ use crate::index::Index;
 /// How soon a partition acknowledged again what was sent after a fault had hit it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// The fault.
+    /// The fault that caused the failover.
     pub fault: String,
-    /// The partition.
+    /// The partition that lost its leader.
     pub key: Key,
     /// When the fault came.
     pub at: u64,

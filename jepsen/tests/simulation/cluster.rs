@@ -28,7 +28,7 @@ const STOPPED_MAX: Duration = Duration::from_secs(20);
 /// How long a change of the metadata may take that is asked for while nothing is broken.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The cluster.
+/// The simulated cluster under test.
 pub struct Cluster {
     pub trace: Arc<Trace>,
     nodes: Vec<NodeId>,

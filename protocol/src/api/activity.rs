@@ -69,7 +69,7 @@ pub struct TopicActivity {
 pub struct GroupLagView {
     /// The name of the group.
     pub group: String,
-    /// The topic.
+    /// The topic in which the lag is measured.
     pub topic: String,
     /// Members of the group.
     pub members: u64,
@@ -95,7 +95,7 @@ pub struct LagSample {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeActivity {
-    /// The node.
+    /// The id of the node that reports this activity.
     pub node: u64,
     /// Every five seconds of the last ten minutes, the oldest first.
     pub samples: Vec<ActivitySample>,

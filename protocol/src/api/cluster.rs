@@ -56,7 +56,7 @@ pub struct ClusterView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StopView {
-    /// The broker.
+    /// The id of the broker that would be stopped.
     pub broker: u64,
     /// Whether nothing is in the way.
     pub safe: bool,

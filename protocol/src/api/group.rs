@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CommittedOffset {
-    /// The topic.
+    /// The topic that the offset belongs to.
     pub topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     pub partition: u32,
     /// The next offset to read; none was committed if `None`.
     pub offset: Option<u64>,
@@ -26,9 +26,9 @@ pub struct CommittedOffset {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ResetRow {
-    /// The topic.
+    /// The topic whose offset is reset.
     pub topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     pub partition: u32,
     /// What was committed.
     pub from: Option<u64>,
@@ -58,9 +58,9 @@ pub struct GroupSummary {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PlaceView {
-    /// The topic.
+    /// The topic that the partition belongs to.
     pub topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     pub partition: u32,
 }
 
@@ -103,9 +103,9 @@ pub struct MemberView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LagView {
-    /// The topic.
+    /// The topic in which the lag is measured.
     pub topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     pub partition: u32,
     /// The next offset to read, as committed.
     pub committed: Option<u64>,

@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct UserView {
-    /// His name.
+    /// The name that the user logs in with.
     pub name: String,
     /// Whether he may do everything.
     pub admin: bool,
     /// The mechanisms of SASL that his password is known for; none if he has no password.
     pub mechanisms: Vec<String>,
-    /// His roles.
+    /// The roles that the user has.
     #[serde(default)]
     pub roles: Vec<String>,
-    /// His tokens.
+    /// The tokens issued to the user.
     #[serde(default)]
     pub tokens: Vec<TokenView>,
 }

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 pub struct Record {
     /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The key.
+    /// The record's key, if it has one.
     pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
@@ -39,7 +39,7 @@ pub struct RecordRef<'a> {
     pub offset: i64,
     /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The key.
+    /// The record's key, if it has one.
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,

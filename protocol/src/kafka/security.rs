@@ -172,7 +172,7 @@ apis! {
         }
     }
 
-    /// Changes that.
+    /// Changes the quotas of clients.
     alter_client_quotas = 49 AlterClientQuotas 0..=1, flexible 1 => {
         Request {
             _ => entries: Vec<EntryData>,

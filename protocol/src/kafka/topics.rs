@@ -3,7 +3,7 @@
 use super::message::apis;
 
 apis! {
-    /// Creates topics.
+    /// Creates topics with their partitions and settings.
     create_topics = 19 CreateTopics 2..=7, flexible 5 => {
         Request {
             _ => topics: Vec<CreatableTopic>,

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 #[macro_export]
 macro_rules! faults {
     ($($fault:ident = $weight:literal $name:literal $about:literal;)*) => {
-        /// A fault.
+        /// A kind of fault that the simulation can inject.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Fault { $(#[doc = $about] $fault,)* }
 

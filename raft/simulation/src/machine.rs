@@ -45,7 +45,7 @@ pub struct StoreSizes {
 
 /// What a process has of its machine for as long as it lives.
 pub struct Life {
-    /// Its logs.
+    /// The store that holds the node's logs.
     pub store: Store,
     /// Cancelled when it dies.
     pub death: CancellationToken,
@@ -55,7 +55,7 @@ pub struct Life {
     pub since: Instant,
 }
 
-/// A machine.
+/// A simulated machine that runs one node.
 pub struct Machine {
     /// The node that runs on it.
     pub id: NodeId,

@@ -15,7 +15,7 @@ pub enum Format {
 /// What a call of the test program is for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Task {
-    /// Run seeds.
+    /// Run the simulation for each seed.
     #[default]
     Run,
     /// `--plant`: run seeds with each of these bugs until it is found.

@@ -32,7 +32,7 @@ pub enum Repair {
 pub enum Due {
     /// What a fault broke is mended.
     Repair(Repair),
-    /// Something breaks.
+    /// A fault is due to be injected.
     Fault(Strike),
     /// Somebody looks after the nodes.
     Care,

@@ -25,7 +25,7 @@ struct Seen {
 }
 
 impl Trace {
-    /// Begins now.
+    /// An empty trace whose clock starts now.
     pub fn new(is_printed: bool) -> Self {
         Self { began: Instant::now(), is_printed, seen: Mutex::default() }
     }

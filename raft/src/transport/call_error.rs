@@ -8,7 +8,7 @@ pub enum CallError {
     /// It never left this node: the peer has certainly not seen it.
     #[error("node {to}: not sent: {why}")]
     NotSent {
-        /// The peer.
+        /// The peer that the call was addressed to.
         to: NodeId,
         /// Why it was not sent.
         why: String,
@@ -16,7 +16,7 @@ pub enum CallError {
     /// It may have been served.
     #[error("node {to}: no answer: {why}")]
     Unanswered {
-        /// The peer.
+        /// The peer that the call was addressed to.
         to: NodeId,
         /// Why no answer came.
         why: String,

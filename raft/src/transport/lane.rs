@@ -17,7 +17,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Every lane.
+    /// The list of all lanes.
     pub const ALL: [Self; 5] = [Self::Control, Self::Data, Self::CatchUp, Self::Call, Self::Read];
 
     /// The lane's byte in the greeting.

@@ -551,7 +551,7 @@ pub fn records(values: &[&str]) -> Proposal {
     Proposal { payload, acks: Acks::Quorum, expected_end: None }
 }
 
-/// A command.
+/// A proposal with this text as its command.
 pub fn command(text: &str) -> Proposal {
     Proposal::command(text.as_bytes().to_vec())
 }

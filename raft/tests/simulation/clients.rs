@@ -64,7 +64,7 @@ impl Service {
     }
 }
 
-/// One client.
+/// A client that sends requests to the simulated cluster.
 pub struct Client {
     name: String,
     service: Arc<Service>,

@@ -28,7 +28,7 @@ const REST: Duration = Duration::from_secs(15);
 /// Clients at a time.
 const CLIENTS: usize = 5;
 
-/// The cluster.
+/// The simulated cluster under test.
 pub struct Cluster {
     around: Surroundings,
     members: BTreeMap<NodeId, Member>,

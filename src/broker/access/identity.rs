@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A caller who was recognised, or has shown nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// His name.
+    /// The name of the authenticated user.
     pub user: UserName,
     /// What shows that it is he.
     pub proof: Proof,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// Who has topics changed.
 #[derive(Debug, Clone, Copy)]
 pub struct Requester<'a> {
-    /// The user.
+    /// The user that made the request.
     pub user: &'a str,
     /// What his software calls itself.
     pub client_id: &'a str,

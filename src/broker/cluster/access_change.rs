@@ -5,12 +5,12 @@ use crate::security::quota::{Quota, QuotaOwner};
 use crate::security::{Rule, Token, TokenHash, UserName};
 use serde::{Deserialize, Serialize};
 
-/// One change.
+/// One change to authentication or access control.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) enum AccessChange {
     /// A user is made or changed; without a change he is removed.
     SetUser {
-        /// His name.
+        /// The name of the user to set or remove.
         name: UserName,
         /// What is new.
         change: Option<UserChange>,

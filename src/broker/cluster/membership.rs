@@ -260,7 +260,7 @@ pub(super) fn voters_wanted(brokers: usize) -> usize {
 /// How well a broker suits as a voter on the metadata, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suits {
-    /// It votes.
+    /// The broker is a voter already.
     Votes,
     /// It votes, and is away for the moment.
     Away,

@@ -88,7 +88,7 @@ pub struct MetadataQuorum {
     pub committed: u64,
     /// The replicas that vote, with the last entry that each has, as far as that is known here.
     pub voters: Vec<(NodeId, Option<u64>)>,
-    /// The others.
+    /// The replicas that do not vote, each with its last entry, if known.
     pub observers: Vec<(NodeId, Option<u64>)>,
 }
 

@@ -18,7 +18,7 @@ pub enum MoveRequest {
     Partitions(Vec<PartitionMove>),
     /// Every partition of a topic is to have so many replicas.
     ReplicationFactor {
-        /// The topic.
+        /// The topic whose replication factor changes.
         topic: TopicName,
         /// How many replicas.
         factor: u32,
@@ -46,9 +46,9 @@ pub enum MoveRequest {
 /// The brokers that a partition is to have its replicas on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionMove {
-    /// The topic.
+    /// The topic of the partition to move.
     pub topic: TopicName,
-    /// The partition.
+    /// The number of the partition to move.
     pub partition: PartitionId,
     /// Its replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,

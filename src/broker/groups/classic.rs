@@ -42,7 +42,7 @@ pub enum GroupNow {
     Classic {
         /// How far it is.
         state: ClassicState,
-        /// The group.
+        /// The classic group with its members.
         group: ClassicGroup,
     },
     /// The coordinator assigns.

@@ -35,14 +35,14 @@ pub enum ClassicError {
     Refused(Refused),
     /// The member is of a group that the coordinator assigns, and has not heard of its newest epoch (KIP-848).
     StaleEpoch,
-    /// It failed.
+    /// The request failed with this error.
     Failed(Error),
 }
 
 /// A member of a classic group, as it says who it is.
 #[derive(Debug, Clone, Copy)]
 pub struct ClassicSession<'a> {
-    /// Its id.
+    /// The member's id within its group.
     pub id: &'a str,
     /// Its name of its own, if it has one.
     pub instance: Option<&'a str>,

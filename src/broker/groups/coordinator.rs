@@ -75,7 +75,7 @@ impl Coordinator {
 
 /// How far a consumer group is.
 pub(in crate::broker) struct GroupProgress {
-    /// Its name.
+    /// The name of the consumer group.
     pub(in crate::broker) name: GroupName,
     /// How many members it has.
     pub(in crate::broker) members: usize,

@@ -113,7 +113,7 @@ pub struct Joined {
 pub struct Heartbeat {
     /// The group that the member is in.
     pub group: GroupName,
-    /// The member.
+    /// The member that sends the heartbeat.
     pub member: MemberId,
     /// The generation it acknowledges: it reads nothing more of what that revoked. `None`: a sign of
     /// life only.
@@ -164,7 +164,7 @@ pub enum SeekTo {
 pub struct Poll {
     /// The group that the member is in.
     pub group: GroupName,
-    /// The member.
+    /// The member that polls.
     pub member: MemberId,
     /// How long to wait for the first record.
     pub wait: Duration,

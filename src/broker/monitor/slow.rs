@@ -30,7 +30,7 @@ pub struct RequestView {
     pub client: String,
     /// Where it is.
     pub address: Option<IpAddr>,
-    /// Who asked.
+    /// The user that made the request.
     pub user: String,
 }
 

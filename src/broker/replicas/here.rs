@@ -50,7 +50,7 @@ pub struct AppendedHere {
 /// Where to read a partition that is led here.
 #[derive(Debug, Clone)]
 pub struct ReadHere {
-    /// The partition.
+    /// The partition that the records are read from.
     pub at: PartitionHere,
     /// The first offset.
     pub offset: u64,
@@ -242,7 +242,7 @@ impl Replicas {
 }
 
 impl PartitionHere {
-    /// Its topic.
+    /// The topic that this partition belongs to.
     pub fn topic(&self) -> &Topic {
         &self.topic
     }

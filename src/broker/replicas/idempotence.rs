@@ -12,7 +12,7 @@ pub enum Idempotence {
     None,
     /// By their idempotent producer.
     Producer {
-        /// The producer.
+        /// The id of the idempotent producer.
         id: ProducerId,
         /// The epoch of the producer.
         epoch: i16,

@@ -12,9 +12,9 @@ use utoipa::ToSchema;
 /// Records for one partition.
 #[derive(Debug, Clone)]
 pub struct Produce {
-    /// The topic.
+    /// The topic to append to.
     pub topic: TopicName,
-    /// The partition.
+    /// The partition to append to.
     pub partition: PartitionId,
     /// One checked batch.
     pub batch: RecordBatch,
@@ -58,9 +58,9 @@ pub enum Durability {
 /// A fetch of one partition.
 #[derive(Debug, Clone)]
 pub struct Fetch {
-    /// The topic.
+    /// The topic to read from.
     pub topic: TopicName,
-    /// The partition.
+    /// The partition to read from.
     pub partition: PartitionId,
     /// Where it begins.
     pub from: FetchFrom,

@@ -52,7 +52,7 @@ plain_messages!(GetLeaders, Leaders);
 /// Which leader a client wants to know of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WantedLeader {
-    /// Whoever leads.
+    /// Any current leader is acceptable.
     Any,
     /// Not this node, which has refused: it may be handing over, and counts as the leader until that is done.
     Elsewhere,

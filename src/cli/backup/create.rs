@@ -70,7 +70,7 @@ struct Run<'a> {
     written: Mutex<u64>,
 }
 
-/// Makes one.
+/// Creates a backup of the cluster.
 pub(super) async fn run(
     args: &CreateArgs,
     client: &Client,

@@ -82,7 +82,7 @@ struct Run<'a> {
     bar: ProgressBar,
 }
 
-/// Restores one.
+/// Restores a backup into the cluster.
 pub(super) async fn run(
     args: &RestoreArgs,
     client: &Client,

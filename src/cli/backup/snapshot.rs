@@ -18,7 +18,7 @@ const SNAPSHOTS: &str = "snapshots";
 /// The directory of the records.
 pub(super) const RECORDS: &str = "records";
 
-/// A backup.
+/// The description of one backup: the cluster's setup and the files with its records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Snapshot {
     version: u32,
@@ -39,7 +39,7 @@ pub(super) struct Snapshot {
 pub(super) struct SavedTopic {
     /// Its identity: a topic that is made again under the same name has another.
     pub(super) id: Uuid,
-    /// By number.
+    /// The saved partitions, in the order of their numbers.
     pub(super) partitions: Vec<SavedPartition>,
 }
 
@@ -86,7 +86,7 @@ impl Snapshot {
         to.write(&path(&self.name()), vec![text.into()]).await
     }
 
-    /// Reads one.
+    /// Reads the snapshot of this name from the storage.
     pub(super) async fn read(from: &Storage, name: &str) -> Result<Self, Failure> {
         #[derive(Deserialize)]
         struct Versioned {

@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Fault {
-    /// kill -9
+    /// SIGKILL, as by kill -9
     Kill,
     /// SIGTERM: it hands over, flushes and ends
     #[value(alias = "term")]

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 /// What a command measures, and where.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// The subcommand.
+    /// The name of the benchmark's subcommand.
     pub(super) bench: &'static str,
     pub(super) nodes: NodesArgs,
     pub(super) steps: Vec<Step>,

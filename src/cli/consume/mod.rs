@@ -60,7 +60,7 @@ Examples:
   ottla consume commits -g billing --no-follow what the group has not read yet, then end
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
 pub(super) struct ConsumeArgs {
-    /// The topic
+    /// The topic to read from
     #[arg(value_parser = topic::name, required_unless_present = "topic_pattern")]
     topic: Option<TopicName>,
     /// As a member of this group: its members share the partitions, and what was printed is committed

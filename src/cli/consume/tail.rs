@@ -53,7 +53,7 @@ pub(super) enum Event {
 /// Records of one partition.
 #[derive(Debug)]
 pub(super) struct Page {
-    /// The partition.
+    /// The partition that the records are read from.
     pub(super) partition: PartitionId,
     /// The first offset wanted: the first batch may begin before it.
     pub(super) from: i64,
@@ -66,9 +66,9 @@ pub(super) struct Page {
 pub(super) struct Tail {
     /// The client of the cluster.
     pub(super) client: Client,
-    /// The topic.
+    /// The topic to read from.
     pub(super) topic: TopicName,
-    /// The partition.
+    /// The partition to read from.
     pub(super) partition: PartitionId,
     /// Where reading begins.
     pub(super) start: Position,

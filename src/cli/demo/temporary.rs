@@ -29,7 +29,7 @@ pub(in crate::cli) enum Access {
 /// Which nodes are started.
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct NodesWanted {
-    /// How many.
+    /// The number of nodes to start.
     pub(in crate::cli) count: u16,
     /// Their storage engine, if it matters.
     pub(in crate::cli) engine: Option<String>,

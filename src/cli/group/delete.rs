@@ -9,7 +9,7 @@ use client::Client;
 /// Flags of `ottla group delete`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DeleteArgs {
-    /// The groups
+    /// The groups to delete
     #[arg(required = true, value_parser = super::name)]
     names: Vec<GroupName>,
     /// Do not ask; without a terminal nothing is asked

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// Flags of `ottla group describe`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DescribeArgs {
-    /// The group
+    /// The group to describe
     #[arg(value_parser = super::name)]
     name: GroupName,
 }

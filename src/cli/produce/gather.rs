@@ -35,7 +35,7 @@ pub(super) struct Line<'a> {
     pub(super) now: i64,
     /// When it was read.
     pub(super) opened: Instant,
-    /// The record.
+    /// The record parsed from the line.
     pub(super) record: Parsed<'a>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Line<'a> {
 pub(super) struct Closed {
     /// Where it goes.
     pub(super) partition: PartitionId,
-    /// The records.
+    /// The records gathered into this batch.
     pub(super) records: BatchBuilder,
     /// The numbers of the first and the last line in it.
     pub(super) lines: (u64, u64),

@@ -61,7 +61,7 @@ Examples:
   echo 'ada:' | ottla produce users --key-separator : --tombstone
   ottla consume users --no-follow --format json | ottla produce copy --input json")]
 pub(super) struct ProduceArgs {
-    /// The topic
+    /// The topic to write to
     #[arg(value_parser = topic::name)]
     topic: TopicName,
     /// A file of lines; - or nothing is standard input

@@ -9,7 +9,7 @@ use protocol::TopicName;
 /// Flags of `ottla topic add-partitions`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct AddPartitionsArgs {
-    /// The topic
+    /// The topic to add partitions to
     #[arg(value_parser = super::name)]
     name: TopicName,
     /// How many partitions it shall have then; keys go to other partitions afterwards

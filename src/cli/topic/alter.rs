@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
 pub(in crate::cli) struct AlterArgs {
-    /// The topic
+    /// The topic to change
     #[arg(value_parser = super::name)]
     name: TopicName,
     /// Give a setting a value; may be given several times

@@ -9,7 +9,7 @@ use protocol::TopicName;
 /// Flags of `ottla topic delete`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DeleteArgs {
-    /// The topics
+    /// The topics to delete
     #[arg(required = true, value_parser = super::name)]
     names: Vec<TopicName>,
     /// Do not ask; without a terminal nothing is asked

@@ -12,7 +12,7 @@ use protocol::api::{PartitionView, TopicView};
 /// Flags of `ottla topic describe`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DescribeArgs {
-    /// The topic
+    /// The topic to describe
     #[arg(value_parser = super::name)]
     name: TopicName,
 }

@@ -15,10 +15,10 @@ Examples:
   ottla topic trim orders -p 0 --before -100     the last 100 are kept
   ottla topic trim orders -p 0 --before @-7d     what came in the last 7 days is kept")]
 pub(in crate::cli) struct TrimArgs {
-    /// The topic
+    /// The topic to trim
     #[arg(value_parser = super::name)]
     name: TopicName,
-    /// The partition
+    /// The partition to trim
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::partition, allow_negative_numbers = true)]
     partition: u32,

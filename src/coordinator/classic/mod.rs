@@ -106,8 +106,8 @@ impl ClassicGroup {
 /// A group's new state, to be replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ToStore {
-    /// The group.
+    /// The group whose state is stored.
     pub group: GroupName,
-    /// Its state.
+    /// The state of the group to replicate.
     pub classic: ClassicGroup,
 }

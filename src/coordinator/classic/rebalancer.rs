@@ -66,7 +66,7 @@ pub enum Joining {
 /// What a member is told that has joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAnswer {
-    /// Its id.
+    /// The member's id within its group.
     pub member_id: String,
     /// The generation that begins.
     pub generation: i32,
@@ -83,7 +83,7 @@ pub struct JoinAnswer {
 /// A member that asks for its assignment.
 #[derive(Debug, Clone)]
 pub struct SyncRequest {
-    /// Its id.
+    /// The member's id within its group.
     pub member_id: String,
     /// Its static name.
     pub instance: Option<String>,
@@ -129,7 +129,7 @@ pub struct LeaveRequest {
 pub enum ClassicState {
     /// It has no members.
     Empty,
-    /// Members join.
+    /// A rebalance has begun and waits for the members to join.
     PreparingRebalance,
     /// The leader assigns.
     CompletingRebalance,

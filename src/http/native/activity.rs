@@ -44,7 +44,7 @@ pub(super) struct EventsParams {
     limit: Option<usize>,
 }
 
-/// What happened.
+/// A list of events in the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Events {
     /// The events of all nodes that answer, the oldest first.

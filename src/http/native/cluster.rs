@@ -41,7 +41,7 @@ pub(super) async fn finalize(
     state.broker.cluster().finalize(state.deadline(asks.timeout_ms)?).await.map(Json)
 }
 
-/// The brokers.
+/// Lists the brokers of the cluster.
 #[utoipa::path(
     get, path = "/v1/brokers", tag = "cluster",
     responses((status = 200, description = "All brokers", body = Brokers))

@@ -33,7 +33,7 @@ const RETRY_MS: u32 = 1000;
 pub(super) enum Framing {
     /// Lines of JSON.
     Lines,
-    /// Server-sent events.
+    /// Server-sent events, one for each record.
     Events,
 }
 

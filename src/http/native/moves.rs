@@ -48,9 +48,9 @@ pub(super) struct BalanceWanted {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct PartitionWanted {
-    /// The topic.
+    /// The topic of the partition to move.
     topic: String,
-    /// The partition.
+    /// The number of the partition to move.
     partition: u32,
     /// The brokers, the preferred leader first: 1, 3 or 5.
     replicas: Vec<u64>,
@@ -80,7 +80,7 @@ pub(super) struct Moves {
 pub(super) struct CallOffParams {
     /// The topic; all moves if missing.
     topic: Option<String>,
-    /// The partition.
+    /// The partition whose move is cancelled.
     partition: Option<u32>,
     /// How long the request may take, at most 120000; 30000 if missing.
     #[param(minimum = 0, maximum = 120_000)]

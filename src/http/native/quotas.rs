@@ -21,7 +21,7 @@ pub(super) struct OwnedQuota {
     quota: Quota,
 }
 
-/// All limits.
+/// The quotas that are set in the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Quotas {
     /// The limits, by whose they are.

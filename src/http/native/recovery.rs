@@ -18,7 +18,7 @@ use uuid::Uuid;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Losses {
-    /// Their ids.
+    /// The ids of the lost brokers.
     #[serde(default)]
     lost: Vec<u64>,
     /// The identity of the cluster, which confirms it. Without it the answer says what would happen, and nothing does.

@@ -56,7 +56,7 @@ pub(super) struct TokenMade {
     token: String,
 }
 
-/// Access rules.
+/// A list of access rules.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Rules {
     /// The rules, in order.
@@ -84,7 +84,7 @@ pub(super) struct CheckParams {
     /// What he would do.
     #[param(inline)]
     operation: Operation,
-    /// To what.
+    /// The kind of resource that the operation is on.
     #[param(inline)]
     resource: ResourceKind,
     /// The name of that.

@@ -113,7 +113,7 @@ pub(in crate::http) struct OffsetOrError {
 /// Records of a partition, in order.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct Page {
-    /// The records.
+    /// The records of this page.
     records: Vec<Fetched>,
     /// Where the next fetch begins.
     next_offset: u64,
@@ -126,7 +126,7 @@ pub(in crate::http) struct Page {
 /// Records of several partitions, in order within each.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct TopicPage {
-    /// The records.
+    /// The records of this page.
     records: Vec<Fetched>,
     /// Where each partition stands.
     partitions: Vec<PartitionPage>,

@@ -27,9 +27,9 @@ pub(in crate::http) struct PageLimits {
 /// Where one partition of a delivery stands.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub(in crate::http) struct PartitionPosition {
-    /// The topic.
+    /// The topic that the partition belongs to.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// The offset after the last record of this delivery.
     next_offset: u64,

@@ -67,7 +67,7 @@ pub(crate) enum Step {
     Write {
         /// The segment that is written to.
         segment: SegmentId,
-        /// The frames.
+        /// The frames to write to the log.
         frames: Vec<Frame>,
     },
 }

@@ -16,7 +16,7 @@ pub enum Told {
     Acknowledged(u64),
     /// Certainly not appended.
     Refused,
-    /// May be.
+    /// Possibly appended: the outcome is unknown.
     Unknown,
 }
 

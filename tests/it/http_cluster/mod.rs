@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::free_addresses;
 pub use crate::harness::{DEADLINE, eventually};
 
-/// The nodes.
+/// The nodes of the cluster under test.
 pub struct Cluster {
     pub servers: Vec<Option<Server>>,
     pub configs: Vec<Config>,

@@ -24,7 +24,7 @@ pub(super) struct Groups {
 #[expect(clippy::struct_field_names, reason = "the fields have the names of the interface")]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Lag {
-    /// The group.
+    /// The consumer group whose lag is shown.
     group: String,
     /// The sum of the lags that are known, in records.
     lag: u64,

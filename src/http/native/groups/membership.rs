@@ -17,7 +17,7 @@ const CALL_PATIENCE: Duration = Duration::from_secs(5);
 pub(super) struct Membership {
     /// The group that the member is in.
     pub(super) group: GroupName,
-    /// The member.
+    /// The id of the member that the connection stands for.
     pub(super) member: MemberId,
     /// Whether it goes with its connection, or is expected back within its session.
     pub(super) leaves: bool,

@@ -67,9 +67,9 @@ pub(super) struct MemberCommit {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CommitIn {
-    /// The topic.
+    /// The topic that the offset belongs to.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// The next offset to read.
     #[schema(maximum = 9_223_372_036_854_775_807_u64)]

@@ -25,9 +25,9 @@ pub(super) struct Positions {
 /// Where a member reads next in one partition.
 #[derive(Debug, Serialize, ToSchema)]
 struct Position {
-    /// The topic.
+    /// The topic that the partition belongs to.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// The next offset; null where it has not begun and nothing is committed.
     offset: Option<u64>,
@@ -46,9 +46,9 @@ pub(super) struct Seek {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SeekIn {
-    /// The topic.
+    /// The topic to seek in.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// An offset, `earliest`, `latest`, `@RFC3339` or `@milliseconds`.
     offset: Place,

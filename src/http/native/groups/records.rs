@@ -50,7 +50,7 @@ pub(super) struct PollParams {
 #[allow(dead_code, reason = "its fields are read by the API's description alone")]
 #[schema(as = Delivered)]
 pub(super) struct DeliveredBody {
-    /// The records.
+    /// The records of this delivery.
     records: Vec<TopicRecord>,
     /// The group's generation.
     generation: u32,

@@ -27,7 +27,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 #[schema(as = V2Partitions)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Places {
-    /// The partitions.
+    /// The partitions, each by topic and number.
     #[schema(max_items = 1000)]
     pub(super) partitions: Vec<PlaceView>,
 }

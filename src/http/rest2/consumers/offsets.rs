@@ -35,11 +35,11 @@ pub(super) struct Commit {
 #[schema(as = V2OffsetOf)]
 #[serde(deny_unknown_fields)]
 struct OffsetIn {
-    /// The topic.
+    /// The topic that the offset belongs to.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
-    /// The offset.
+    /// The offset to commit.
     offset: u64,
     /// Whatever is to be found with it.
     #[serde(default)]
@@ -86,9 +86,9 @@ pub(super) struct Committed {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2CommittedOffset)]
 struct CommittedIn {
-    /// The topic.
+    /// The topic that the offset belongs to.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// The next offset to read.
     offset: u64,

@@ -31,9 +31,9 @@ pub(super) struct Seek {
 #[schema(as = V2PositionByOffset)]
 #[serde(deny_unknown_fields)]
 struct ByOffset {
-    /// The topic.
+    /// The topic to seek in.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// The next offset.
     offset: u64,
@@ -47,9 +47,9 @@ struct ByOffset {
 #[schema(as = V2PositionByTime)]
 #[serde(deny_unknown_fields)]
 struct ByTime {
-    /// The topic.
+    /// The topic to seek in.
     topic: String,
-    /// The partition.
+    /// The number of the partition within its topic.
     partition: u32,
     /// A time as in RFC 3339.
     #[schema(example = "2026-11-21T08:00:00Z")]

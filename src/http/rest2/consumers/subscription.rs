@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 #[schema(as = V2Subscription)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Wish {
-    /// The topics.
+    /// The topics to subscribe to.
     #[schema(max_items = 1000)]
     topics: Option<Vec<String>>,
     /// Every topic whose whole name matches, also those that come.
