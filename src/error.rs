@@ -1,4 +1,4 @@
-//! An error on its way to the caller: a row of the table that all callers know, with what this one needs to go on.
+//! An error for a caller: a kind from the shared table of errors, with the details of this case.
 
 pub use protocol::{ErrorKind, Row, WriteOutcome};
 

@@ -9,7 +9,7 @@
 //!   4  metadata coordinator   which topics exist and where they live; consumer groups
 //!   3  partition              one log to produce to and fetch from
 //!      retention compaction   which records are kept
-//!      security               who somebody is, and what he may do
+//!      security               authentication and authorization
 //!      producers              idempotent producers: what is sent twice is appended once
 //!   2  config error process tasks   plain values
 //!      callers                who is connected, and what of memory that takes

@@ -17,7 +17,7 @@
 //!
 //! One thing differs: a record ages from when it was appended, not from what its producer's clock said. So what
 //! was imported with old timestamps is kept as long as anything else, and one record from the future keeps
-//! nothing for ever. Only of segments that were sealed before that time was noted their records' timestamps count.
+//! nothing for ever. Record timestamps count only for segments that were sealed without a recorded append time.
 
 use storage::{Offset, SealedEnd, planted};
 

@@ -1,4 +1,4 @@
-//! The calls of who looks after brokers: drain, empty and remove them, and move replicas between them.
+//! Administrative calls for brokers: drain, empty and remove them, and move replicas between them.
 
 use super::{Call, Client, Error};
 use protocol::api::{BrokerView, MoveView, PlannedMove, RecoveryView, StopView, TopicSummary};

@@ -1,4 +1,4 @@
-//! The calls of who looks after consumer groups: list, describe, reset, delete.
+//! Administrative calls for consumer groups: list, describe, reset, delete.
 
 use super::{Call, Client, Error};
 use protocol::api::{GroupSummary, GroupView, ResetRow};

@@ -1,4 +1,4 @@
-//! How a client knows that it speaks to its cluster, and how the cluster knows the client.
+//! Authentication in both directions: of the cluster to the client, and of the client to the cluster.
 
 use crate::Error;
 use base64::Engine as _;

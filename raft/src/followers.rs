@@ -1,4 +1,5 @@
-//! What the followers of this leader have stored: whom a proposal waited for, and who has lost what it had acknowledged.
+//! What the followers of this leader have stored: which follower a proposal waited for, and which has lost entries that
+//! it had acknowledged.
 
 use crate::NodeId;
 use std::collections::VecDeque;

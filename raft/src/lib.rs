@@ -1,4 +1,4 @@
-//! Floor 1: Raft groups, roles and peers. The only crate that says openraft; knows no topic.
+//! Floor 1: Raft groups, roles and peers. The only crate that uses openraft; it has no notion of topics.
 //!
 //! ```text
 //!   Node ── one per process: all groups, one transport, one heartbeat

@@ -1,4 +1,4 @@
-//! Changing the members of a group. Whoever leads compares the members that it has with those that it is to have, and
+//! Changing the members of a group. The leader compares the current members with the target members, and
 //! takes one step; nothing else is remembered, so any later leader carries on where the last one stopped.
 //!
 //! | the group | step |

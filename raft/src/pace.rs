@@ -1,7 +1,7 @@
-//! Bytes spread over time: new replicas get their logs without taking the disks and links from everybody else.
+//! Throttling: new replicas get their logs without starving other traffic of disk and network.
 //!
-//! Who sends spreads them by a rate. Who writes them takes one piece at a time, and then rests for as long as its disk
-//! needed: however slow that is, records that clients wait for have half of it.
+//! The sender limits its rate. The receiver writes one piece at a time, then pauses for as long as the write took:
+//! however slow the disk is, clients' records get half of its time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

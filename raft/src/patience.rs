@@ -10,7 +10,7 @@
 //! | many groups | a little for each: their heartbeats come one after another |
 //! | many elections of late | up to three times `election_min`, until it is calm |
 //!
-//! A leader whose process ended is succeeded at once, whatever stands here: its closed connection tells.
+//! A leader whose process ended is succeeded at once, regardless of this table: its closed connection shows that it is gone.
 
 use std::time::Duration;
 use tokio::time::Instant;

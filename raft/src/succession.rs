@@ -9,7 +9,8 @@
 //! A hint, nothing more: it never weakens a vote. A follower that hears that its leader is
 //! gone gives up its own lease on that leader (so that it would grant a vote) and stands with a
 //! pre-vote; peers that still hear the leader refuse, as they refuse anyone. A wrong hint costs a
-//! message. A leader that hangs and comes back finds its own lease over ([`crate::Timing`]) before anybody gave up his.
+//! message. A leader that hangs and comes back finds its own lease over ([`crate::Timing`]) before any follower has
+//! given up its lease.
 //!
 //! The followers of a group take turns, so that they do not split the vote, and each group begins with
 //! another one, so that the leaderships of a dead node spread over the living.

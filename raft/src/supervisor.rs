@@ -1,4 +1,4 @@
-//! The task that stands beside each group: it watches openraft, says the role, purges, starts a new
+//! The supervisor task of each group: it watches openraft, publishes the role, purges, starts a new
 //! group, and notices when the core stops.
 
 use crate::adapter::config::Types;

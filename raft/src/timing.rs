@@ -1,4 +1,4 @@
-//! How long a group is silent before it does something about it.
+//! The timing of a group's heartbeats and elections.
 
 use std::time::Duration;
 

@@ -7,9 +7,9 @@
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── groups   ── consumer groups and their coordinators
-//!     ├── access   ── who calls, and what he may do
+//!     ├── access   ── authentication and authorization
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
-//!     └── upkeep   ── replicas follow the metadata, leaders go home, old records go
+//!     └── upkeep   ── replicas follow the metadata, preferred leaders, retention
 //!
 //!   service ── what other brokers ask: to the part that knows the call
 //!   metrics, memory ── what this node counts, and what its memory is taken by

@@ -1,7 +1,7 @@
 //! Memory of requests and answers, counted as it is used: in all, for each address and for each connection.
 //!
-//! A share grows before what it counts does, and gives all of it back when it is dropped. What is
-//! announced and has not come counts nothing.
+//! A share is reserved before the memory is allocated, and released when it is dropped. Bytes that are announced but
+//! have not arrived are not counted.
 
 use super::inflations::Inflations;
 use crate::error::{Error, ErrorKind};

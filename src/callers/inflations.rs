@@ -1,4 +1,4 @@
-//! Turns of large inflations: there are few, so that other requests have the threads.
+//! Permits for large decompressions: only a few run at once, so that other requests have the threads.
 
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};

@@ -1,5 +1,5 @@
 //! Who is at the other end of a connection, as far as budgets go: an address (of IPv6 its network of 64 bits)
-//! and one of its connections. Requests and answers count in what they have.
+//! and one of its connections. Requests and answers are charged to the budgets of both.
 //!
 //! ```text
 //!   Callers ── Caller ── a connection, and what it may take

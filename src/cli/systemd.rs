@@ -1,4 +1,4 @@
-//! What systemd is told of a server that it has started (`sd_notify(3)`): nothing, where nobody asks.
+//! What systemd is told of a server that it has started (`sd_notify(3)`): without systemd, nothing is sent.
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! The command line, from words to a command; and what is said where that cannot be done.
+//! Parsing of the command line, and the messages for usage errors.
 
 use super::Cli;
 use super::exit::Exit;

@@ -1,7 +1,7 @@
 //! Which offset each key has last: a bounded map from a key's 128-bit hash.
 //!
 //! The hash is two of the standard library's keyed ones. Their keys are this process's own and never seen,
-//! so nobody can make keys that meet; by chance two of a million do once in 10^26 times.
+//! so collisions cannot be crafted; among a million keys the chance of one is 1 in 10^26.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

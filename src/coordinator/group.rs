@@ -17,7 +17,7 @@
 //! - `epoch <= generation` for each member; a member that acknowledged the newest generation owns only
 //!   what it gives to it.
 //!
-//! So partitions move only through nobody's hands, and only those that move stand still (cooperative
+//! So a partition is released before its next owner takes it, and only partitions that move are paused (cooperative
 //! rebalancing: KIP-429; computed by the server and reconciled member by member: KIP-848).
 
 use super::applied::Applied;

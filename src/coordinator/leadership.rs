@@ -1,6 +1,6 @@
-//! What the leader of a coordinator keeps beside what is replicated: who was heard when, what members
-//! were given, since when a target is due. It is of one term; the next leader begins with nothing, so
-//! everybody has a full session, and reading goes on at the committed offsets.
+//! What the leader of a coordinator keeps beside what is replicated: the members' last heartbeats, their deliveries,
+//! since when a target is due. It is of one term; the next leader begins with nothing, so everybody has a full session,
+//! and reading goes on at the committed offsets.
 //!
 //! | a group | is given |
 //! |---|---|

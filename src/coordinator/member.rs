@@ -1,4 +1,4 @@
-//! A member of a group: what it said when it joined, and what it has.
+//! A member of a group: the options it joined with, and its partitions.
 //!
 //! ```text
 //!   target   what the newest generation means it to have

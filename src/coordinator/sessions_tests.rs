@@ -1,4 +1,4 @@
-//! One test a row of the table.
+//! Tests of session expiry: one for each row of the table in `sessions`.
 
 use super::*;
 use crate::coordinator::fixtures::{group, join, member, spec, topics};

@@ -1,7 +1,7 @@
-//! Where a group begins that wants only what comes: at what was the end when it joined. Its leader stores
-//! that at once, so that it does not move, whoever dies before the first commit.
+//! The start offsets of a group that begins at `latest`: the log ends at the time it joined. The coordinator's leader
+//! stores them at once, so that no crash before the first commit moves them.
 //!
-//! Of a partition that members want who all begin at the end, and in which nothing is stored:
+//! For a partition without a stored offset, whose subscribers all begin at the end:
 //!
 //! | | the group begins |
 //! |---|---|

@@ -1,8 +1,7 @@
 //! A JSON document as a request's body, for admin requests: small, whole, refused by the name of what is
 //! wrong in it.
 //!
-//! It may be called by any of the names that clients of the REST Proxy have for it, and in that dialect by
-//! none.
+//! Its content type may be any that REST Proxy clients use, and in that dialect it may be missing.
 
 use super::body;
 use super::media;

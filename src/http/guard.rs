@@ -1,6 +1,5 @@
-//! What stands around every request: its id, whom it is for and whose page sends it, its place among those
-//! in flight, the limits of its head, the rendering of its error, its time in the metrics, and a net under
-//! a handler that panics.
+//! The middleware around every request: request id, host and origin checks, limits on requests in flight and on their
+//! heads, rendering of errors, latency metrics, and recovery from a handler's panic.
 
 use super::console;
 use super::left::Left;

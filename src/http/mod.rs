@@ -9,7 +9,7 @@
 //!           ├── rest3    /v3/…            REST Proxy v3, the part worth having
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                pages for a browser
-//!   who, need                              who calls, and what that route needs of him
+//!   who, need                              the caller's identity, and the permission a route needs
 //!   charged                                bodies that count in a caller's quota
 //!   media, offset, extract, body, document, idempotence   what a request says
 //!   records                                produce, fetch and poll, as the dialects share them

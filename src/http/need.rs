@@ -1,4 +1,5 @@
-//! What each route needs of who calls it. A route without a row is closed. `docs/security.md` has this table.
+//! The permission that each route requires of its caller. A route without a row is closed. `docs/security.md` has this
+//! table.
 
 use super::pages::CONSOLE;
 use crate::error::{Error, ErrorKind};

@@ -1,4 +1,4 @@
-//! JSON in which objects are objects. Derived readers take an array for a struct, its elements for the
+//! Strict JSON deserialization of structs. Derived readers take an array for a struct, its elements for the
 //! fields in their order: `[null, "v"]` would be a record, and `{"records": [["k", "v"]]}` two of them. Here a
 //! struct is read from an object and from nothing else, at any depth.
 

@@ -1,4 +1,4 @@
-//! What the interface is served with.
+//! The options of the HTTP server.
 
 use super::access::Access;
 use super::console::Console;

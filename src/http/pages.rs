@@ -1,5 +1,4 @@
-//! Requests that a browser sends for a page: which of other origins' go on, and what lets their pages read
-//! the answers (CORS).
+//! Cross-origin requests from browsers: which are admitted, and which pages may read the answers (CORS).
 //!
 //! | the request | changes nothing | changes something |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! A socket that gives up on a peer who takes next to nothing, and that ends without losing its last words.
+//! A socket that times out on a peer that reads too slowly, and closes without losing the last response.
 //!
 //! - An answer that nobody reads must not hold its memory for ever: while a write waits, some bytes have to
 //!   be taken within a time.

@@ -1,4 +1,4 @@
-//! Who makes a request: by the certificate of his connection, or by a name and a password (RFC 7617).
+//! Authentication of a request: by the certificate of its connection, or by a name and a password (RFC 7617).
 
 use super::charged::charged;
 use super::extract::Named;

@@ -1,4 +1,4 @@
-//! From the head of a request to whom it is for.
+//! Dispatch of a request to its handler, by the API key and version in its header.
 
 use super::closed::Closed;
 use super::frames::Frame;

@@ -1,4 +1,4 @@
-//! Answers on their way to the client, who must take something of them from time to time.
+//! Writing responses to the client, with a timeout if it stops reading.
 
 use super::closed::Closed;
 use super::measure::Measured;

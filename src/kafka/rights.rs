@@ -1,4 +1,4 @@
-//! What a client may do. Of what it may not see it learns nothing: the answer is the same whether that exists.
+//! What a client may do. A resource that it may not see gets the same answer whether it exists or not.
 
 use super::lookup::{self, Named};
 use super::state::Client;

@@ -1,4 +1,4 @@
-//! Who a producer is. One number space, three kinds that cannot meet:
+//! Producer ids. One number space with three disjoint kinds:
 //!
 //! | bits 62, 61 | kind | from |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Who may append next: the table, and what this leader has proposed and not yet committed.
+//! The order of idempotent appends: the table of producers, and what this leader has proposed and not yet committed.
 //!
 //! A batch is *claimed* before it is proposed, *placed* when our log has it, *applied* when it is
 //! committed (then the table has it), or *released* if it certainly never enters the log.

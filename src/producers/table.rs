@@ -16,8 +16,8 @@
 //! Invariants:
 //! - replicas that applied the same batches hold the same table, order of eviction included: it goes by
 //!   the order of application, never by a clock;
-//! - at most [`PRODUCERS_MAX`] producers and [`KEYS_MAX`] keys, of each kind the last applied. Who was
-//!   forgotten is as new: a retry that comes after so many others is not recognised.
+//! - at most [`PRODUCERS_MAX`] producers and [`KEYS_MAX`] keys, of each kind the last applied. An evicted producer
+//!   counts as new: a retry that comes after so many others is not recognised.
 
 use super::ProducerId;
 use protocol::batch::Sequenced;

@@ -1,6 +1,6 @@
 //! Certificates of a cluster's nodes and users: made by its own authority, and read whoever made them.
 //!
-//! Whose a certificate is stands in it as a URI: `ottla://CLUSTER/node/1` or `ottla://CLUSTER/user/alice`. So the nodes of
+//! A certificate names its owner in a URI: `ottla://CLUSTER/node/1` or `ottla://CLUSTER/user/alice`. So the nodes of
 //! another cluster are told apart although the same authority may have made their certificates, and a user cannot stand in
 //! for a node.
 

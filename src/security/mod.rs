@@ -1,4 +1,4 @@
-//! Who somebody is, how he proves it, and what he may do. Knows nothing of topics, brokers and connections.
+//! Identities, authentication and authorization. Independent of topics, brokers and connections.
 //!
 //! ```text
 //!   user         names of users

@@ -1,8 +1,8 @@
-//! What one caller may do: the rules about him, compiled, so that a decision costs a look-up and no scan.
+//! What one caller may do: the rules that apply to that caller, compiled, so that a decision costs a look-up and no scan.
 //!
 //! - What a rule denies is denied, whatever others allow; what none allows is denied too.
-//! - Who may read, write, delete or alter something may see it, and who may change settings may see them. A denial implies
-//!   nothing.
+//! - Permission to read, write, delete or alter implies permission to describe; permission to change settings implies
+//!   permission to read them. A denial implies nothing.
 //! - Rules with a prefix hold for every name that begins so. Prefixes are sorted, and each has the rules of those that it
 //!   begins with: the last one at or before a name, or one that that begins with, is the longest that the name begins with.
 

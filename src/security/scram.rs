@@ -8,7 +8,7 @@
 //!                                        ◄──  v=HMAC(server key, all of the above)
 //! ```
 //!
-//! As Kafka does it: names and passwords are taken as they are, without `SASLprep`. Who does not exist fails in the last step,
+//! As Kafka does it: names and passwords are taken as they are, without `SASLprep`. An unknown user fails in the last step,
 //! like a wrong password.
 
 use base64::Engine as _;

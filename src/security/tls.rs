@@ -1,5 +1,5 @@
-//! The files that a node shows others and checks them by, and TLS as they say it. They are read again when they change, for
-//! connections that come then.
+//! A node's certificate, key and trusted authorities, and the TLS configuration built from them. The files are reloaded
+//! when they change, for new connections.
 
 use super::certificate::{self, Holder};
 use super::folder::{AUTHORITY, CERTIFICATE, KEY, REVOKED};

@@ -1,5 +1,5 @@
-//! Tokens: passwords for programs. Each user can have many, each with a name and an end, and take one back without the others.
-//! The cluster keeps a hash: a token is random, so that nobody finds one that fits.
+//! Tokens: passwords for programs. Each user can have many, each with a name and an expiry, and revoke one without the
+//! others. The cluster keeps a hash: a token is random, so that nobody finds one that fits.
 
 use super::user::UserName;
 use base64::Engine as _;

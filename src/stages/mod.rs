@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `body` | the rest of the request was still on its way here |
 //! | `turn` | others went first: memory or places were taken, or the queue of the partition was long |
-//! | `quota` | its user had written or read more than he may |
+//! | `quota` | its user had written or read more than the quota allows |
 //! | `wait` | there was nothing to answer yet: no record, no other member of the group |
 //! | `leader` | no node was known that leads the partition |
 //! | `forward` | the request, or its answer, was on its way between two nodes |

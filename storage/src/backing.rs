@@ -1,4 +1,4 @@
-//! What all logs of a node stand on: one engine, one state, one queue to the commit thread.
+//! The parts that all logs of a node share: one engine, one state, one queue to the commit thread.
 
 use crate::commit::{Queue, Stepped};
 use crate::counters::{Counters, Totals};

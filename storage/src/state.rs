@@ -1,9 +1,9 @@
 //! The small durable state of a node, in sled.
 //!
-//! One tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); who has more to say cuts it into
-//! rows. A write is visible at once and durable after the next [`State::durable_flush`]; sled keeps
-//! the order of writes, so what survives a power cut is always a prefix of them. Rows that are written
-//! lazily, those of [`Table::Committed`], take their place in that order later.
+//! One tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); callers split larger values into several rows. A
+//! write is visible at once and durable after the next [`State::durable_flush`]; sled keeps the order of writes, so
+//! what survives a power cut is always a prefix of them. Rows that are written lazily, those of [`Table::Committed`],
+//! take their place in that order later.
 
 use crate::MemoryPart;
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};

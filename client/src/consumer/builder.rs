@@ -1,4 +1,4 @@
-//! What a consumer is made with.
+//! The builder of a consumer, with its options.
 
 use super::rebalance::OnRebalance;
 use super::{Begin, Consumer, Options};

@@ -1,4 +1,4 @@
-//! What holds a consumer up: its tasks ask again for as long as it takes, and note here why they have to.
+//! The reasons why a consumer is delayed: its tasks retry without limit, and note the cause here.
 //!
 //! Invariant: a task has at most one note, and none once it has ended.
 

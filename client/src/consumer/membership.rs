@@ -1,5 +1,5 @@
-//! A consumer's place in its group: joins, is heard, tells what comes and goes, and joins again when it
-//! was expelled. A task of its own, so that the member lives while records are worked on.
+//! A consumer's group membership: joins, sends heartbeats, reports assigned and revoked partitions, and rejoins after
+//! being expelled. A task of its own, so that the member lives while records are worked on.
 //!
 //! ```text
 //!   join ── share ──► revoked? told, and waited for (heard meanwhile) ──► assigned? told

@@ -1,4 +1,4 @@
-//! A record on its way out.
+//! A record as a consumer returns it.
 
 use bytes::Bytes;
 use protocol::batch::{RecordHeader, RecordRef};

@@ -1,4 +1,4 @@
-//! What a producer is made with.
+//! The builder of a producer, with its options.
 
 use super::Producer;
 use super::lane::Sending;

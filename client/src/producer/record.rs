@@ -1,4 +1,4 @@
-//! A record on its way in: it borrows what it is made of, since a producer copies it into a batch.
+//! A record to produce: it borrows its contents, since a producer copies it into a batch.
 
 use protocol::PartitionId;
 

@@ -1,4 +1,4 @@
-//! What replicas say to each other.
+//! The encoding of Raft messages between replicas.
 //!
 //! AppendEntries is written by hand, so that payloads are neither copied nor looked at: all heads stand
 //! in front, the payloads follow as the very `Bytes` of the log. The receiver slices them out of the

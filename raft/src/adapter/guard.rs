@@ -1,5 +1,5 @@
-//! What a peer's message must be before a group's core hears it. openraft believes its peers: a term that
-//! overflows, a commit index that falls or a batch that is none would stop the group, for good once it is on
+//! Validation of a peer's message before it reaches a group's core. openraft trusts its peers: a term that
+//! overflows, a commit index that falls or a malformed batch would stop the group, for good once it is on
 //! disk. So a message that no sound member can have sent ends the connection that it came by.
 //!
 //! | of a message | must hold |

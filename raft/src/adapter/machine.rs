@@ -8,7 +8,7 @@
 //!   never ahead of the log (openraft closes such a hole by purging the whole log).
 //!
 //! The segment that ends at `i` is sealed when `i + 1` is appended. So the state as of `i` is caught
-//! right before `i + 1` is applied: no earlier moment knows, no later one has it.
+//! right before `i + 1` is applied: earlier the segment's end is not known, and later that state is gone.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Answer, Data, Entry, LogId, StoredMembership, Types, position};

@@ -1,4 +1,4 @@
-//! openraft's traits over the house's own log, transport and machines. Private: nothing above this
+//! openraft's traits over Ottla's own log, transport and machines. Private: nothing above this
 //! module sees a type of openraft.
 //!
 //! ```text

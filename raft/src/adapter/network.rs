@@ -1,10 +1,9 @@
 //! `RaftNetworkV2` over the transport: what a replica asks of its peers.
 //!
 //! Votes, pre-votes, heartbeats and leadership transfers take the control lane, entries and markers the
-//! data lane, so a full data connection never costs an election. What a replica lacks that is behind has a lane too, and a
-//! pace, if the replica is new. Each request has a deadline of its own:
-//! openraft's is too short for a large batch on a slow disk, and without one a hung peer would hold up
-//! the purge for ever.
+//! data lane, so a full data connection never costs an election. Catch-up traffic for a lagging replica has its own
+//! lane, and is throttled if the replica is new. Each request has a deadline of its own: openraft's is too short for a
+//! large batch on a slow disk, and without one a hung peer would hold up the purge for ever.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, Kind};

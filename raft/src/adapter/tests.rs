@@ -1,4 +1,4 @@
-//! openraft's own store suite, over the house's log on both engines.
+//! openraft's own store suite, over Ottla's log on both engines.
 //!
 //! The suite appends and applies with gaps (it begins at 1, it jumps from 3 to 100), which a core never
 //! does and our log and machine refuse. So the suite talks to them through [`Gapless`], which fills a

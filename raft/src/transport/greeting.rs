@@ -10,8 +10,8 @@
 //!
 //! The dialler says the newest version it speaks, the acceptor the one that both do; numbers are little
 //! endian. A proof covers both random numbers, the lane and the greeting, the acceptor's the verdict too: so
-//! it is of no use on another connection, and no stranger can refuse in a node's name. Who is refused is
-//! told hardly why; the whole reason stays with the acceptor.
+//! it is of no use on another connection, and no stranger can refuse in a node's name. A refused dialler gets almost no
+//! explanation; the whole reason stays with the acceptor.
 //!
 //! Version 1 had no proofs: lane, length and greeting followed the version at once, and the answer was
 //! `accepted u8 │ len u16 │ why`. It is spoken only while a cluster is upgraded.

@@ -1,4 +1,4 @@
-//! Greetings: who is judged how, what each side learns, and what strangers learn.
+//! Tests of greetings: which diallers are admitted, and what each side and unauthenticated peers learn.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! What bounds a transport's memory and patience.
+//! The memory limits and timeouts of a transport.
 
 use super::lane::PerLane;
 use std::time::Duration;

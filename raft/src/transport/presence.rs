@@ -1,4 +1,4 @@
-//! What is known of a peer's being there.
+//! The liveness of a peer, as far as its connections show it.
 //!
 //! ```text
 //! Unseen ──connected──▶ Here ──its port refuses us──▶ Gone ──connected──▶ Here

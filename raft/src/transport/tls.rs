@@ -1,5 +1,5 @@
-//! Connections that may be encrypted. Between nodes both sides show a certificate, and each looks whether it is that of
-//! the node which the other one says it is.
+//! Connections that may be encrypted. Between nodes both sides show a certificate, and each checks that it belongs to
+//! the node that the peer claims to be.
 
 use super::network::Socket;
 use super::node_id::NodeId;

@@ -1,5 +1,5 @@
-//! Who did what from where, and what came of it: a line of JSON each, in a file that is changed for a new one when it is
-//! large, or in a topic. It never holds up who is looked at: lines that cannot be written in time are left out, and counted.
+//! The audit log: one line of JSON per action, with user, address and result, in a file that is rotated by size or in a
+//! topic. It never delays a request: lines that cannot be written in time are left out, and counted.
 
 use crate::broker::cluster::{Cluster, NewTopic};
 use crate::broker::replicas::{AppendTerms, Idempotence, NewRecord, Replicas};

@@ -1,4 +1,4 @@
-//! Who a caller is, and by what he was recognised: he is let go on for as long as that counts.
+//! The identity of a caller and the credential that proved it. Access lasts as long as that credential is valid.
 
 use crate::metadata::AccessTable;
 use crate::security::{Password, TokenHash, UserName};

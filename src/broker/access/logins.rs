@@ -1,5 +1,5 @@
-//! Names and passwords. To check one costs a millisecond of a processor, by design: so it is done on few threads, what was
-//! right is remembered for a while, and who fails often has to wait.
+//! Names and passwords. To check one costs a millisecond of a processor, by design: so it is done on few threads,
+//! successful checks are cached for a while, and repeated failures are throttled.
 
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{AccessTable, User};

@@ -1,5 +1,5 @@
-//! Who calls, and what he may do, from the users and access rules that the metadata has. Each broker decides by itself: it
-//! asks nobody, and goes on to while the metadata has no leader.
+//! Authentication and authorization, from the users and access rules in the metadata. Each broker decides locally, even
+//! while the metadata has no leader.
 //!
 //! ```text
 //!   Access ── users and rules: shown, changed; the rights of a caller, compiled once for each table of them

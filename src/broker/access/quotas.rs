@@ -1,4 +1,4 @@
-//! The limits of callers on this node. A caller is measured by the most special limit that there is for him.
+//! The limits of callers on this node. The most specific quota that matches a caller applies.
 
 use crate::callers::network;
 use crate::metadata::AccessTable;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each broker tells its limit when it is asked whether it answers; of one that has not answered yet the limit of the
-//! leader of the metadata is taken. One that has less all the same opens what it can, and the rest once there are
+//! leader of the metadata is taken. A broker whose real limit is lower opens what it can, and the rest once there are
 //! descriptors.
 
 use crate::error::{Error, ErrorKind};

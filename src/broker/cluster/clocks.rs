@@ -1,5 +1,5 @@
 //! The clocks of the brokers. Records age by the clock of whoever leads their partition: one that is days ahead would have all
-//! of them removed, on every replica. So what is removed for its age goes by the clock in the middle. A broker whose own clock
+//! of them removed, on every replica. So removal by age uses the median of the brokers' clocks. A broker whose own clock
 //! is behind goes by its own: it has stamped records by it, which are not as old as they say.
 
 use super::Cluster;

@@ -1,4 +1,4 @@
-//! Groups that lost their majority for good: of each the replica that has most goes on alone, and others join it.
+//! Groups that lost their majority for good: in each, the most complete replica continues alone, and others join it.
 //!
 //! What the lost brokers had acknowledged and no other one has is gone. So nothing here happens by itself: somebody names
 //! the brokers that are lost, sees what would be kept, and confirms it.

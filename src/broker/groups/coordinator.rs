@@ -1,4 +1,4 @@
-//! A coordinator of consumer groups on this node: its replica, and the clock that its leader is.
+//! A coordinator of consumer groups on this node: its replica, and the timers that its leader runs.
 //!
 //! Whatever a replica must agree on is a command; the leader alone decides when one is due, by its own
 //! clock, and proposes it. A leader that was deposed meanwhile proposes in vain.

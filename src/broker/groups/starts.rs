@@ -1,4 +1,4 @@
-//! Storing where groups begin that want only what comes: with a join, a subscription, an assignment, or at
+//! Storing the start offsets of groups that begin at `latest`: with a join, a subscription, an assignment, or at
 //! the latest with a poll.
 
 use super::ConsumerGroups;

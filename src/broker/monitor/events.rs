@@ -1,5 +1,5 @@
-//! What happened: found by comparing two looks at what this node knows. Each node tells of its own leaderships, disk and
-//! replicas; of topics, brokers and moves tells the one that leads the metadata, so that all nodes together tell it once.
+//! Cluster events, found by comparing two snapshots of this node's state. Each node reports its own leaderships, disk
+//! and replicas; the metadata leader reports topics, brokers and moves. So each event is reported once.
 
 use super::Monitor;
 use crate::metadata::Image;

@@ -1,8 +1,8 @@
 //! How far consumer groups are behind, in records and in time: of the groups that are coordinated here, so that over all
 //! nodes each is told once.
 //!
-//! For how long a record has waited is not read from the log. The ends of partitions are noted at each look: the oldest look
-//! at which a partition had already ended beyond what a group has committed says since when the group has something to read.
+//! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample whose end lies beyond
+//! the group's committed offset gives the time since which the group has had records to read.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::groups::ConsumerGroups;

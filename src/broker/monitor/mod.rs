@@ -1,5 +1,5 @@
-//! What this node has seen: for metrics, for those who ask what goes on, and for pages. Tasks look every few seconds and
-//! keep what they saw, so that whoever reads waits for nobody.
+//! Monitoring data of this node, for metrics, activity requests and the console. Tasks sample it every few seconds and
+//! cache it, so that readers never wait.
 //!
 //! ```text
 //!   Monitor ── the activity of this node; of all nodes, for whom that is asked

@@ -1,4 +1,4 @@
-//! Turns of the partitions of a topic: each request's records without a key go to the next one.
+//! Round-robin over the partitions of a topic: each request's records without a key go to the next one.
 
 use crate::metadata::Image;
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! What goes on beside the requests: replicas follow the metadata, leaders go home, old records go.
+//! Background work: replicas follow the metadata, leadership returns to preferred replicas, old records are removed.
 //!
 //! ```text
 //!   Reconciler ── opens, tunes and removes the replicas of this node as the metadata says

@@ -1,6 +1,6 @@
-//! Has the members of groups follow the moves that the metadata wants. Each group's leader takes the steps (see
-//! [`raft::Membership`]), and tells the metadata when its group is there. Nothing is remembered here: after a change of
-//! leader the next one carries on.
+//! Changes the members of Raft groups to match the moves in the metadata. Each group's leader takes the steps (see
+//! [`raft::Membership`]), and reports to the metadata when the move is complete. Nothing is remembered here: after a
+//! change of leader the next one carries on.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::routing::Router;

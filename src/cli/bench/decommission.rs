@@ -1,4 +1,4 @@
-//! `ottla bench decommission`: how fast the replicas of a node go to another one, and what those notice who write meanwhile.
+//! `ottla bench decommission`: how fast the replicas of a node go to another one, and how that affects producers.
 //!
 //! ```text
 //!   nodes 1, 2 and 3 have the data, node 4 has nothing ── node 3 leaves ──> node 4 gets all that it had

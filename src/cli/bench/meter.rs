@@ -1,4 +1,4 @@
-//! The watch beside a run: each second it takes what was counted, tells it, and keeps it for the plots.
+//! The progress meter of a run: each second it reads the counters, prints them, and keeps them for the plots.
 
 use super::cost::{Cost, Reading, Usage};
 use super::nodes::{Nodes, check_disk};

@@ -1,5 +1,5 @@
 //! `ottla bench work`: what one request makes three nodes do. It is counted, not timed, so that a machine that is busy
-//! with other things hardly changes it: a doubling is one of the program.
+//! with other things hardly changes it: if a count doubles, the program is the cause.
 //!
 //! Requests of each case are sent in a fixed number. What the nodes do by themselves meanwhile (heartbeats, timers) is
 //! measured before, while nobody asks for anything, and taken off.

@@ -1,4 +1,4 @@
-//! Who is to have which partition: pure functions of who wants what.
+//! Partition assignors: pure functions of the members' subscriptions.
 //!
 //! | assignor | how | for what |
 //! |---|---|---|

@@ -1,5 +1,5 @@
 //! Round-robin: all partitions, by topic and number, are dealt out in turn to the members in the order of
-//! their ids; who does not want the topic is passed over (Kafka's `RoundRobinAssignor`).
+//! their ids; a member that does not subscribe to the topic is skipped (Kafka's `RoundRobinAssignor`).
 
 use super::{Demand, Share};
 use std::collections::BTreeMap;

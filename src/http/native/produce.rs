@@ -6,8 +6,8 @@
 //! | `leader` (`1`) | in the leader's log | 200 |
 //! | `none` (`0`) | handed over | 202 |
 //!
-//! Who sends the records may be said in headers (`author`); then what is sent twice is there once, the
-//! answer to the second is that to the first, with `Duplicate: true`.
+//! Headers may identify the producer (see `idempotence`). Then a repeated request is appended once, and is answered
+//! like the first, with `Duplicate: true`.
 //!
 //! All appended: 200. All failed alike: that error. Some of each: 207 and an error per record. A request
 //! that cannot be read whole appends nothing.

@@ -1,5 +1,5 @@
-//! The shapes of records in JSON, for the API's description. They are documents: reading and writing go
-//! past them (`read.rs`, `write.rs`).
+//! The shapes of records in JSON, for the API's description. They are documentation only: reading and writing do not
+//! use them (`read.rs`, `write.rs`).
 #![allow(dead_code, reason = "their fields are read by the API's description alone")]
 
 use serde::{Deserialize, Serialize};

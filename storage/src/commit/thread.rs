@@ -1,4 +1,4 @@
-//! The thread itself: its name, its owner, its end.
+//! Starting, owning and stopping the commit thread.
 
 use super::cycle::Committer;
 use super::queue::Drained;

@@ -2,7 +2,7 @@
 //!
 //! Invariants: indices, terms and offsets stay as they are; only sealed segments change, and only whole
 //! ones at a time. The commit thread has no part in it: what is sealed is written and durable, nobody
-//! appends to it, and the engine minds those who remove it meanwhile.
+//! appends to it, and the engine handles a concurrent removal.
 
 use super::catalogue::{Row, Sealed};
 use super::core::Core;

@@ -1,4 +1,4 @@
-//! A member of a group as long as a connection lives: it is heard whatever its reader does, and goes when
+//! A member of a group as long as a connection lives: it sends heartbeats whatever its reader does, and leaves when
 //! the connection is gone.
 
 use crate::broker::Heartbeat;

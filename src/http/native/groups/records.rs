@@ -1,7 +1,7 @@
 //! `GET /v1/groups/{group}/members/{member}/records`: a member's next records.
 //!
-//! A delivery has a number. Who says it with the next request has received it; who says an older one
-//! lost an answer on the way, and gets those records again.
+//! A delivery has a number. A client confirms a delivery by sending that number with its next request. An older number
+//! means that an answer was lost, and those records are delivered again.
 
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};

@@ -7,7 +7,7 @@
 //!
 //! What was written to a connection may never have been read. So the group's offsets move when the reader
 //! says that it has seen something: it comes back with `Last-Event-ID`, or commits by itself as the member
-//! that the stream names. Who asks for `auto_commit` has a page committed once the connection was given all
+//! that the stream names. A client that sets `auto_commit` has a page committed once the connection was given all
 //! of it, and may lose what was on its way.
 
 use super::membership::Membership;

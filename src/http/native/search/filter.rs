@@ -1,4 +1,4 @@
-//! Which records somebody looks for.
+//! The filter that selects the records of a search.
 
 use crate::error::{Error, ErrorKind};
 use memchr::memmem::Finder;

@@ -1,7 +1,8 @@
 //! `GET /v1/topics/{topic}/search`: the node reads a topic and gives the records that are looked for.
 //!
 //! A search is a stream that ends. Each page that was read adds the records that were found in it, and a line that says how far
-//! it is; who stops reading stops it. It rests as long as it worked, so that producers do not wait for it.
+//! it is; the search stops when the client stops reading. It rests as long as it worked, so that producers do not wait
+//! for it.
 
 mod filter;
 

@@ -1,4 +1,4 @@
-//! Chance that depends on a seed alone.
+//! Random numbers that depend only on a seed.
 
 use super::{length, position};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,5 @@
-//! Reads a segment that was open when the node stopped, frame by frame, and reports what it saw to
-//! `tail`, which decides.
+//! Reads a segment that was open when the node stopped, frame by frame, and reports what it saw to `recovery`, which
+//! decides.
 
 use super::extent::Extent;
 use super::frame::{ALIGN_BYTES, BadHead, HEAD_BYTES, Head, Seed, in_memory, length};
