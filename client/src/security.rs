@@ -77,8 +77,11 @@ impl Security {
     reason = "the other one takes twice as long to build; see docs/architecture.md"
 )]
 pub fn prepare_tls() {
+    let mut provider = rustls::crypto::ring::default_provider();
+    // P-384 comes first by default, and makes a handshake cost both sides several times as much.
+    provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
     // Another part of the program may have chosen one: that is as good.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(provider.install_default());
 }
 
 #[cfg(test)]

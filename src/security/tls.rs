@@ -285,7 +285,11 @@ fn server(
     (own, key): (&[CertificateDer<'static>], &PrivateKeyDer<'static>),
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
-    ServerConfig::builder_with_provider(provider())
+    // rustls agrees on keys by P-384 whenever a client can, whatever either side prefers, and that
+    // costs several times as much. Every client has P-256 (RFC 8446 §9.1), most have X25519.
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
+    ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
         .map_err(said)?
         .with_client_cert_verifier(callers)
@@ -302,6 +306,8 @@ pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     // AES-128 first, as browsers have it: it is faster, and as strong as the keys of the certificates.
     provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    // A client sends a key share for its first group, and brokers do not take P-384.
+    provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
     Arc::new(provider)
 }
 
