@@ -2,7 +2,8 @@
 """What security costs, and what a greedy tenant does to the others: `ottla bench` by turns, and the medians.
 
     benches/secured.py cost       each load on three open nodes, and on three that have TLS on all ports and a login
-    benches/secured.py tenants    a tenant who keeps to his share, alone and beside one who sends twenty times as much as his
+    benches/secured.py tenants    a tenant who keeps to his share, alone, beside one who uses all of his, and beside one
+                                  who sends twenty times as much
 
 Each takes some minutes. OTTLA=PATH is the binary, or else target/release/ottla.
 """
@@ -26,7 +27,9 @@ LOADS = {
 # Bytes a second that each tenant may write at each broker.
 SHARE = 1_000_000
 MODEST = "--path json --batch 10 --partitions 3 --producers 8 --rate 500"
-GREEDY = f"--path json --batch 1000 --partitions 3 --producers 16 --rate {20 * SHARE // 100} --duration 10m"
+NEIGHBOUR = "--path json --batch 1000 --partitions 3 --producers 16 --duration 10m"
+# Records a second that fill the shares of three brokers: one of 100 bytes has 113 in a request.
+WHOLE_SHARE = 3 * SHARE // 113
 
 
 def start(line, **settings):
@@ -90,8 +93,8 @@ def share(folder):
             tenant[name] = {**cluster, "OTTLA_CREDENTIALS": str(file)}
         ottla(f"quota set --user * --produce {SHARE}", **admin)
 
-        def beside():
-            greedy = start(f"bench produce {GREEDY}", **tenant["greedy"])
+        def beside(times):
+            greedy = start(f"bench produce {NEIGHBOUR} --rate {times * WHOLE_SHARE}", **tenant["greedy"])
             # It tells its first second.
             next(line for line in greedy.stderr if "records/s" in line)
             try:
@@ -104,7 +107,8 @@ def share(folder):
             return bench(MODEST, **tenant["modest"])
 
         print("a tenant within his share: p50 and p99 in ms")
-        for kind, reports in zip(["alone", "beside a greedy one"], by_turns(alone, beside)):
+        runs = {"alone": alone, "beside a whole share": lambda: beside(1), "beside 20 shares": lambda: beside(20)}
+        for kind, reports in zip(runs, by_turns(*runs.values())):
             print(f"{kind:20}", *(f"{median(reports, 'written', 'latency_ms', p):8.2f}" for p in ["p50", "p99"]))
     finally:
         demo.send_signal(signal.SIGINT)
