@@ -27,6 +27,7 @@ use tracing_subscriber::{Registry, fmt, reload};
 const QUIET: &str = "openraft=off,sled=warn,hyper=warn";
 
 /// Flags of `ottla server`.
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[derive(Debug, clap::Args)]
 pub(super) struct ServerArgs {
     #[command(flatten)]
@@ -34,6 +35,9 @@ pub(super) struct ServerArgs {
     /// Reads what no flag and no variable says from this TOML file
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
+    /// Only checks flags, variables and the file: opens no port and no data directory
+    #[arg(long)]
+    check: bool,
     /// Stops when standard input is closed: when whoever started it is gone
     #[arg(long, hide = true)]
     exit_with_parent: bool,
@@ -45,6 +49,9 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         Ok(config) => config,
         Err(why) => return refuse(&why, Exit::Usage),
     };
+    if args.check {
+        return report_valid();
+    }
     let filter = match log(&config) {
         Ok(filter) => filter,
         Err(why) => return refuse(&why, Exit::Usage),
@@ -98,7 +105,11 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         refuse(why, of_fault(*fault));
         end_at_once(of_fault(*fault));
     }
-    let closed = server.shutdown().await;
+    report_end(failure, server.shutdown().await)
+}
+
+/// Says why the server has ended, and gives the exit code for that.
+fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
     match (failure, closed) {
         (Some(Failure { why, cause: Cause::Refused }), _) => refuse(&why, Exit::Configuration),
         (Some(Failure { why, .. }), _) => refuse(&why, Exit::Failed),
@@ -163,6 +174,14 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
     };
     config.check().map_err(|error| error.0)?;
     Ok(config)
+}
+
+/// The answer to `--check` where nothing is wrong.
+fn report_valid() -> ExitCode {
+    let mut output = Output::new(words::format(), Colour::Never, Notes::Quiet);
+    let valid = serde_json::json!({ "valid": true });
+    let printed = output.result(&valid, |_| "the settings are valid".to_owned());
+    output.finish(printed.map(|()| Exit::Done).map_err(Into::into)).into()
 }
 
 /// Changes what is logged.

@@ -21,6 +21,20 @@ fn refused(data: &Path, flags: &[&str]) -> String {
 }
 
 #[test]
+fn settings_are_checked_without_a_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, data) = (dir.path().join("ottla.toml"), dir.path().join("data"));
+    let check = |settings: &str| {
+        std::fs::write(&file, settings).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(["server", "--check", "--config"]).arg(&file).arg("--data").arg(&data);
+        command.output().unwrap().status.code()
+    };
+    assert_eq!(["node-id = 1", "node-id = 0", "nod-id = 1"].map(check), [0, 2, 2].map(Some));
+    assert!(!data.exists());
+}
+
+#[test]
 fn a_node_that_anybody_could_reach_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
     for flags in [
