@@ -49,3 +49,21 @@ fn main() -> ExitCode {
         Command::Janitor => janitor::run(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// They take hours; `.ci/nightly` runs the most important ones.
+    #[test]
+    fn the_commands_of_the_documentation_are_understood() {
+        let lines = include_str!("../../docs/faults.md").lines();
+        let commands = lines.filter_map(|line| line.strip_prefix("cargo run --release -p jepsen "));
+        let parsed = commands.map(|command| {
+            // `--` stands where the name of the program does.
+            let words = command.split_whitespace().take_while(|word| *word != "#");
+            Command::try_parse_from(words).unwrap_or_else(|error| panic!("{command}: {error}"))
+        });
+        assert!(parsed.collect::<Vec<_>>().len() > 5);
+    }
+}

@@ -1,6 +1,8 @@
 //! The documentation is true: its commands exist and do what it says, and its links lead somewhere.
 
 use crate::harness::demo::Demo;
+use crate::harness::{Cluster, eventually};
+use crate::moves::nodes;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -59,8 +61,7 @@ fn every_command_of_the_documentation_is_one() {
             // `a | b` are two commands; what follows `>` is a file.
             for command in line.split(" | ").filter_map(|part| part.trim().strip_prefix("ottla ")) {
                 let command = command.split(" > ").next().unwrap();
-                // `consume|mixed` are two examples in one.
-                let words = command.split_whitespace().map(|word| word.split('|').next().unwrap());
+                let words = command.split_whitespace();
                 let Output { status, stderr, .. } = Command::new(env!("CARGO_BIN_EXE_ottla"))
                     .args(words)
                     .arg("--help")
@@ -91,23 +92,26 @@ const PLAYED: &[(&str, &str)] = &[
     ("docs/backup.md", "restored"),
 ];
 
-/// How a command of the documentation is run here; nothing if it is not, since it starts nodes, or tells what goes on for ever.
+/// Waits for the first line of a command that goes on for ever, and ends it.
+const FIRST_LINE: &str =
+    r#"first_line() { exec 3< <(exec "$@"); read -r line <&3; kill $!; echo "$line"; }"#;
+
+/// How a command of the documentation is run here; `None` for those that the test has done in its own way before: it has built
+/// the program, started the demo, and named the cluster.
 fn played(command: &str) -> Option<String> {
-    const LEFT_OUT: &[&str] = &[
-        "cargo ",
-        "ottla demo",
-        "ottla server",
-        "--follow",
-        "--watch",
-        "ottla mirror",
-        "export OTTLA",
-    ];
-    if LEFT_OUT.iter().any(|part| command.contains(part)) {
+    if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|done| command.starts_with(done)) {
         return None;
     }
     Some(match command {
         "ottla top" => "ottla top --once".to_owned(),
         _ if command.starts_with("curl -N") => format!("{{ {command} || true; }} | head -n 1"),
+        _ if command.contains("--follow") || command.contains("--watch") => {
+            format!("first_line {command}")
+        }
+        // Its hosts do not exist: the settings are checked, and nothing listens.
+        _ if command.starts_with("ottla server") => format!("{command} --check"),
+        _ if command.starts_with("ottla mirror") => format!("{command} --once"),
+        _ if command.starts_with("ottla bench") => shortened(command),
         // A member would follow the topic for ever.
         _ if command.contains("ottla consume") && !command.contains("--no-follow") => {
             format!("{command} --no-follow")
@@ -116,15 +120,41 @@ fn played(command: &str) -> Option<String> {
     })
 }
 
-/// Runs the commands of a page; what they say.
-fn play(page: &str, before: &str, places: &[(&str, &str)], environment: &[(&str, &str)]) -> String {
+/// A benchmark that takes seconds.
+fn shortened(command: &str) -> String {
+    let mut words: Vec<&str> = command.split(' ').collect();
+    for at in 1..words.len() {
+        words[at] = match words[at - 1] {
+            "--duration" => "1s",
+            "--records" => "10000",
+            "--times" => "1",
+            "--size" => "16MiB",
+            _ => words[at],
+        };
+    }
+    let has_end = words.contains(&"--duration") || ["work", "failover"].contains(&words[2]);
+    words.join(" ") + if has_end { "" } else { " --duration 1s" }
+}
+
+/// The commands of a page, as they are run here.
+fn script(page: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(page)).unwrap();
-    let commands: Vec<String> = commands(&text).iter().filter_map(|it| played(it)).collect();
-    let mut script = format!("{before}\n{}", commands.join("\n"));
+    commands(&text).iter().filter_map(|it| played(it)).collect()
+}
+
+/// Runs commands; returns what they print. `OTTLA` may name another binary than that of the tests.
+fn play(
+    commands: &[String],
+    before: &str,
+    places: &[(&str, &str)],
+    environment: &[(&str, &str)],
+) -> String {
+    let mut script = format!("{FIRST_LINE}\n{before}\n{}", commands.join("\n"));
     for (named, here) in places {
         script = script.replace(named, here);
     }
-    let binary = Path::new(env!("CARGO_BIN_EXE_ottla")).parent().unwrap();
+    let binary = std::env::var("OTTLA").unwrap_or_else(|_| env!("CARGO_BIN_EXE_ottla").to_owned());
+    let binary = Path::new(&binary).parent().unwrap();
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     let folder = tempfile::tempdir().unwrap();
     let Output { status, stdout, stderr } = Command::new("bash")
@@ -136,14 +166,15 @@ fn play(page: &str, before: &str, places: &[(&str, &str)], environment: &[(&str,
         .output()
         .unwrap();
     let (said, errors) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    assert!(status.success(), "{page}: {script}\n{said}{errors}");
+    assert!(status.success(), "{script}\n{said}{errors}");
     said.into_owned()
 }
 
 #[test]
 fn the_documentation_can_be_followed() {
     let (demo, folder) = (Demo::start(), tempfile::tempdir().unwrap());
-    let other = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);
+    let [other, mirror] =
+        [(); 2].map(|()| Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]));
     let http = |at: usize| demo.nodes[at]["http"].as_str().unwrap();
     let backups = folder.path().join("backups").display().to_string();
     let data = format!("{}/", demo.data.path().display());
@@ -152,13 +183,15 @@ fn the_documentation_can_be_followed() {
         ("localhost:9080", http(1)),
         ("localhost:10080", http(2)),
         ("other.example:8080", &other.servers),
+        ("--from a.example:8080", &format!("--from {}", http(0))),
+        ("--server b.example:8080", &format!("--server {}", mirror.servers)),
         ("/mnt/backups", &backups),
         ("ottla-demo/", &data),
     ];
     for (page, shown) in PLAYED {
         let before =
             "ottla topic create users --if-not-exists; ottla topic create copy --if-not-exists";
-        let said = play(page, before, &places, &[("OTTLA_SERVER", &demo.servers)]);
+        let said = play(&script(page), before, &places, &[("OTTLA_SERVER", &demo.servers)]);
         assert!(said.contains(shown), "{page}: {shown}: {said}");
     }
 }
@@ -173,8 +206,72 @@ fn the_page_on_security_can_be_followed() {
         ("OTTLA_CREDENTIALS", &file("admin.password")),
     ];
     let before = "echo a-new-password > new";
-    let said = play("docs/security.md", before, &[], &environment);
+    let said = play(&script("docs/security.md"), before, &[], &environment);
     assert!(said.contains("alice:") && said.contains("allowed"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_on_moves_can_be_followed() {
+    let mut cluster = Cluster::start(nodes(5)).await;
+    cluster.create_topic("orders", 2, serde_json::json!({})).await;
+    // Broker 6 registers, and never comes again.
+    cluster.join();
+    cluster.until_healthy().await;
+    cluster.kill(5);
+    let view = eventually("broker 6 is missed", async || {
+        cluster.get(0, "/v1/cluster").await.filter(|view| view["brokers"][5]["alive"] == false)
+    })
+    .await;
+    let (server, data) = (cluster.nodes[0].http.clone(), cluster.nodes[0].data.clone());
+    let places = [
+        ("6f9619ff-8b86-4d11-b42d-00c04fc964ff", view["cluster_id"].as_str().unwrap()),
+        ("/var/lib/ottla", data.to_str().unwrap()),
+        ("--lost 2,3", "--lost 4,5"),
+        ("systemctl", "true"),
+    ];
+    let plan = r#"echo '{"partitions": [{"topic": "orders", "partition": 1, "replicas": [5]}]}' > plan.json"#;
+    let run = |commands: &[String]| play(commands, plan, &places, &[("OTTLA_SERVER", &server)]);
+    let mut moves = script("docs/moves.md");
+    let mut taken = |words| moves.extract_if(.., |it| it.contains(words)).collect::<Vec<_>>();
+    let (metadata, partitions) = (taken("recover metadata"), taken("recover"));
+
+    assert!(run(&moves).contains("broker 4 is the preferred leader"));
+    for at in [3, 4, 0] {
+        cluster.kill(at);
+    }
+    run(&metadata);
+    cluster.start_node(0);
+    eventually("the metadata has a leader", async || cluster.get(0, "/v1/topics").await).await;
+    assert!(run(&partitions).contains("orders-1"));
+}
+
+#[test]
+#[ignore = "it needs kcat: .ci/nightly runs it"]
+fn the_page_on_kafka_can_be_followed() {
+    let demo = Demo::start();
+    let places = [("127.0.0.1:9092", demo.nodes[0]["kafka"].as_str().unwrap())];
+    let said = play(&script("docs/kafka.md"), "", &places, &[("OTTLA_SERVER", &demo.servers)]);
+    assert_eq!(said.matches("hello").count(), 2, "{said}");
+}
+
+#[test]
+#[ignore = "it takes minutes, and a release build: .ci/nightly runs it"]
+fn the_page_on_benchmarks_can_be_followed() {
+    let demo = Demo::start();
+    let said = play(&script("docs/bench.md"), "", &[("a.example:8080", &demo.servers)], &[]);
+    assert!(said.contains("idle ones take"), "{said}");
+}
+
+#[test]
+fn every_page_with_commands_is_followed_by_a_test() {
+    for (path, page) in pages() {
+        let name = path.strip_prefix(root()).unwrap().display().to_string();
+        let runs_ottla =
+            commands(&page).iter().any(|it| it.starts_with("ottla ") || it.starts_with("curl "));
+        let is_played = PLAYED.iter().any(|(played, _)| *played == name)
+            || include_str!("docs.rs").contains(&format!("script({name:?})"));
+        assert!(is_played || !runs_ottla, "no test runs the commands of {name}");
+    }
 }
 
 /// The rows of the table in `docs/faults.md` that begins with these words.
