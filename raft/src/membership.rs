@@ -4,6 +4,7 @@
 //! | the group | step |
 //! |---|---|
 //! | is between two sets of voters (joint consensus, Raft §4.3) | [`Step::Conclude`]: the newer set alone |
+//! | is led by a replica that has left it, and is to change again | [`Step::Settle`]: that is for the next leader |
 //! | has members that nobody wants and that do not vote | [`Step::Remove`] them |
 //! | lacks members | [`Step::Add`] them, without a vote |
 //! | has the voters that it should | [`Step::Settle`] until that is committed, then [`Step::Done`] |
@@ -94,6 +95,9 @@ fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Me
     let Present { members, next, is_committed } = present;
     if let Some(next) = next {
         return if planted!(JointStays) { Step::Done } else { Step::Conclude(next.clone()) };
+    }
+    if !members.has(&us) && members != wanted {
+        return Step::Settle;
     }
     let unwanted: BTreeSet<Member> =
         members.learners.iter().filter(|member| !wanted.has(member)).copied().collect();
@@ -330,5 +334,15 @@ mod tests {
             }
             prop_assert_eq!(present.members, wanted);
         }
+    }
+
+    #[test]
+    fn a_leader_that_has_left_its_group_changes_nothing_more() {
+        let [left, stays] = [1, 2].map(|node| Member::founder(NodeId(node)));
+        let members = Membership::of_voters([stays]);
+        let present = Present { members: members.clone(), next: None, is_committed: true };
+        assert_eq!(next_step(&present, &members, left, &[stays]), Step::Done);
+        let again = Membership::of_voters([left, stays]);
+        assert_eq!(next_step(&present, &again, left, &[stays]), Step::Settle);
     }
 }
