@@ -328,9 +328,10 @@ impl Drop for Proposing<'_> {
 
 /// A follower that keeps its leader from having a majority.
 fn missing_follower(group: &Group) -> Option<NodeId> {
-    let followers = group.replicas()?.into_iter();
-    let mut missing = followers.filter(|follower| follower.voter && !follower.in_sync);
-    missing.next().map(|follower| follower.member.node)
+    let voters = group.replicas()?.into_iter().filter(|follower| follower.voter);
+    // One that has only just stopped still counts as in sync.
+    let missing = voters.min_by_key(|follower| (follower.in_sync, follower.matching));
+    missing.map(|follower| follower.member.node)
 }
 
 /// Proposes to a group, and notes what that waited for.
