@@ -226,6 +226,11 @@ impl Group {
         self.inner.quiescence.is_on()
     }
 
+    /// Whether this leader has its lease, or is quiescent and has a quorum. Asking does not count as a use of the group.
+    pub fn is_unchallenged(&self) -> bool {
+        self.inner.has_lease() || (self.is_quiescent() && self.has_quorum())
+    }
+
     /// Confirms, where the lease is over (`Timing::lease`), that a majority still follows this leader. One that was cut off from the
     /// others is refused after `LEASE_PATIENCE`, so that it does not go on to serve what is out of date.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {

@@ -72,8 +72,7 @@ pub(super) async fn fetch(client: &Client, version: i16, request: Request) -> Re
             let (at, data) = match places.next() {
                 Some(Place::Reads(read)) => {
                     let at = reads.get(*read).map(|read| &read.at);
-                    let data = at.zip(found.next());
-                    let data = data.map(|(at, found)| answered(client, at, found));
+                    let data = found.next().map(answered);
                     (at, data.unwrap_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR)))
                 }
                 Some(Place::Fails(error, at)) => {
@@ -147,11 +146,7 @@ fn not_read(client: &Client, error: ErrorCode, at: Option<&PartitionHere>) -> Pa
     PartitionData { current_leader: led.map(named), ..failed(error) }
 }
 
-fn answered(
-    client: &Client,
-    at: &PartitionHere,
-    found: Result<Fetched, NotServed>,
-) -> PartitionData {
+fn answered(found: Result<Fetched, NotServed>) -> PartitionData {
     let found = match found {
         Ok(found) => found,
         Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
@@ -160,10 +155,6 @@ fn answered(
         }
         Err(why) => return failed(errors::not_served(&why)),
     };
-    if found.batches.is_empty() && !client.broker().cluster().reaches_majority(at.replicas()) {
-        // Cut off from the others, it would say for ever that there is nothing new.
-        return failed(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
     let end = lookup::offset(found.tail.high_watermark);
     PartitionData {
         high_watermark: end,

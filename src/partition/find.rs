@@ -1,6 +1,7 @@
 //! Looking for a place in the log: where an epoch ends, when the latest record was written, whether there is more.
 
 use super::{Freshness, LogEnds, Partition, Refused};
+use crate::stages::{self, Stage};
 use raft::Offset;
 use storage::planted;
 use tokio::time::Instant;
@@ -15,11 +16,22 @@ pub struct EpochEnd {
 }
 
 impl Partition {
-    /// The ends of the log, if this replica leads and has no record at that offset yet.
-    pub fn has_nothing_at(&self, offset: u64) -> Option<LogEnds> {
-        let term = self.leads().ok()?;
+    /// The ends of the log, if it has no record at that offset yet. Refused unless a majority follows this replica.
+    ///
+    /// Consumers ask this of idle partitions all the time, so it does not keep a group from being quiescent.
+    pub async fn has_nothing_at(
+        &self,
+        offset: u64,
+        deadline: Instant,
+    ) -> Result<Option<LogEnds>, Refused> {
+        let term = self.leads()?;
         let ends = self.seen(term, &self.group.watermark());
-        (ends.high_watermark == offset).then_some(ends)
+        let is_at_end = ends.high_watermark == offset;
+        if !(is_at_end && self.group.is_unchallenged()) {
+            let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
+            self.group.renew_lease(deadline).await?;
+        }
+        Ok(is_at_end.then_some(ends))
     }
 
     /// Waits until there are records beyond `end`, or until this replica does not lead any more.

@@ -401,3 +401,20 @@ async fn a_member_commits_in_its_epoch_and_what_is_its_own() {
     }
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_its_lease_does_not_say_that_nothing_is_new() {
+    let cluster = harness::Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let leader = cluster.leader("t", 0).await;
+    let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+    for follower in [1, 2] {
+        cluster.pause((leader + follower) % 3).await;
+    }
+    eventually("a fetch at the end of the log is refused", async || {
+        let answer = connection.ask(11, &fetching(0, 0)).await;
+        let error = ErrorCode(answer.responses[0].partitions[0].error_code);
+        (error == ErrorCode::NOT_LEADER_OR_FOLLOWER).then_some(())
+    })
+    .await;
+}

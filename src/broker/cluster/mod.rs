@@ -384,11 +384,6 @@ impl Cluster {
         }
     }
 
-    /// Whether so many of these nodes answer that they can decide without the others.
-    pub fn reaches_majority(&self, nodes: &[NodeId]) -> bool {
-        nodes.iter().filter(|node| self.is_alive(**node)).count() > nodes.len() / 2
-    }
-
     /// Whether a broker answers. This one does.
     pub fn answers(&self, broker: NodeId) -> bool {
         self.is_alive(broker)

@@ -10,9 +10,10 @@ use crate::partition::{EpochEnd, FetchFrom, Freshness, LogEnds, Partition};
 use crate::stages::{self, Stage};
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use protocol::{PartitionId, TopicName};
-use raft::{Acks, ProposalObserver};
+use raft::{Acks, ProposalObserver, Role};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -133,10 +134,11 @@ impl Replicas {
     ) -> Vec<Result<Fetched, NotServed>> {
         let mut found = Vec::with_capacity(reads.len());
         let mut has_batch = false;
-        for ReadHere { at, offset, bytes_max } in reads {
-            if let Some(ends) = self.replica(at).and_then(|replica| replica.has_nothing_at(*offset))
-            {
-                found.push(Ok(Fetched { from: *offset, batches: Vec::new(), tail: ends }));
+        // All at once: each may have to wait for a round of heartbeats.
+        let early = join_all(reads.iter().map(|read| self.answer_without_reading(read))).await;
+        for (ReadHere { at, offset, bytes_max }, early) in reads.iter().zip(early) {
+            if let Some(answer) = early {
+                found.push(answer);
                 continue;
             }
             let call = FetchBatches {
@@ -160,6 +162,17 @@ impl Replicas {
             found.push(read);
         }
         found
+    }
+
+    /// The answer of a leader that has nothing new, or that no majority follows any more.
+    async fn answer_without_reading(&self, read: &ReadHere) -> Option<Result<Fetched, NotServed>> {
+        let group = self.router.node().group(read.at.target.group)?;
+        let Role::Leading { .. } = group.role() else { return None };
+        let replica = Partition::new(group, self.router.id());
+        match replica.has_nothing_at(read.offset, Instant::now() + READ_DEADLINE).await {
+            Ok(ends) => Some(Ok(Fetched { from: read.offset, batches: Vec::new(), tail: ends? })),
+            Err(refused) => Some(Err(self.router.refused(&read.at.target, refused))),
+        }
     }
 
     /// The ends of a partition that this node leads.
@@ -250,10 +263,5 @@ impl PartitionHere {
     /// Where its replicas are.
     pub fn placement(&self) -> &Placement {
         self.topic.partition(self.partition).expect("it was looked up in this topic")
-    }
-
-    /// The nodes that have a replica, the preferred leader first.
-    pub fn replicas(&self) -> &[raft::NodeId] {
-        &self.target.candidates
     }
 }
