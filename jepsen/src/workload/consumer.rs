@@ -297,7 +297,9 @@ impl Consumer {
         let held = member.held.iter().map(|(key, from)| (*key, *from));
         let Some((key, from)) = held.choose(&mut self.actor.dice) else { return };
         let Some(from) = from else { return self.ask_where().await };
+        let mode = self.actor.client.mode(ReadMode::Linearizable);
         let detail = Detail {
+            mode,
             node: Some(name_of(node)),
             group: Some(self.group.to_owned()),
             member: Some(member.name.clone()),
@@ -306,7 +308,6 @@ impl Consumer {
         };
         let asked = Operation::Poll(vec![Micro::Poll(None)]);
         self.actor.record(Kind::Invoke, asked.clone(), detail.clone());
-        let mode = self.actor.client.mode(ReadMode::Linearizable);
         let wanted = Wanted { from, records_max: POLL_MAX, wait: POLL_WAIT, mode };
         match self.actor.client.fetch(node, key, wanted).await {
             Ok(page) => {
