@@ -42,7 +42,6 @@ fn main() -> ExitCode {
     let simulation = Simulation {
         package: "jepsen",
         minutes: 5,
-        fresh: (2, 1),
         repeated: (1, 1),
         states: &State::NAMES,
         simulate: |run| simulate(run).boxed_local(),

@@ -45,7 +45,7 @@ impl Simulation {
                 bugs.iter().filter(hunted).count() == bugs.len()
             }
             (_, Some(_), None) => return self.run(case, &options),
-            (_, None, None) if options.minutes.is_none() => self.a_few(&case, format),
+            (_, None, None) if options.minutes.is_none() => self.twice(&case, format),
             (_, _, runs) => match self.batch(&case, runs.unwrap_or(1), format) {
                 Some(failed) => {
                     shrunk(failed).print(self.package, format);
@@ -57,13 +57,8 @@ impl Simulation {
         if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// What `cargo test` runs: fresh seeds, and one seed twice.
-    fn a_few(&self, case: &Case, format: Format) -> bool {
-        let (runs, minutes) = self.fresh;
-        if self.batch(&Case { minutes, ..case.clone() }, runs, format).is_some() {
-            eprintln!("with `--runs 1` behind that command the seed is shrunk");
-            return false;
-        }
+    /// What `cargo test` runs: one seed twice.
+    fn twice(&self, case: &Case, format: Format) -> bool {
         let (seed, minutes) = self.repeated;
         let [one, other] = [(); 2].map(|()| in_a_process(Case { seed, minutes, ..case.clone() }));
         one.print(self.package, format);

@@ -50,7 +50,7 @@ pub struct Options {
 }
 
 const USAGE: &str = "\
-Simulates clusters under faults. Without arguments: a few fresh seeds, and one seed twice.
+Simulates clusters under faults. Without arguments: one seed twice.
 
   --seed N          run this seed
   --runs N          run so many seeds, from --seed on, until one fails; that one is shrunk

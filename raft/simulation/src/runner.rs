@@ -26,9 +26,7 @@ pub struct Simulation {
     pub package: &'static str,
     /// Simulated minutes of a run, unless it is said.
     pub minutes: u64,
-    /// Fresh seeds that are run when nothing is asked for, and their simulated minutes.
-    pub fresh: (u64, u64),
-    /// The seed that is run twice then, and its simulated minutes.
+    /// The seed that is run twice when nothing is asked for, and its simulated minutes.
     pub repeated: (u64, u64),
     /// The states in which a fault can meet the cluster, as columns of the table of counts.
     pub states: &'static [&'static str],

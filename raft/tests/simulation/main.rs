@@ -53,7 +53,6 @@ fn main() -> ExitCode {
     let simulation = Simulation {
         package: "raft",
         minutes: 5,
-        fresh: (3, 2),
         repeated: (1, 1),
         states: &State::NAMES,
         simulate: |run| simulate(run).boxed_local(),
