@@ -445,3 +445,14 @@ async fn all_three_replicas_move_at_once_and_producers_and_groups_go_on_where_th
     let asked = async || cluster.get(5, "/v1/groups/g/offsets").await;
     assert_eq!(eventually("the group answers", asked).await["offsets"][0]["offset"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_of_the_metadata_voters_leaves_at_once() {
+    let mut cluster = Cluster::start(nodes(5)).await;
+    let leave = ["2", "3", "4", "5"].map(|id| ["broker", "decommission", id]);
+    futures::future::join_all(leave.iter().map(|words| done(&cluster, 0, words))).await;
+    for at in 1..5 {
+        cluster.until_ended(at).await;
+    }
+    done(&cluster, 0, &["topic", "create", "t", "--replication-factor", "1"]).await;
+}

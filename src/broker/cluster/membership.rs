@@ -1,6 +1,7 @@
 //! Membership: every node registers itself. The leader of the metadata group founds the cluster, adds new brokers to the
 //! group, and lets the group's voters grow with the cluster.
 
+use super::repair::is_empty;
 use super::{Cluster, Origin, Register};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{BrokerState, Command, Image, User, identity};
@@ -199,7 +200,9 @@ impl Cluster {
                 (true, false) if leaves || self.is_lost(node) => Some(Suits::Lost),
                 (true, false) => Some(Suits::Away),
                 (false, true) => Some(Suits::Follows),
-                (false, false) => None,
+                // Five voters become three over a broker that is lost, but three never one.
+                (false, false) if leaves || (self.is_lost(node) && voters.len() > 3) => None,
+                (false, false) => Some(Suits::Behind),
             }
         };
         // A founder that has not registered yet belongs to them too.
@@ -209,7 +212,14 @@ impl Cluster {
             let rack = image.broker(*node).and_then(|broker| broker.rack.as_deref());
             Some((suits(*node)?, *node, rack))
         };
-        let chosen = choose_voters(all.iter().filter_map(candidate).collect());
+        // A broker gives up its vote before it is removed: several may go at once, and be a majority.
+        let goes =
+            |node: &NodeId| image.state_of(*node) == BrokerState::Leaving && is_empty(image, *node);
+        let candidates = all.iter().filter(|node| !goes(node)).filter_map(candidate).collect();
+        let mut chosen = choose_voters(candidates, voters.len());
+        if chosen.is_empty() {
+            chosen.extend(&voters);
+        }
         let member = |node: &NodeId| Member::founder(*node);
         let learners = all.iter().filter(|node| !chosen.contains(node));
         Membership {
@@ -268,15 +278,21 @@ enum Suits {
     Follows,
     /// It votes, but leaves or is gone for long.
     Lost,
+    /// It follows, and lacks something for the moment. It is waited for rather than have fewer voters.
+    Behind,
 }
 
 /// Who is to vote on the metadata: an odd number, at most five. Who votes goes on to, unless it is lost and another
 /// suits: a voter that is away for a while still counts, and one that is lost is better than none in its place. New ones
 /// come from racks that have the fewest voters.
-fn choose_voters(mut brokers: Vec<(Suits, NodeId, Option<&str>)>) -> BTreeSet<NodeId> {
+fn choose_voters(
+    mut brokers: Vec<(Suits, NodeId, Option<&str>)>,
+    voting: usize,
+) -> BTreeSet<NodeId> {
+    let fit = brokers.iter().filter(|(suits, ..)| *suits != Suits::Behind).count();
     let mut chosen = BTreeSet::new();
     let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
-    for _ in 0..voters_wanted(brokers.len()) {
+    for _ in 0..voters_wanted(fit.max(voting).min(brokers.len())) {
         let beside =
             |rack: Option<&str>| rack.map_or(0, |rack| racks.get(rack).copied().unwrap_or(0));
         let next = brokers.iter().min_by_key(|(suits, node, rack)| (*suits, beside(*rack), *node));
@@ -339,7 +355,7 @@ mod tests {
         let all = sorts.into_iter().zip([votes, away, follows, lost]);
         let brokers =
             all.flat_map(|(suits, ids)| ids.iter().map(move |id| (suits, NodeId(*id), None)));
-        choose_voters(brokers.collect()).into_iter().map(|node| node.0).collect()
+        choose_voters(brokers.collect(), 0).into_iter().map(|node| node.0).collect()
     }
 
     #[test]
@@ -366,7 +382,7 @@ mod tests {
         let follows = (1..).zip(racks).map(|(id, rack)| (Suits::Follows, NodeId(id), rack));
         let mut brokers: Vec<(Suits, NodeId, Option<&str>)> = follows.collect();
         let chosen = |brokers: &[(Suits, NodeId, Option<&str>)]| -> Vec<u64> {
-            choose_voters(brokers.to_vec()).into_iter().map(|node| node.0).collect()
+            choose_voters(brokers.to_vec(), 0).into_iter().map(|node| node.0).collect()
         };
         assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
         assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
@@ -376,5 +392,15 @@ mod tests {
         }
         assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
         assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
+    }
+
+    #[test]
+    fn a_broker_that_is_behind_keeps_up_the_number_of_voters_and_does_not_raise_it() {
+        let chosen = |suits: &[Suits], voting| {
+            let brokers = suits.iter().zip(1..).map(|(suits, id)| (*suits, NodeId(id), None));
+            choose_voters(brokers.collect(), voting).len()
+        };
+        assert_eq!(chosen(&[Suits::Votes, Suits::Votes, Suits::Behind], 3), 3);
+        assert_eq!(chosen(&[Suits::Votes, Suits::Follows, Suits::Behind], 1), 1);
     }
 }

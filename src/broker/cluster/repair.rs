@@ -47,8 +47,9 @@ impl Cluster {
                 self.balance_if_calm(&image).await;
             }
             let mut failure = None;
+            let (voters, _) = self.metadata.members();
             for broker in &leaving {
-                if is_empty(&image, *broker) {
+                if is_empty(&image, *broker) && !voters.contains(broker) {
                     failure = failure.or(self.attempt(Change::RemoveBroker(*broker)).await);
                 }
             }
@@ -99,6 +100,7 @@ impl Cluster {
     }
 }
 
-fn is_empty(image: &Image, broker: NodeId) -> bool {
+/// Whether a broker has no replica of a partition or a coordinator.
+pub(super) fn is_empty(image: &Image, broker: NodeId) -> bool {
     image.hosted_by(broker).next().is_none() && image.coordinators_on(broker).next().is_none()
 }
