@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, RwLock, Weak};
 use std::time::Duration;
-use storage::{GroupId, MemoryPart, Store, Term, planted};
+use storage::{Fault, GroupId, MemoryPart, Store, Term, planted};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -105,7 +105,7 @@ const UNPOISONED: &str = "no one panics while holding the list of groups";
 struct GroupRegistry {
     groups: RwLock<BTreeMap<GroupId, Group>>,
     /// Groups that could not be opened.
-    unopened: Mutex<BTreeMap<GroupId, String>>,
+    unopened: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Who opens or removes a group goes before the next who would; gone when nobody does.
     turns: Mutex<BTreeMap<GroupId, Weak<Turn>>>,
     upper: Arc<dyn Handler>,
@@ -283,7 +283,7 @@ impl Node {
             Err(error) => {
                 tracing::error!(group = %id, node = %self.id(), "{name} cannot be opened: {error}");
                 let mut unopened = self.inner.registry.unopened.lock().expect(UNPOISONED);
-                unopened.insert(id, error.to_string());
+                unopened.insert(id, (error.to_string(), storage::fault::of_storage(&error)));
                 Err(error)
             }
         }
@@ -372,13 +372,24 @@ impl Node {
 
     /// Groups that could not be opened or stopped, with the reason.
     pub fn broken(&self) -> Vec<(GroupId, String)> {
-        let mut broken = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
+        let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
+        let mut broken: BTreeMap<GroupId, String> =
+            unopened.into_iter().map(|(id, (why, _))| (id, why)).collect();
         for group in self.groups() {
             if let GroupHealth::Broken(why) = group.health() {
                 broken.insert(group.id(), why);
             }
         }
         broken.into_iter().collect()
+    }
+
+    /// Groups that could not be opened or stopped over this sort of fault of their logs.
+    pub fn stopped_by(&self, fault: Fault) -> Vec<GroupId> {
+        let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
+        let unopened = unopened.into_iter().map(|(id, (_, its))| (id, its));
+        let all =
+            unopened.chain(self.groups().into_iter().map(|group| (group.id(), group.fault())));
+        all.filter_map(|(id, its)| (its == Some(fault)).then_some(id)).collect()
     }
 
     /// Groups that run although a part of their log cannot be read here any more, with the reason.

@@ -189,6 +189,7 @@ impl Parts {
         tasks.spawn("check join", cluster().check_join());
         tasks.spawn("metadata members", cluster().look_after_metadata());
         tasks.spawn("repair", cluster().keep_repaired());
+        tasks.spawn("rebuild", cluster().keep_rebuilding());
         tasks.spawn("liveness", cluster().watch_liveness(tasks.clone()));
         tasks.spawn("disk", replicas().watch_disk());
         let balancer = Balancer { router: router(), replicas: replicas(), cluster: cluster() };

@@ -20,7 +20,7 @@ pub enum MoveCause {
     Operator,
     /// A broker is to be emptied.
     Decommission,
-    /// A broker was gone for too long.
+    /// A broker was gone for too long, or a replica was damaged.
     Repair,
     /// Some brokers had much more than others.
     Balance,

@@ -46,6 +46,11 @@ pub struct Placement {
 }
 
 impl Placement {
+    /// How many replicas the group should have. That is an odd number: it has one fewer while a damaged one is rebuilt.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len() | 1
+    }
+
     /// A group whose replicas stay where they are.
     pub fn new(group: GroupId, replicas: Vec<NodeId>) -> Self {
         Self { group, replicas, joining: Vec::new() }
@@ -155,7 +160,7 @@ impl Topic {
 
     /// How many replicas each partition has.
     pub fn replication_factor(&self) -> u32 {
-        let replicas = self.partitions.first().map_or(0, |placed| placed.replicas.len());
+        let replicas = self.partitions.first().map_or(0, Placement::replication_factor);
         u32::try_from(replicas).expect("at most one replica a broker")
     }
 }

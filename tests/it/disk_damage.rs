@@ -2,6 +2,7 @@
 //! segment is lost.
 
 use crate::harness::{Cluster, Options, eventually};
+use crate::moves::done;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -90,7 +91,7 @@ async fn a_damaged_part_of_an_only_copy_is_refused_for_good_and_told_everywhere(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_replica_serves_what_is_damaged_on_the_leader() {
+async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebuilt() {
     let mut cluster = filled(3).await;
     let leader = cluster.leader("t", 0).await;
     for at in 0..3 {
@@ -121,4 +122,10 @@ async fn another_replica_serves_what_is_damaged_on_the_leader() {
         Some(produce(&cluster, RECORDS).await).filter(|status| *status == 200)
     });
     produced.await;
+
+    done(&cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
+    cluster.until_healthy().await;
+    let rebuilt = cluster.nodes[leader].id.to_string();
+    done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
+    assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "it has everything again");
 }

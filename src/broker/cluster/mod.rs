@@ -9,6 +9,7 @@
 //!     ├── membership ── registers this node; founds the cluster, lets the metadata's voters grow
 //!     ├── repair ── replicas leave brokers that are to be emptied, or are gone, and go to those that have least
 //!     │     └── balance ── which replicas make it even
+//!     ├── rebuild ── replicas whose logs are damaged are made anew
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── recovery ── groups that lost their majority for good
 //!     ├── liveness ── which brokers answer, who leads the metadata with a majority
@@ -27,6 +28,7 @@ mod liveness;
 mod membership;
 mod moves;
 mod producer_ids;
+mod rebuild;
 mod recovery;
 mod relocation;
 mod repair;

@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};
 use crate::metadata::{BrokerState, Image, MoveCause, NewPlacement, Placement};
 use protocol::{PartitionId, TopicName};
-use raft::{GroupId, NodeId};
+use raft::{GroupId, Member, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -41,6 +41,8 @@ pub enum MoveRequest {
         /// Why they are emptied.
         cause: MoveCause,
     },
+    /// Replicas whose logs are damaged are replaced, and groups that lack a replica get one.
+    Rebuild(Vec<(GroupId, Member)>),
 }
 
 /// The brokers that a partition is to have its replicas on.
@@ -62,6 +64,7 @@ impl MoveRequest {
                 MoveCause::Operator
             }
             Self::Groups { cause, .. } | Self::Away { cause, .. } => *cause,
+            Self::Rebuild(_) => MoveCause::Repair,
         }
     }
 }
@@ -78,6 +81,7 @@ pub(super) fn plan(
         }
         MoveRequest::ReplicationFactor { topic, factor } => resize(image, room, topic, *factor)?,
         MoveRequest::CallOff(partitions) => call_off(image, partitions)?,
+        MoveRequest::Rebuild(damaged) => rebuild(image, room, damaged),
         MoveRequest::Groups { moves, .. } => {
             let checked =
                 |wanted: &NewPlacement| check_room(image, room, wanted).map(|()| wanted.clone());
@@ -229,13 +233,17 @@ fn empty(
         }
         for placed in concerned {
             let mut replicas = wanted_replicas(image, placed.group).to_vec();
+            // A group that is giving up a damaged replica must not get that one back.
+            let is_rebuilt = replicas.len().is_multiple_of(2);
+            let barred = [away, if is_rebuilt { &placed.replicas } else { &[] }].concat();
             for at in 0..replicas.len() {
                 let Some(node) = replicas.get(at).copied().filter(|node| away.contains(node))
                 else {
                     continue;
                 };
                 let chosen = to.filter(|to| room.is_live(*to) && !replicas.contains(to));
-                let new = chosen.or_else(|| next(&mut sites, room, &replicas, away));
+                let chosen = chosen.filter(|to| !barred.contains(to));
+                let new = chosen.or_else(|| next(&mut sites, room, &replicas, &barred));
                 let Some(new) = new else {
                     if cause == MoveCause::Repair {
                         continue;
@@ -251,6 +259,33 @@ fn empty(
         }
     }
     Ok(plan)
+}
+
+/// The next step of [`super::rebuild`] for each group that has one to take.
+fn rebuild(
+    image: &Image,
+    room: &PlacementCapacity,
+    damaged: &[(GroupId, Member)],
+) -> Vec<NewPlacement> {
+    let (mut plan, mut sites) = (Vec::new(), room.sites(image, None));
+    for (group, member) in damaged.iter().copied() {
+        let mut replicas = wanted_replicas(image, group).to_vec();
+        let Some(at) = replicas.iter().position(|node| *node == member.node) else { continue };
+        // A later replica on that node is not meant. An only copy stays, and a group gives up one replica at a time.
+        if image.member(group, member.node) == member && matches!(replicas.len(), 3 | 5) {
+            // A replica that is on its way out may be damaged too.
+            let barred = image.placed(group).map(Placement::candidates).unwrap_or_default();
+            let spare = next(&mut sites, room, &replicas, &barred);
+            replicas.splice(at..=at, spare);
+            plan.push(NewPlacement { group, replicas });
+        }
+    }
+    for placed in image.short_of_a_replica() {
+        let mut replicas = placed.replicas.clone();
+        replicas.extend(next(&mut sites, room, &replicas, &[]));
+        plan.push(NewPlacement { group: placed.group, replicas });
+    }
+    plan
 }
 
 fn next(
@@ -432,5 +467,27 @@ mod tests {
         for request in [of(0), MoveRequest::CallOff(Vec::new())] {
             assert_eq!(plan(&image, &room, &request).unwrap(), back);
         }
+    }
+
+    #[test]
+    fn a_damaged_replica_goes_to_a_spare_broker_or_else_comes_anew() {
+        let group = GroupId::new(1);
+        let request = MoveRequest::Rebuild(vec![(group, Member::founder(NodeId(2)))]);
+        let spare = plan(&image(4), &PlacementCapacity::of(&[1, 2, 3, 4]), &request).unwrap();
+        assert_eq!(replicas(&spare), [nodes(&[1, 4, 3])]);
+
+        let (mut image, room) = (image(3), PlacementCapacity::of(&[1, 2, 3]));
+        for step in [&[1, 3][..], &[1, 3, 2]] {
+            let moves = plan(&image, &room, &request).unwrap();
+            assert_eq!(replicas(&moves), [nodes(step)]);
+            let (placed_at, cause) = (image.revision(), request.cause());
+            let since = image.apply(Command::MoveReplicas { placed_at, moves, cause }).unwrap();
+            assert_eq!(plan(&image, &room, &request).unwrap(), [], "asking again changes nothing");
+            let lost = MoveRequest::Away { brokers: nodes(&[3]), to: None, cause };
+            assert_eq!(plan(&image, &room, &lost).unwrap(), [], "the damaged one is no spare");
+            image.apply(Command::FinishMove { group, since }).unwrap();
+            assert_eq!(image.topic(&topic()).unwrap().replication_factor(), 3);
+        }
+        assert_eq!(plan(&image, &room, &request).unwrap(), [], "the new replica is not meant");
     }
 }

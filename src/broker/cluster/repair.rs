@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Makes a change; says why not.
-    async fn attempt(&self, change: Change) -> Option<String> {
+    pub(super) async fn attempt(&self, change: Change) -> Option<String> {
         let changed = self.change(change, Instant::now() + PATIENCE).await;
         changed.err().map(|error| error.message)
     }

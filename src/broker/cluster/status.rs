@@ -324,7 +324,9 @@ impl Told {
             match self.leaders.get(&placed.group) {
                 None => amiss.leaderless.push(name),
                 Some((_, status)) if !status.has_quorum => amiss.without_quorum.push(name),
-                Some((_, status)) if in_sync(placed, status).len() < placed.replicas.len() => {
+                Some((_, status))
+                    if in_sync(placed, status).len() < placed.replication_factor() =>
+                {
                     amiss.under_replicated.push(name);
                 }
                 Some(_) => {}

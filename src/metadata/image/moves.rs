@@ -12,7 +12,7 @@
 //! A later move replaces one that is under way, whose replicas may be members of the group by then, or all of them. So
 //! they stay as joining until the later move is over: where a member of the group is, the image has a replica.
 
-use super::{Image, Owner};
+use super::{Image, Owner, Placement};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::command::{MoveCause, NewPlacement, Refusal};
 use raft::{GroupId, Member, Membership, NodeId};
@@ -48,6 +48,13 @@ impl Image {
         self.relocations
             .iter()
             .filter_map(|(group, relocation)| Some((*group, relocation.pending.as_ref()?)))
+    }
+
+    /// The groups that have given up a damaged replica, and are not getting another one yet.
+    pub fn short_of_a_replica(&self) -> impl Iterator<Item = &Placement> {
+        let at_rest = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
+        let placed = at_rest.filter_map(|(group, _)| self.placed(*group));
+        placed.filter(|placed| placed.replicas.len() < placed.replication_factor())
     }
 
     /// How many places of replicas the moves take.
