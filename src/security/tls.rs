@@ -7,6 +7,7 @@ use super::mapping::NameMapping;
 use super::quota::{Bucket, Rate};
 use super::user::UserName;
 use crate::tasks::in_background;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::NodeId;
 use raft::transport::{PeerTls, Secured};
@@ -154,7 +155,7 @@ impl Tls {
     }
 }
 
-/// Waits until the certificate of a client counts no more, and says why: it has expired, it was revoked, or its authority was
+/// Waits until the certificate of a client or a peer counts no more, and says why: it has expired, it was revoked, or its authority was
 /// removed. Without a certificate it waits for ever.
 pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>>) -> String {
     let Some((tls, (own, issuers))) = tls.zip(chain.split_first()) else {
@@ -192,6 +193,10 @@ impl PeerTls for Tls {
 
     fn takes_plain(&self) -> bool {
         Self::takes_plain(self)
+    }
+
+    fn until_invalid(&self, chain: Vec<CertificateDer<'static>>) -> BoxFuture<'_, String> {
+        Box::pin(until_invalid(Some(self), chain))
     }
 }
 

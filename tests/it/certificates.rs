@@ -193,3 +193,24 @@ async fn the_authority_is_replaced_while_records_come() {
     values.dedup();
     assert_eq!(values, (0..count).map(|it: u32| it.to_string()).collect::<Vec<_>>());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_certificate_is_revoked_is_cut_off_until_it_has_another_one() {
+    let (cluster, path) = closed(3).await;
+    let files = ClusterFolder::open(&path).unwrap();
+    files.revoke_node(NodeId(3)).unwrap();
+    for at in 0..2 {
+        cluster.reload_certificates(at, 1).await;
+        eventually("the others do not talk to it", async || {
+            (cluster.get(at, "/v1/cluster/health").await?["nodes_down"] == json!([3])).then_some(())
+        })
+        .await;
+    }
+    eventually("and do not hear it", async || {
+        (cluster.get(2, "/v1/cluster/health").await?["nodes_down"] == json!([1, 2])).then_some(())
+    })
+    .await;
+    let host = cluster.nodes[2].http.rsplit_once(':').unwrap().0.to_owned();
+    files.issue_node(NodeId(3), &[host]).unwrap();
+    cluster.until_healthy().await;
+}

@@ -183,12 +183,14 @@ async fn converse(local: &Local, calls: &Calls, lane: Lane, socket: Secured<Sock
     let idle = local.limits.idle_timeout;
     let pulse = local.limits.silence_max / PULSES_PER_SILENCE;
     let pulse = if lane == Lane::Control { pulse.min(local.limits.sign_of_life) } else { pulse };
+    let invalid = tls::until_invalid(local.tls.as_ref(), &socket);
     let (read, write) = wire::split(socket);
     let reader = FrameReader::new(read, Arc::clone(&local.traffic));
     let writer = FrameWriter::new(write, idle, Arc::clone(&local.traffic));
     let ended = tokio::select! {
         ended = write_requests(calls, writer, pulse) => ended,
         ended = read_replies(local, calls, reader) => ended,
+        why = invalid => Err(why),
     };
     match ended {
         Err(error) => error,

@@ -170,7 +170,13 @@ impl Listener {
         });
         let key = (from, hello.to, lane);
         let replaced = self.current.replace(key, address);
-        let serving = serving::run(&self.local, &self.peers, &self.handler, greeting, socket);
+        let invalid = tls::until_invalid(self.local.tls.as_ref(), &socket);
+        let serving = async {
+            tokio::select! {
+                end = serving::run(&self.local, &self.peers, &self.handler, greeting, socket) => end,
+                why = invalid => why,
+            }
+        };
         let calls = (lane == Lane::Call).then(|| self.local.callers.token());
         match replaced.run_until_cancelled(serving).await {
             Some(end) if end.kind() == io::ErrorKind::InvalidData => {

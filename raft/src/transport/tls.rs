@@ -5,7 +5,9 @@ use super::network::Socket;
 use super::node_id::NodeId;
 use super::read_ahead::ReadAhead;
 use super::secret::ClusterSecret;
+use futures::future::BoxFuture;
 use std::fmt;
+use std::future::pending;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,6 +31,10 @@ pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String>;
     /// Whether peers without TLS are talked to as well, for as long as a cluster changes over.
     fn takes_plain(&self) -> bool;
+    /// Waits until a certificate that a peer has shown counts no more, and says why. By default it counts for ever.
+    fn until_invalid(&self, _chain: Vec<CertificateDer<'static>>) -> BoxFuture<'_, String> {
+        Box::pin(pending())
+    }
 }
 
 /// A connection, with or without TLS.
@@ -118,6 +124,18 @@ pub(super) async fn connect(
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     Ok(stream)
+}
+
+/// Waits until a connection has to end because of the certificate of its other side.
+pub(super) fn until_invalid<'a>(
+    tls: Option<&'a Arc<dyn PeerTls>>,
+    socket: &Secured<Socket>,
+) -> impl Future<Output = io::Error> + use<'a> {
+    let invalid = tls.map(|tls| tls.until_invalid(socket.chain().to_vec()));
+    async {
+        let Some(invalid) = invalid else { return pending().await };
+        io::Error::new(io::ErrorKind::InvalidData, invalid.await)
+    }
 }
 
 fn shown(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
