@@ -6,11 +6,13 @@
 //!     budget      bytes and places, counted as they are used
 //!     inflations  turns of large inflations
 //!     busy        how long work keeps its thread busy
+//!     strangers   connections that have not logged in
 //! ```
 
 mod budget;
 mod busy;
 mod inflations;
+mod strangers;
 
 pub(crate) use budget::{Answer, Budget, Place, Places, Purse, Share, counted};
 pub(crate) use busy::timed;
@@ -19,8 +21,11 @@ pub(crate) use inflations::{AT_ONCE_BYTES, Inflations, beside};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
+use strangers::Strangers;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 /// Between two lines of the log about what is wrong with callers.
 const TELL_EVERY: Duration = Duration::from_secs(10);
@@ -51,6 +56,7 @@ pub(crate) struct CallerLimits {
 pub(crate) struct Callers {
     limits: CallerLimits,
     connected: Mutex<HashMap<IpAddr, Address>>,
+    strangers: Strangers,
     /// When the log was told last what is wrong with one of them.
     told: Mutex<Option<Instant>>,
 }
@@ -89,12 +95,21 @@ struct Connection {
     seats: Seats,
     address: IpAddr,
     callers: Arc<Callers>,
+    /// Its number among the strangers, until it is admitted.
+    number: u64,
+    admitted: Once,
+    evicted: CancellationToken,
 }
 
 impl Callers {
     /// The callers of a node that starts: none.
     pub(crate) fn new(limits: CallerLimits) -> Self {
-        Self { limits, connected: Mutex::default(), told: Mutex::default() }
+        Self {
+            limits,
+            connected: Mutex::default(),
+            strangers: Strangers::default(),
+            told: Mutex::default(),
+        }
     }
 
     /// Whether the log may be told once more what is wrong with a caller: anybody can make that happen.
@@ -105,6 +120,11 @@ impl Callers {
             *told = Some(Instant::now());
         }
         may
+    }
+
+    /// Waits for a place for the next connection; those that were never admitted make room for it.
+    pub(crate) async fn place(&self, places: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+        self.strangers.make_room(places).await
     }
 
     /// Somebody connects, unless the address has as many connections as it may.
@@ -124,8 +144,12 @@ impl Callers {
             bodies: Purse::new(bodies, "the bytes of request bodies of one connection"),
             answers: Purse::new(answers, "the bytes of answers on one connection"),
         };
-        let callers = Arc::clone(self);
-        Some(Caller(Arc::new(Connection { own, of_address, seats, address, callers })))
+        let (callers, admitted, evicted) =
+            (Arc::clone(self), Once::new(), CancellationToken::new());
+        let number = self.strangers.enter(evicted.clone());
+        let connection =
+            Connection { own, of_address, seats, address, callers, number, admitted, evicted };
+        Some(Caller(Arc::new(connection)))
     }
 
     fn connected(&self) -> MutexGuard<'_, HashMap<IpAddr, Address>> {
@@ -151,6 +175,16 @@ impl Address {
 }
 
 impl Caller {
+    /// Notes that somebody has logged in on it, or need not: from now on it keeps its place.
+    pub(crate) fn admit(&self) {
+        self.0.admitted.call_once(|| self.0.callers.strangers.forget(self.0.number));
+    }
+
+    /// Cancelled when it has to make room for others.
+    pub(crate) fn evicted(&self) -> CancellationToken {
+        self.0.evicted.clone()
+    }
+
     /// The places of its address for requests that read, or for others.
     pub(crate) fn seats(&self, reads: bool) -> &Places {
         if reads { &self.0.seats.reads } else { &self.0.seats.requests }
@@ -170,6 +204,7 @@ impl Caller {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.callers.strangers.forget(self.number);
         let mut connected = self.callers.connected();
         if let Some(address) = connected.get_mut(&self.address) {
             address.connections = address.connections.saturating_sub(1);

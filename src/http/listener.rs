@@ -8,6 +8,7 @@ use super::socket::{Patience, Socket};
 use super::state::HttpState;
 use super::who::Connected;
 use super::wire::{Watched, Wire};
+use crate::broker::LoginPolicy;
 use crate::callers::Caller;
 use crate::security::tls::until_invalid;
 use axum::Router;
@@ -56,7 +57,7 @@ pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router)
         let accepted = tokio::select! {
             () = state.stopping.cancelled() => break,
             Some(_ended) = connections.join_next() => continue,
-            accepted = accept(&listener, &places) => accepted,
+            accepted = accept(&listener, &places, &state) => accepted,
         };
         let (stream, from, place) = match accepted {
             Ok(accepted) => accepted,
@@ -87,8 +88,9 @@ pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router)
 async fn accept(
     listener: &Endpoint,
     places: &Arc<Semaphore>,
+    state: &HttpState,
 ) -> io::Result<(Connection, SocketAddr, impl Sized + use<>)> {
-    let place = Arc::clone(places).acquire_owned().await.expect("the places are never closed");
+    let place = state.callers.place(places).await;
     let (stream, from) = listener.accept().await?;
     Ok((stream, from, place))
 }
@@ -118,19 +120,24 @@ async fn serve_one(
         tokio::time::sleep(owed.min(REFUSAL_DELAY_MAX)).await;
         return;
     }
-    let (wire, stream) =
-        match tokio::time::timeout(limits.head_time_max, secured(stream, &state)).await {
-            Ok(Ok(secured)) => secured,
-            Ok(Err(error)) => {
-                tracing::debug!(%from, %error, "a connection was not begun");
-                return;
-            }
-            Err(_elapsed) => return,
-        };
+    if state.broker.access().policy() != LoginPolicy::Required {
+        caller.admit();
+    }
+    let evicted = caller.evicted();
+    let securing = tokio::time::timeout(limits.head_time_max, secured(stream, &state));
+    let (wire, stream) = match evicted.run_until_cancelled(Box::pin(securing)).await {
+        Some(Ok(Ok(secured))) => secured,
+        Some(Ok(Err(error))) => {
+            tracing::debug!(%from, %error, "a connection was not begun");
+            return;
+        }
+        Some(Err(_)) | None => return,
+    };
     let invalid = Box::pin(until_invalid(state.tls.as_deref(), stream.chain().to_vec()));
     tokio::select! {
         biased;
         why = invalid => tracing::info!(%from, "closed a connection: {why}"),
+        () = evicted.cancelled() => tracing::debug!(%from, "closed a connection without a login"),
         () = serve_requests((wire, stream), (from, caller), &state, router, watcher) => {}
     }
 }

@@ -6,6 +6,7 @@ use super::media::goes_on;
 use super::need::{self, Need};
 use super::state::HttpState;
 use crate::broker::{AuditOutcome, Identity, LoginPolicy, Meter, Polled, Requester};
+use crate::callers::Caller;
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::Measured;
@@ -225,6 +226,9 @@ pub(super) async fn admit(
     };
     let identity = identify(state, &parts.headers, &connected).await;
     let identity = identity.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
+    if let Some(caller) = parts.extensions.get::<Caller>() {
+        caller.admit();
+    }
     let named = Named::from_request_parts(&mut parts, &()).await?;
     let who =
         Who { rights: access.rights(&identity.user, connected.ip), identity, ip: connected.ip };

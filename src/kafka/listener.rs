@@ -4,6 +4,8 @@ use super::closed::Closed;
 use super::connection;
 use super::login::Login;
 use super::state::{Client, KafkaState};
+use crate::broker::LoginPolicy;
+use crate::callers::Caller;
 use crate::security::tls::until_invalid;
 use parking_lot::Mutex;
 use raft::transport::{Endpoint, Secured, Socket, begins_with_tls};
@@ -66,8 +68,7 @@ async fn accept(
             "{most} clients of Kafka's protocol are connected; others wait until one goes"
         );
     }
-    let place = Arc::clone(&state.places).acquire_owned().await;
-    let place = place.expect("the places are never closed");
+    let place = state.callers.place(&state.places).await;
     let (stream, from) = listener.accept().await?;
     Ok((stream, from, place))
 }
@@ -91,6 +92,23 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
         return;
     }
     let _counted = state.metrics.connection();
+    if state.broker.access().policy() != LoginPolicy::Required {
+        caller.admit();
+    }
+    let evicted = caller.evicted();
+    evicted
+        .run_until_cancelled(Box::pin(serve_caller(stream, (from, caller), listener, state)))
+        .await;
+}
+
+/// Makes the handshake, and answers requests until the connection ends.
+async fn serve_caller(
+    stream: Socket,
+    (from, caller): (SocketAddr, Caller),
+    listener: Arc<str>,
+    state: KafkaState,
+) {
+    let ip = from.ip().to_canonical();
     let stream = match timeout(HANDSHAKE_MAX, secured(stream, &state)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -103,6 +121,9 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
     };
     let tls = state.options.tls.as_ref();
     let certified = stream.certificate().zip(tls).and_then(|(it, tls)| tls.user_of(it));
+    if certified.is_some() {
+        caller.admit();
+    }
     let client = Client {
         listener,
         host: ip.to_string(),

@@ -103,6 +103,7 @@ pub(super) async fn authenticate(
         }
     };
     if let Some((identity, last)) = identity.filter(|(it, _)| client.login.take(it)) {
+        client.caller.admit();
         // A client logs in again before that (KIP-368).
         let session_lifetime_ms = identity
             .ends_in(&table)

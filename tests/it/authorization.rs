@@ -6,12 +6,16 @@ use crate::harness::{Cluster, eventually};
 use crate::kafka::{Connection, fetching, producing};
 use crate::secured::{admin, client, closed, closed_with, start};
 use protocol::kafka::{self as api, ErrorCode, Request, find_api};
+use raft::transport::Secured;
 use rand::seq::IndexedRandom;
 use reqwest::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 
 const PAGE: &str = include_str!("../../docs/security.md");
 const PASSWORD: &str = "a-planted-password";
@@ -371,4 +375,45 @@ async fn a_node_that_may_have_missed_changes_of_the_rules_allows_nothing_but_dia
     assert!(!Connection::over(kafka.unwrap()).is_served().await);
     start(&mut cluster, 1, &path, &[]);
     eventually("it has caught up", async || cluster.get(0, "/v1/topics/t/config").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_on_a_full_port_make_room_and_users_do_not() {
+    let mut node = Node::start(&["--http-connections-max=16", "--kafka-connections-max=16"]).await;
+    node.add_user("eve", Vec::new()).await;
+    let mut user = node.kafka("eve", PASSWORD).await.unwrap();
+    let ports = &node.cluster.nodes[0];
+    // They go on asking what needs no login, so that they never time out.
+    let mut strangers = tokio::task::JoinSet::new();
+    for number in 1..=16 {
+        for (port, request) in [
+            (&ports.http, &b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n"[..]),
+            // ApiVersions, version 0.
+            (&ports.kafka, &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0]),
+        ] {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 99, 0, number], 0).into()).unwrap();
+            let socket = socket.connect(port.parse().unwrap()).await.unwrap();
+            strangers.spawn(linger(socket, believing(&node.path, None), request));
+        }
+    }
+    assert!(node.kafka("eve", PASSWORD).await.unwrap().is_served().await);
+    let anew = client(&node.path, Some(("eve", PASSWORD)));
+    assert_eq!(node.send(&anew, "GET /v1/topics", &Value::Null).await.status(), 200);
+    assert!(user.is_served().await, "the oldest connection is that of a user");
+}
+
+/// Sends a request every second, until the connection ends.
+async fn linger(
+    socket: tokio::net::TcpStream,
+    config: rustls::ClientConfig,
+    request: &[u8],
+) -> std::io::Result<()> {
+    let name = "localhost".try_into().unwrap();
+    let mut stream = Secured::connect(Arc::new(config).into(), name, socket).await?;
+    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    loop {
+        seconds.tick().await;
+        stream.write_all(request).await?;
+    }
 }
