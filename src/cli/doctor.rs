@@ -1,6 +1,7 @@
 //! `ottla doctor`: what would go wrong on this machine, and what is wrong with a cluster that runs. Each finding says what to
 //! do about it.
 
+use super::bundle;
 use super::exit::Exit;
 use super::failure::Failure;
 use super::output::Output;
@@ -57,6 +58,9 @@ pub(super) struct DoctorArgs {
     /// The data directory that a node on this machine has, or will have
     #[arg(long, value_name = "DIR", default_value = "ottla-data")]
     data: PathBuf,
+    /// Also write the findings, and each broker's state and metrics, to a new JSON file; it has no records and no secrets
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
 }
 
 /// How bad a finding is.
@@ -102,6 +106,13 @@ pub(super) async fn run(
     let mut findings = vec![open_files(), memory()];
     findings.extend(disk(&dir));
     findings.extend(cluster(client).await);
+    if let Some(path) = &args.bundle {
+        let writing = bundle::write(path, serde_json::json!(findings), client);
+        let written = output.waiting("asking the brokers", writing).await;
+        written
+            .map_err(|error| Failure::new(Exit::Failed, format!("{}: {error}", path.display())))?;
+        output.note(format!("wrote {}; the logs of the nodes are not in it", path.display()));
+    }
     output.result(&findings, |findings| text(findings))?;
     let is_well = findings.iter().all(|finding| finding.level != Level::Problem);
     Ok(if is_well { Exit::Done } else { Exit::Unhealthy })

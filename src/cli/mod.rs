@@ -35,6 +35,7 @@ mod acks;
 mod backup;
 mod bench;
 mod broker;
+mod bundle;
 mod clock;
 mod cluster;
 mod completions;

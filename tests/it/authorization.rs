@@ -4,7 +4,7 @@
 use crate::certificates::{believing, connect};
 use crate::harness::{Cluster, eventually};
 use crate::kafka::{Connection, fetching, producing};
-use crate::secured::{admin, client, closed, closed_with, start};
+use crate::secured::{admin, client, closed, closed_with, ottla, start};
 use protocol::kafka::{self as api, ErrorCode, Request, find_api};
 use raft::transport::Secured;
 use rand::seq::IndexedRandom;
@@ -345,8 +345,14 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
     let metrics = node.send(&client(&node.path, None), "GET /metrics", &Value::Null).await;
     let metrics = metrics.error_for_status().unwrap().text().await.unwrap();
     let key = std::fs::read_to_string(node.path.join("node-1/node.key")).unwrap();
-    let events = node.administer("GET /v1/events", &Value::Null).await.to_string();
-    for text in [audit, metrics, events, refused.text().await.unwrap(), node.cluster.log_text(0)] {
+    let (bundle, login) = (dir.path().join("bundle.json"), node.path.join("admin.password"));
+    ottla(&node.cluster, &node.path, &login, &["doctor", "--bundle", bundle.to_str().unwrap()])
+        .await;
+    let bundle = std::fs::read_to_string(bundle).unwrap();
+    for part in ["open files", "ottla_ready", "\"events\"", "repair-after-ms", "__audit"] {
+        assert!(bundle.contains(part), "{part} is not in {bundle}");
+    }
+    for text in [audit, metrics, bundle, refused.text().await.unwrap(), node.cluster.log_text(0)] {
         for secret in [PASSWORD, &admin(&node.path).1, key.lines().nth(1).unwrap(), "\nforged line"]
         {
             assert!(!text.contains(secret), "{secret} is in {text}");
