@@ -8,7 +8,7 @@ use super::baseline;
 use super::compare::Comparable;
 use super::ledger::{Comparison, Ledger};
 use super::nodes::{Nodes, check_disk};
-use super::options::{DecommissionArgs, Load};
+use super::options::{DecommissionArgs, Leaver, Load};
 use super::producer::Goal;
 use super::readback;
 use super::recorder::{Interval, Latency, Recorder};
@@ -20,6 +20,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, rounded};
 use client::Client;
+use rustix::process::Signal;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
@@ -53,9 +54,10 @@ pub(super) struct DecommissionReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
+    node: Leaver,
     /// Bytes of values that the node had.
     bytes: u64,
-    /// From the order until the node had no replica any more.
+    /// From the order until the node is gone and the cluster is healthy.
     seconds: f64,
     megabytes_per_second: f64,
     /// What new replicas may get, and what one file on this disk takes with `fdatasync`, which all nodes share.
@@ -88,6 +90,11 @@ pub(super) async fn run(
     let ledger: Arc<Ledger> = Arc::default();
     let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
     client.set_broker_state(EMPTY, "active").await?;
+    if args.node == Leaver::Dead {
+        nodes.signal(LEAVES, Signal::KILL);
+        sleep(SETTLE).await;
+    }
+    let client = &client.to(&nodes.addresses_but(LEAVES), client.timeout());
     let measured = measure(args, nodes, client, output).await?;
 
     output.note("reading everything back");
@@ -99,6 +106,7 @@ pub(super) async fn run(
         bench: "decommission",
         version: env!("CARGO_PKG_VERSION"),
         engine: nodes.engine().to_owned(),
+        node: args.node,
         bytes: acknowledged.bytes,
         seconds,
         megabytes_per_second: rounded(acknowledged.bytes) / 1e6 / seconds.max(1e-6),
@@ -194,7 +202,7 @@ async fn measure(
             let has = brokers.iter().find(|view| view.id == LEAVES).map_or(0, |view| view.replicas);
             let seconds = began.elapsed().as_secs();
             output.note(format!("{seconds:>6} s {has:>3} replicas are left  {shown}"));
-            if has == 0 {
+            if brokers.iter().all(|view| view.id != LEAVES) && client.health().await?.healthy {
                 return Ok(Measured { took: began.elapsed(), before, meanwhile });
             }
             check_disk(nodes)?;
@@ -208,7 +216,7 @@ async fn measure(
 
 impl Comparable for DecommissionReport {
     const SETTINGS: &'static [&'static str] =
-        &["engine", "bytes", "limit_megabytes_per_second", "writes_per_second"];
+        &["engine", "node", "bytes", "limit_megabytes_per_second", "writes_per_second"];
     const FIGURES: &'static [&'static str] = &[
         "seconds",
         "megabytes_per_second",

@@ -245,6 +245,16 @@ pub(in crate::cli) struct IdleArgs {
     pub(super) duration: Duration,
 }
 
+/// The state of a node that is taken out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Leaver {
+    /// It hands over its leaderships, and deletes its files
+    Alive,
+    /// It was killed before, as if its disk were lost
+    Dead,
+}
+
 /// Options of `decommission`.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct DecommissionArgs {
@@ -254,6 +264,9 @@ pub(in crate::cli) struct DecommissionArgs {
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
+    /// How the node is when it is taken out
+    #[arg(long, value_enum, default_value_t = Leaver::Alive)]
+    pub(super) node: Leaver,
     /// What the node has; on disk there are three times as many bytes, and some more while it leaves
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
