@@ -16,6 +16,7 @@ simulation::faults! {
     FailedWrite = 2 "failed-write"  "a disk writes a part and fails";
     FailedRead  = 2 "failed-read"   "a disk fails to read";
     FullDisk    = 3 "full-disk"     "a disk is full for a while";
+    ClockJump   = 2 "clock-jump"    "the time of day jumps by minutes, forth or back, on all machines";
     Move        = 8 "move"          "the replicas of a partition are to be on other nodes, one to five";
 }
 
@@ -34,12 +35,14 @@ pub enum State {
     CatchingUp,
     /// Replicas are on their way to other nodes.
     Moving,
+    /// An operation is under way: a broker is replaced, or the cluster is upgraded.
+    Operation,
 }
 
 impl State {
     /// What each is called.
-    pub const NAMES: [&str; 6] =
-        ["calm", "other-fault", "no-controller", "no-leader", "catching-up", "moving"];
+    pub const NAMES: [&str; 7] =
+        ["calm", "other-fault", "no-controller", "no-leader", "catching-up", "moving", "operation"];
 
     /// What it is called.
     pub const fn name(self) -> &'static str {

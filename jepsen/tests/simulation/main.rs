@@ -5,6 +5,8 @@
 //! ```text
 //!   cluster ── nodes that run or do not, faults and repairs; what has to hold once everything is mended
 //!     ├── member ── a node: the server on a machine
+//!     ├── operation ── lost disks, brokers that come and go, upgrades
+//!     ├── membership ── what holds of the members of groups at any time
 //!     ├── round ─── a topic, clients, faults, and the history that is judged
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
@@ -25,6 +27,7 @@ mod cluster;
 mod copies;
 mod faults;
 mod member;
+mod membership;
 mod round;
 
 use cluster::Cluster;

@@ -5,7 +5,7 @@ use ottla::config::{Config, Founder, KafkaListener};
 use ottla::server::{Endpoints, Failure, Server};
 use raft::NodeId;
 use raft::transport::Endpoint;
-use simulation::{End, Life, Machine, PEER_PORT, StoreSizes, Wires, address_of};
+use simulation::{End, Life, Machine, StoreSizes, Wires, address_of};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -34,6 +34,17 @@ pub struct Process {
 pub struct Member {
     pub machine: Machine,
     pub process: Option<Process>,
+    /// The feature level of the version that is installed.
+    pub level: u32,
+}
+
+/// What the settings of each node say of the others.
+pub struct Topology {
+    pub founders: Vec<NodeId>,
+    /// The nodes that belong to the cluster now.
+    pub nodes: Vec<NodeId>,
+    /// Where they listen to each other.
+    pub peer_port: u16,
 }
 
 /// Where a node is reached by HTTP.
@@ -47,15 +58,29 @@ pub fn kafka_of(node: NodeId) -> SocketAddr {
 }
 
 /// The settings of a node.
-fn config(machine: &Machine, nodes: &[NodeId]) -> Config {
-    let peer_of = |node: NodeId| address_of(node, PEER_PORT).to_string();
+fn config(member: &Member, topology: &Topology) -> Config {
+    let (machine, Topology { founders, nodes, peer_port }) = (&member.machine, topology);
+    let peer_of = |node: NodeId| address_of(node, *peer_port).to_string();
+    let founder = |node: &NodeId| Founder { id: node.0, peer: peer_of(*node) };
+    let (initial, join) = if founders.contains(&machine.id) {
+        (founders.iter().map(founder).collect(), Vec::new())
+    } else {
+        (
+            Vec::new(),
+            nodes.iter().copied().filter(|node| *node != machine.id).map(peer_of).collect(),
+        )
+    };
     Config {
         node_id: machine.id.0,
         data: machine.dir(),
         http: http_of(machine.id).to_string(),
         kafka: vec![KafkaListener::new(&kafka_of(machine.id).to_string())],
         peer: peer_of(machine.id),
-        initial: nodes.iter().map(|node| Founder { id: node.0, peer: peer_of(*node) }).collect(),
+        initial,
+        join,
+        feature_level: member.level,
+        // Most faults are over before, and some are not.
+        repair_after: Duration::from_secs(10),
         insecure: true,
         segment_bytes: SIZES.segment_bytes,
         tail_cache_bytes: SIZES.tail_cache_bytes,
@@ -69,20 +94,20 @@ fn config(machine: &Machine, nodes: &[NodeId]) -> Config {
 }
 
 impl Member {
-    pub fn new(id: NodeId, seed: u64) -> Self {
-        Self { machine: Machine::new(id, seed), process: None }
+    pub fn new(id: NodeId, seed: u64, level: u32) -> Self {
+        Self { machine: Machine::new(id, seed), process: None, level }
     }
 
     /// Starts a process.
     pub async fn start(
         &mut self,
-        nodes: &[NodeId],
+        topology: &Topology,
         wires: &Wires,
         tasks: &TaskTracker,
     ) -> io::Result<()> {
         let id = self.machine.id;
         assert!(self.process.is_none(), "node {id} runs");
-        let config = config(&self.machine, nodes);
+        let config = config(self, topology);
         config.check().unwrap();
         let life = self.machine.begin(SIZES, tasks)?;
         // As the node left it there at its first start.
@@ -92,7 +117,7 @@ impl Member {
         let endpoint = |port| Endpoint::Simulated(wires.listen(id, port));
         let endpoints = Endpoints {
             http: endpoint(HTTP_PORT),
-            peer: endpoint(PEER_PORT),
+            peer: endpoint(topology.peer_port),
             kafka: vec![endpoint(KAFKA_PORT)],
         };
         let store = life.store.clone();

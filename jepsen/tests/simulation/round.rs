@@ -1,6 +1,6 @@
 //! One round: a topic, clients that work while faults happen, and the judgement of what they saw.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Operation};
 use crate::copies::copy;
 use crate::member::{http_of, kafka_of};
 use jepsen::check::{Summary, Verdict, check};
@@ -47,6 +47,7 @@ pub struct Round {
     time: Duration,
     /// Whether all machines lose their power before everything is read once more.
     ends_dark: bool,
+    operation: Option<Operation>,
 }
 
 /// What was counted in all rounds.
@@ -95,6 +96,10 @@ impl Round {
             partitions: chance.random_range(1..=3),
             time: Duration::from_secs(chance.random_range(10..40)),
             ends_dark: chance.random_range(0..3) == 0,
+            // In half of all rounds.
+            operation: Operation::ALL
+                .get(chance.random_range(0..2 * Operation::ALL.len()))
+                .copied(),
         }
     }
 
@@ -132,9 +137,10 @@ impl Round {
         cluster.create_topic(new).await;
         cluster.settle().await;
 
-        let header = self.header(&topic, cluster.nodes());
+        let nodes = cluster.plan(self.operation, *time / 4);
+        let header = self.header(&topic, &nodes);
         let recorder = Arc::new(Recorder::begin(Path::new(HISTORY), &header).unwrap());
-        let (http, kafka) = self.clients(&topic, cluster);
+        let (http, kafka) = self.clients(&topic, &nodes, cluster);
         let keys = self.keys();
         let load = Load::start(*rules, (&http, &kafka), None, &keys, &recorder).unwrap();
         cluster.trouble(*time).await;
@@ -142,6 +148,7 @@ impl Round {
         let values = load.stop().await;
         cluster.settle().await;
 
+        let (http, kafka) = self.clients(&topic, cluster.nodes(), cluster);
         let reading = Arc::clone(&recorder);
         let (seed, of) = (rules.seed, (keys, rules.workload.groups()));
         let mut reader = FinalReader::new(seed, (http.clone(), None), of, values, reading);
@@ -160,9 +167,9 @@ impl Round {
     }
 
     /// Clients by HTTP, and those that speak Kafka's protocol where they can.
-    fn clients(&self, topic: &TopicName, cluster: &Cluster) -> (Client, Client) {
+    fn clients(&self, topic: &TopicName, nodes: &[NodeId], cluster: &Cluster) -> (Client, Client) {
         let number = |node: &NodeId| u8::try_from(node.0).unwrap();
-        let nodes = || cluster.nodes().iter();
+        let nodes = || nodes.iter();
         let addresses = nodes().map(|node| (number(node), http_of(*node))).collect();
         let client =
             Client::simulated(addresses, topic.as_str(), cluster.clients(), REQUEST_PATIENCE);

@@ -22,6 +22,8 @@ thread_local! {
     static POSITION: Cell<u64> = const { Cell::new(0) };
     /// The time of this thread, if it is not the machine's.
     static TIME: Cell<Option<Duration>> = const { Cell::new(None) };
+    /// Seconds that its time of day is ahead of that time.
+    static AHEAD: Cell<i32> = const { Cell::new(0) };
 }
 
 /// When simulated time begins, after 1970: 2026-01-01. A clock that only measures begins there too.
@@ -30,6 +32,11 @@ const EPOCH: Duration = Duration::from_hours(20_454 * 24);
 /// From now on it is so long after the beginning of time for this thread, until it is told another time.
 pub fn set_time(since_beginning: Duration) {
     TIME.set(Some(since_beginning));
+}
+
+/// Sets the time of day of this thread so many seconds ahead of its time, or behind. Clocks that only measure go on evenly.
+pub fn set_time_of_day(ahead: i32) {
+    AHEAD.set(ahead);
 }
 
 /// The processor time that this process has taken.
@@ -59,6 +66,8 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, to: *mut timespec) -> c
     let Some(time) = TIME.get() else { return ask_system(clock, to) };
     let time = EPOCH + time;
     let seconds = time.as_secs().try_into().unwrap_or(libc::time_t::MAX);
+    let ahead = if clock == libc::CLOCK_REALTIME { AHEAD.get() } else { 0 };
+    let seconds = seconds.saturating_add(ahead.into());
     // SAFETY: the caller says so; that is the contract of the function of this name.
     unsafe { to.write(timespec { tv_sec: seconds, tv_nsec: time.subsec_nanos().into() }) };
     0
@@ -120,6 +129,8 @@ mod tests {
                 let began = Instant::now();
                 assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "std asks this function");
                 set_time(Duration::from_hours(1));
+                set_time_of_day(-60);
+                assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH + Duration::from_mins(59));
                 assert_eq!(began.elapsed(), Duration::from_hours(1));
                 assert!(processor_time() > Duration::ZERO);
             });

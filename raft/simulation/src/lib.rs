@@ -40,6 +40,7 @@ mod wires;
 
 pub use breakage::{Breakage, Mending, links_of};
 pub use coverage::Coverage;
+pub use entropy::set_time_of_day;
 pub use fault_table::draw_weighted;
 pub use machine::{CYCLE_MS_MAX, End, Life, Machine, StoreSizes};
 pub use options::{Format, Options};

@@ -90,6 +90,14 @@ impl Schedule {
         }
     }
 
+    /// From now on faults are for these nodes.
+    pub fn set_nodes(&mut self, nodes: &[NodeId]) {
+        self.nodes = nodes.to_vec();
+        if !nodes.contains(&self.struck) {
+            self.struck = nodes[0];
+        }
+    }
+
     /// Begins a round, in which faults come more or less often than in others. Returns a seed for its clients.
     pub fn begin_round(&mut self) -> u64 {
         self.chance = StdRng::from_rng(&mut self.rounds);

@@ -47,6 +47,12 @@ impl Trace {
         self.mark(Some(name), node, format!("{kind} ({})", states.join(", ")));
     }
 
+    /// Notes something for the timeline that happens whichever faults are left out.
+    pub fn happens(&self, node: NodeId, what: String) {
+        self.note(format_args!("{node}: {what}"));
+        self.mark(None, node, what);
+    }
+
     /// Notes the end of a fault.
     pub(crate) fn repair(&self, repair: &Repair) {
         self.note(format_args!("repair: {repair:?}"));

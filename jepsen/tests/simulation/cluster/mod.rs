@@ -1,15 +1,23 @@
 //! The cluster under faults: who runs, what is broken and until when, and whether all comes together again.
 
+mod operation;
+
+pub use operation::Operation;
+
 use crate::faults::{Fault, State};
-use crate::member::{Member, Process};
+use crate::member::{Member, Process, Topology};
+use crate::membership::Memberships;
+use operation::Agenda;
 use ottla::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
+use ottla::config::FEATURE_LEVEL;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use simulation::{
-    Breakage, Coverage, Due, End, Mending, Place, Repair, Schedule, Strike, Trace, Wires, links_of,
+    Breakage, Coverage, Due, End, Mending, PEER_PORT, Place, Repair, Schedule, Strike, Trace,
+    Wires, links_of,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +27,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The machine that all clients are on.
+/// The machine that all clients are on. Those before it are for nodes.
 const CLIENTS: NodeId = NodeId(100);
 /// How long the cluster may take to be whole again once nothing is broken any more.
 const PATIENCE: Duration = Duration::from_mins(5);
@@ -31,12 +39,15 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
 /// The simulated cluster under test.
 pub struct Cluster {
     pub trace: Arc<Trace>,
-    nodes: Vec<NodeId>,
+    topology: Topology,
+    /// Also those that have left.
     members: BTreeMap<NodeId, Member>,
     wires: Wires,
     tasks: TaskTracker,
     chance: StdRng,
     schedule: Schedule,
+    agenda: Agenda,
+    memberships: Memberships,
     /// Since when a node has replicas that stopped for good.
     stopped: BTreeMap<NodeId, Instant>,
     /// Where its clients are.
@@ -47,14 +58,16 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(seed: u64, nodes: Vec<NodeId>, trace: Arc<Trace>, schedule: Schedule) -> Self {
         let mut chance = StdRng::seed_from_u64(seed);
-        let machines = [nodes.as_slice(), &[CLIENTS]].concat();
+        let machines: Vec<NodeId> = (1..=CLIENTS.0).map(NodeId).collect();
         let wires = Wires::new(chance.random(), &machines, Arc::clone(&trace));
         wires.join(CLIENTS, &CancellationToken::new());
-        let member = |id: &NodeId| (*id, Member::new(*id, seed ^ (id.0 << 48)));
+        let member = |id: &NodeId| (*id, Member::new(*id, seed ^ (id.0 << 48), FEATURE_LEVEL));
         Self {
             trace,
             members: nodes.iter().map(member).collect(),
-            nodes,
+            topology: Topology { founders: nodes.clone(), nodes, peer_port: PEER_PORT },
+            agenda: Agenda::default(),
+            memberships: Memberships::default(),
             clients: wires.listen(CLIENTS, 0),
             wires,
             tasks: TaskTracker::new(),
@@ -66,7 +79,7 @@ impl Cluster {
     }
 
     pub fn nodes(&self) -> &[NodeId] {
-        &self.nodes
+        &self.topology.nodes
     }
 
     /// Where clients connect from.
@@ -85,7 +98,7 @@ impl Cluster {
 
     /// Starts every node that does not run.
     pub async fn start_all(&mut self) {
-        for id in self.nodes.clone() {
+        for id in self.topology.nodes.clone() {
             self.start(id).await;
         }
     }
@@ -113,7 +126,7 @@ impl Cluster {
             match due {
                 Due::Repair(repair) => self.repair(repair).await,
                 Due::Fault(strike) => self.fault(strike).await,
-                Due::Care => self.care(),
+                Due::Care => self.care().await,
             }
         }
         self.mend().await;
@@ -146,6 +159,7 @@ impl Cluster {
                 }
                 self.schedule(Repair::Mend(Mending::Join(links)), 100..8000);
             }
+            Fault::ClockJump => simulation::set_time_of_day(self.chance.random_range(-600..600)),
             Fault::Move => self.begin_move(),
             Fault::Isolate => self.break_down(node, Breakage::Isolate),
             Fault::OneWay => self.break_down(node, Breakage::OneWay),
@@ -162,7 +176,7 @@ impl Cluster {
     /// Breaks a link or a disk, which is mended later.
     fn break_down(&mut self, node: NodeId, breakage: Breakage) {
         let others: Vec<NodeId> =
-            self.nodes.iter().copied().filter(|other| *other != node).collect();
+            self.topology.nodes.iter().copied().filter(|other| *other != node).collect();
         let machine = &self.members[&node].machine;
         let (mending, within) = breakage.strike(machine, &others, &self.wires, &mut self.chance);
         self.schedule(Repair::Mend(mending), within);
@@ -178,10 +192,12 @@ impl Cluster {
             numbers.map(move |(number, _)| (name.clone(), number))
         });
         let Some((topic, partition)) = partitions.choose(&mut self.chance) else { return };
-        let mut replicas = self.nodes.clone();
+        let mut replicas = self.topology.nodes.clone();
         replicas.shuffle(&mut self.chance);
-        let counts = [1, 3, 5].into_iter().filter(|count| *count <= replicas.len());
-        replicas.truncate(counts.choose(&mut self.chance).unwrap());
+        let counts =
+            self.agenda.replica_counts().iter().copied().filter(|count| *count <= replicas.len());
+        let Some(count) = counts.choose(&mut self.chance) else { return };
+        replicas.truncate(count);
         self.trace.note(format_args!("{topic}-{partition} is to be on {replicas:?}"));
         let moves = MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]);
         let trace = Arc::clone(&self.trace);
@@ -209,7 +225,7 @@ impl Cluster {
 
     /// All machines lose their power at once.
     pub fn blackout(&mut self) {
-        for node in self.nodes.clone() {
+        for node in self.topology.nodes.clone() {
             self.end(node, End::PowerCut);
         }
     }
@@ -239,10 +255,10 @@ impl Cluster {
 
     async fn start(&mut self, node: NodeId) {
         let member = self.members.get_mut(&node).unwrap();
-        if member.process.is_some() {
+        if member.process.is_some() || !self.topology.nodes.contains(&node) {
             return;
         }
-        if let Err(error) = member.start(&self.nodes, &self.wires, &self.tasks).await {
+        if let Err(error) = member.start(&self.topology, &self.wires, &self.tasks).await {
             self.trace.note(format_args!("{node} does not start: {error}"));
             self.schedule(Repair::Start(node), 500..1000);
         }
@@ -266,8 +282,12 @@ impl Cluster {
 
     /// Does what who operates the nodes does: one that ended by itself is started again, and so is one of which replicas
     /// stopped over a disk that failed.
-    fn care(&mut self) {
-        for node in self.nodes.clone() {
+    async fn care(&mut self) {
+        for (_, broker) in self.brokers().collect::<Vec<_>>() {
+            self.memberships.check(&broker);
+        }
+        self.operate().await;
+        for node in self.topology.nodes.clone() {
             if let Some(failure) = self.members[&node].failure() {
                 self.trace.note(format_args!("{node} ends by itself: {}", failure.why));
                 self.end(node, End::Killed);
@@ -307,6 +327,7 @@ impl Cluster {
             (State::NoLeader, led < partitions),
             (State::CatchingUp, is_behind),
             (State::Moving, is_moving),
+            (State::Operation, self.agenda.due().is_some()),
         ];
         let states: Vec<State> =
             found.iter().filter(|(_, is)| *is).map(|(state, _)| *state).collect();
@@ -317,7 +338,7 @@ impl Cluster {
     pub async fn settle(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            self.care();
+            self.care().await;
             self.mend().await;
             let Some(why) = self.unsettled().await else { return };
             assert!(
@@ -330,8 +351,11 @@ impl Cluster {
 
     /// Why not everything is as it should be.
     async fn unsettled(&self) -> Option<String> {
+        if let Some(step) = self.agenda.due() {
+            return Some(format!("an operation does not get beyond {step:?}"));
+        }
         let brokers: Vec<(NodeId, Broker)> = self.brokers().collect();
-        if brokers.len() < self.nodes.len() {
+        if brokers.len() < self.topology.nodes.len() {
             return Some(format!("{} nodes run", brokers.len()));
         }
         for (id, broker) in &brokers {

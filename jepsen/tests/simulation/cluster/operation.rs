@@ -1,0 +1,236 @@
+//! What happens to a cluster over the years: disks die, brokers come and go, versions and addresses change. A round has at most
+//! one operation, which takes a step each second while faults go on.
+
+use super::{CLIENTS, Cluster};
+use crate::member::Member;
+use ottla::broker::Broker;
+use ottla::error::Error;
+use ottla::metadata::{BrokerState, Image};
+use raft::NodeId;
+use rand::Rng;
+use rand::seq::{IndexedRandom, IteratorRandom};
+use simulation::End;
+use std::collections::VecDeque;
+use std::time::Duration;
+use storage::disk::Disk;
+use tokio::time::Instant;
+
+/// How long an order may take. It is given again until the metadata shows it.
+const ORDER_PATIENCE: Duration = Duration::from_secs(1);
+/// A byte that the checksum of a segment's header covers.
+const HEADER_BYTE: u64 = 20;
+
+/// Something that takes an operator several steps, or that the cluster has to repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// A node never comes back, and an empty one joins.
+    LostDisk,
+    /// An empty node joins, and another one leaves for good.
+    Decommission,
+    /// Each node is drained and gets the next version, one goes back in between, and the upgrade is finalized.
+    Upgrade,
+    /// All nodes stop, and start at other addresses.
+    NewAddresses,
+    /// A bit flips in the log of a replica.
+    BitFlip,
+}
+
+impl Operation {
+    pub const ALL: [Self; 5] =
+        [Self::LostDisk, Self::Decommission, Self::Upgrade, Self::NewAddresses, Self::BitFlip];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::LostDisk => "lost-disk",
+            Self::Decommission => "decommission",
+            Self::Upgrade => "upgrade",
+            Self::NewAddresses => "new-addresses",
+            Self::BitFlip => "bit-flip",
+        }
+    }
+}
+
+/// A part of an operation, for one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Begin(Operation),
+    Join,
+    Vanish,
+    /// Refused until the cluster has replaced its replicas by itself.
+    Remove,
+    Become(BrokerState),
+    Install {
+        level: u32,
+    },
+    Finalize {
+        level: u32,
+    },
+    NewAddresses,
+    FlipBit,
+}
+
+/// The operation of this round.
+#[derive(Default)]
+pub struct Agenda {
+    operation: Option<(Operation, Instant)>,
+    steps: VecDeque<(NodeId, Step)>,
+}
+
+impl Agenda {
+    /// The step that is to be taken now.
+    pub fn due(&self) -> Option<(NodeId, Step)> {
+        let (_, begins) = self.operation?;
+        self.steps.front().copied().filter(|_| begins <= Instant::now())
+    }
+
+    /// How many replicas a partition may be given. An only one must not be lost, and one of five has nowhere to go.
+    pub fn replica_counts(&self) -> &'static [usize] {
+        match self.operation {
+            Some((Operation::LostDisk, _)) => &[3],
+            Some((Operation::Decommission, _)) => &[1, 3],
+            Some((Operation::BitFlip, _)) => &[3, 5],
+            Some((Operation::Upgrade | Operation::NewAddresses, _)) | None => &[1, 3, 5],
+        }
+    }
+}
+
+impl Cluster {
+    /// Has an operation begin after that time. Returns the nodes that there are, and the one that will join.
+    pub fn plan(&mut self, operation: Option<Operation>, after: Duration) -> Vec<NodeId> {
+        let mut nodes = self.nodes().to_vec();
+        let old = *nodes.choose(&mut self.chance).unwrap();
+        let new = NodeId(self.members.len() as u64 + 1);
+        self.agenda = Agenda::default();
+        let Some(operation) = operation.filter(|_| new < CLIENTS) else { return nodes };
+        let steps = match operation {
+            Operation::LostDisk => {
+                vec![(old, Step::Vanish), (new, Step::Join), (old, Step::Remove)]
+            }
+            Operation::Decommission => {
+                vec![
+                    (new, Step::Join),
+                    (old, Step::Become(BrokerState::Leaving)),
+                    (old, Step::Vanish),
+                ]
+            }
+            Operation::Upgrade => upgrade(&nodes, old, self.members[&old].level + 1),
+            Operation::NewAddresses => vec![(old, Step::NewAddresses)],
+            Operation::BitFlip => vec![(old, Step::FlipBit)],
+        };
+        nodes.extend(steps.contains(&(new, Step::Join)).then_some(new));
+        let steps = [(old, Step::Begin(operation))].into_iter().chain(steps).collect();
+        self.agenda = Agenda { operation: Some((operation, Instant::now() + after)), steps };
+        nodes
+    }
+
+    /// Takes the step that is due, or tries it again.
+    pub(super) async fn operate(&mut self) {
+        let images = self.brokers().map(|(_, broker)| broker.cluster().metadata());
+        let Some(image) = images.max_by_key(|image| image.revision()) else { return };
+        let Some((node, step)) = self.agenda.due() else {
+            // An order to drain may have arrived after the one that was to end it.
+            for node in self.nodes().to_vec() {
+                if image.state_of(node) == BrokerState::Draining {
+                    self.take(node, Step::Become(BrokerState::Active), &image).await;
+                }
+            }
+            return;
+        };
+        if self.take(node, step, &image).await {
+            self.trace.happens(node, format!("{step:?}"));
+            self.agenda.steps.pop_front();
+            self.schedule.set_nodes(&self.topology.nodes);
+        }
+    }
+
+    /// Returns whether the step is done.
+    async fn take(&mut self, node: NodeId, step: Step, image: &Image) -> bool {
+        match step {
+            Step::Begin(operation) => {
+                let states: Vec<&str> = self.states().await.iter().map(|it| it.name()).collect();
+                self.coverage.count(operation.name(), &states);
+            }
+            Step::Join => {
+                let level = self.members[&self.nodes()[0]].level;
+                self.members.insert(node, Member::new(node, self.chance.random(), level));
+                self.topology.nodes.push(node);
+                self.start(node).await;
+            }
+            Step::Vanish => {
+                self.end(node, End::PowerCut);
+                self.topology.nodes.retain(|other| *other != node);
+            }
+            Step::Remove | Step::Become(_) if image.removed().any(|it| it == node) => {}
+            Step::Become(state)
+                if state != BrokerState::Leaving && image.state_of(node) == state => {}
+            Step::Finalize { level } if image.software().level == level => {}
+            Step::Remove => {
+                self.order(move |to, until| async move {
+                    to.cluster().remove_broker(node, until).await
+                });
+                return false;
+            }
+            Step::Become(state) => {
+                self.order(move |to, until| async move {
+                    to.cluster().set_broker_state(node, (state, None), until).await
+                });
+                return false;
+            }
+            Step::Finalize { .. } => {
+                self.order(|to, until| async move { to.cluster().finalize(until).await.map(drop) });
+                return false;
+            }
+            Step::Install { level } => {
+                self.members.get_mut(&node).unwrap().level = level;
+                self.restart(node).await;
+            }
+            Step::NewAddresses => {
+                self.blackout();
+                self.topology.peer_port += 1;
+            }
+            Step::FlipBit => self.flip_bit(node, image),
+        }
+        true
+    }
+
+    /// Gives an order to some node, and does not wait for the answer.
+    fn order<F>(&mut self, order: impl FnOnce(Broker, Instant) -> F)
+    where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
+        let broker = brokers.choose(&mut self.chance).unwrap().clone();
+        let (ordered, trace) =
+            (order(broker, Instant::now() + ORDER_PATIENCE), std::sync::Arc::clone(&self.trace));
+        self.tasks.spawn(async move {
+            let outcome = ordered.await;
+            trace.note(format_args!("the order: {outcome:?}"));
+        });
+    }
+
+    /// Damages one of the node's replicas that has others beside it, where its next start finds that.
+    fn flip_bit(&mut self, node: NodeId, image: &Image) {
+        self.end(node, End::Killed);
+        let machine = &self.members[&node].machine;
+        let placed =
+            image.hosted_by(node).map(|(_, placed)| placed).chain(image.coordinators_on(node));
+        let logs = placed.filter(|placed| placed.replicas.len() > 1);
+        let logs = logs.map(|placed| machine.dir().join("segments").join(placed.group.to_string()));
+        let segments = logs.flat_map(|log| machine.disk.list(&log).unwrap_or_default());
+        if let Some(segment) = segments.choose(&mut self.chance) {
+            machine.disk.flip(&segment, HEADER_BYTE, 1);
+        }
+    }
+}
+
+/// The steps of a rolling upgrade, which begins with a node that tries the new version and goes back.
+fn upgrade(nodes: &[NodeId], first: NodeId, level: u32) -> Vec<(NodeId, Step)> {
+    let tried = [level, level - 1].map(|level| (first, level));
+    let installs = tried.into_iter().chain(nodes.iter().map(|node| (*node, level)));
+    let steps = installs.flat_map(|(node, level)| {
+        let (drain, undrain) =
+            (Step::Become(BrokerState::Draining), Step::Become(BrokerState::Active));
+        [drain, Step::Install { level }, undrain].map(|step| (node, step))
+    });
+    steps.chain([(first, Step::Finalize { level })]).collect()
+}
