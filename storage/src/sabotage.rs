@@ -78,6 +78,8 @@ bugs! {
     JointStays          = "joint-stays"           "a group stays between two sets of voters, if its leader died there";
     LeavesFirst         = "leaves-first"          "a replica leaves its group before the one that comes for it is there";
     GivenUpEarly        = "given-up-early"        "a move that is called off has its new replicas deleted though they are members by then";
+    MemberIdReused      = "member-id-reused"      "a replica that comes back to a node has the id of the one that was deleted there";
+    NewcomerVotes       = "newcomer-votes"        "an empty replica votes in the place of the one that was on its node before";
     RemovedReturns      = "removed-returns"       "a broker that left for good is let in again";
     DenyIgnored         = "deny-ignored"          "what one access rule denies another one allows";
     PrefixTooWide       = "prefix-too-wide"       "a rule about names that begin with a word holds for the word without its end";

@@ -388,14 +388,17 @@ mod tests {
     use super::*;
     use storage::sabotage::{self, Bug};
 
+    /// Clients see these only by rare chance. `.ci/nightly planted` has the simulation and a test of `raft` find them.
+    const FOUND_FROM_WITHIN: [Bug; 2] = [Bug::MemberIdReused, Bug::NewcomerVotes];
+
     #[test]
     fn every_bug_has_one_trial_and_something_to_be_found_as() {
-        for bug in Bug::ALL {
+        for bug in Bug::ALL.iter().filter(|bug| !FOUND_FROM_WITHIN.contains(bug)) {
             let trials = TRIALS.iter().filter(|trial| trial.bug == bug.name());
             let signs: Vec<&[Sign]> = trials.map(|trial| trial.signs).collect();
             assert!(matches!(signs.as_slice(), [[_, ..]]), "{}: {signs:?}", bug.name());
         }
-        assert_eq!(TRIALS.len(), Bug::ALL.len());
+        assert_eq!(TRIALS.len() + FOUND_FROM_WITHIN.len(), Bug::ALL.len());
         assert_eq!(VARIABLE, sabotage::VARIABLE);
     }
 

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io;
 use std::time::Duration;
-use storage::Term;
+use storage::{Term, planted};
 use tokio::time::{Instant, timeout};
 
 /// How long the entries that a new replica lacks wait for their turn at most: their leader waits for the answer.
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
     let raft = &group.raft;
     let addressee = understood(group, codec::addressee(&mut body))?;
     let guard = Guard::new(group, from, may_replicate);
-    if addressee != group.member.incarnation {
+    if addressee != group.member.incarnation && !planted!(NewcomerVotes) {
         told(group, guard.check_known())?;
         return Ok(refuse(format!(
             "the replica here is {}, not its replica {addressee}",

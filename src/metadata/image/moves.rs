@@ -145,7 +145,9 @@ impl Image {
         for node in wanted.target.iter().filter(is_new) {
             let incarnation = relocation.incarnations.entry(*node).or_default();
             let had = Member { node: *node, incarnation: *incarnation };
-            *incarnation = had.successor().incarnation;
+            if !planted!(MemberIdReused) {
+                *incarnation = had.successor().incarnation;
+            }
         }
         let is_given_up = |node: &NodeId| !wanted.target.contains(node) && !planted!(GivenUpEarly);
         let given_up: Vec<NodeId> = joined.into_iter().filter(is_given_up).collect();
