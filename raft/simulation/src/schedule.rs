@@ -165,8 +165,15 @@ impl Schedule {
         self.repairs.insert((due, self.scheduled), repair);
     }
 
+    /// Takes all repairs, be they due or not. Nodes start last, when their disks work.
+    pub fn all_repairs(&mut self) -> Vec<Repair> {
+        let mut all: Vec<Repair> = std::iter::from_fn(|| self.next_repair()).collect();
+        all.sort_by_key(|repair| matches!(repair, Repair::Start(_)));
+        all
+    }
+
     /// Takes the repair that is due next, be it due or not.
-    pub fn next_repair(&mut self) -> Option<Repair> {
+    fn next_repair(&mut self) -> Option<Repair> {
         let (_, repair) = self.repairs.pop_first()?;
         self.trace.repair(&repair);
         Some(repair)

@@ -331,7 +331,7 @@ impl Cluster {
 
     /// Ends every fault.
     async fn mend(&mut self) {
-        while let Some(repair) = self.schedule.next_repair() {
+        for repair in self.schedule.all_repairs() {
             self.repair(repair).await;
         }
     }
