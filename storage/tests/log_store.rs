@@ -134,6 +134,22 @@ fn a_purge_at_a_sealed_end_returns_the_space() {
 }
 
 #[test]
+fn segments_that_are_kept_by_hard_links_are_not_used_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), EngineKind::Segment);
+    let log = store.log(GROUP).unwrap();
+    fill(&log, 12);
+    log.sync().unwrap();
+    let (first, kept) = (format!("segments/{GROUP}/{:020}.log", 0), dir.path().join("kept"));
+    std::fs::hard_link(dir.path().join(first), &kept).unwrap();
+    let before = std::fs::read(&kept).unwrap();
+    log.purge(log.sealed_ends()[0].marker).unwrap();
+    fill(&log, 40);
+    log.sync().unwrap();
+    assert!(std::fs::read(&kept).unwrap() == before, "it was written over");
+}
+
+#[test]
 fn a_trim_of_everything_begins_a_segment() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();

@@ -38,6 +38,7 @@ fn with_reserve<T>(space: &Space, mut act: impl FnMut() -> io::Result<T>) -> io:
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would hide what the disk below says")]
 impl Disk for ReservedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         with_reserve(&self.space, || self.disk.create(path)).map(|file| self.file(file))
@@ -84,6 +85,7 @@ impl Disk for ReservedDisk {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would hide what the disk below says")]
 impl DiskFile for ReservedFile {
     fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         // A write moves its slices on: the second one needs them as they were.
@@ -98,6 +100,10 @@ impl DiskFile for ReservedFile {
 
     fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.file.read_at(at, buffer)
+    }
+
+    fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.file.read_to_vec(at, len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -116,12 +122,20 @@ impl DiskFile for ReservedFile {
         self.file.len()
     }
 
+    fn is_empty(&self) -> io::Result<bool> {
+        self.file.is_empty()
+    }
+
     fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
         self.file.next_data(at)
     }
 
     fn allocated(&self) -> io::Result<u64> {
         self.file.allocated()
+    }
+
+    fn has_other_names(&self) -> io::Result<bool> {
+        self.file.has_other_names()
     }
 
     fn written_ms(&self) -> io::Result<Option<i64>> {
