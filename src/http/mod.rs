@@ -61,6 +61,7 @@ mod rest2;
 mod rest3;
 mod socket;
 mod state;
+mod stream_pace;
 mod who;
 mod wire;
 

@@ -5,6 +5,7 @@ use super::console::Console;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
 use super::options::HttpOptions;
+use super::stream_pace::StreamPace;
 use crate::broker::{Broker, LogEnds, LoginPolicy};
 use crate::callers::Inflations;
 use crate::callers::{Budget, Place, Places, Purse};
@@ -56,6 +57,8 @@ pub(super) struct Inner {
     pub(super) openapi: bytes::Bytes,
     /// What goes on beside the requests.
     pub(super) tasks: Tasks,
+    /// How often streams that follow a log get a chunk.
+    pub(super) stream_pace: StreamPace,
     requests: Places,
     reads: Places,
     bodies: Budget,
@@ -92,6 +95,7 @@ impl HttpState {
             reads: Places::new(limits.reads_max, "requests that read being answered"),
             bodies,
             answers: answers.with_follows(&follows),
+            stream_pace: StreamPace::new(),
             callers: Arc::new(Callers::new(limits.of_caller())),
             access,
             console,

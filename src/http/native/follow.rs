@@ -24,6 +24,7 @@ use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::PartitionId;
 use std::convert::Infallible;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 /// Partitions that one stream follows.
@@ -220,6 +221,9 @@ impl Follow {
                 return self.page_of(at).await;
             }
             self.pages_since_news = 0;
+            if let Some(until) = self.state.stream_pace.pause(Instant::now()) {
+                sleep_until(until).await;
+            }
             self.news().await
         };
         stopping.run_until_cancelled(reading).await

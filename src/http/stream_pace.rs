@@ -1,0 +1,54 @@
+//! Keeps many streams that follow a busy log from taking a node's whole time.
+//!
+//! A chunk costs much the same for one record as for twenty: a fetch, a system call and a packet. So beyond a rate of chunks, a
+//! stream that has caught up pauses for a moment, and finds more records afterwards. Below that rate none does.
+
+use parking_lot::Mutex;
+use std::thread::available_parallelism;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Chunks a second and core, which take about a tenth of it.
+const CHUNKS_PER_CORE: u32 = 1000;
+/// The longest pause; the chunks of as long a time may go at once.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// The pace of all streams of a node.
+pub(super) struct StreamPace {
+    each: Duration,
+    /// When all chunks so far would have been sent at the rate.
+    paid_until: Mutex<Instant>,
+}
+
+impl StreamPace {
+    pub(super) fn new() -> Self {
+        let cores =
+            available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
+        Self {
+            each: Duration::from_secs(1) / (CHUNKS_PER_CORE * cores),
+            paid_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Counts a chunk, and returns until when its stream pauses, if it does.
+    pub(super) fn pause(&self, now: Instant) -> Option<Instant> {
+        let mut paid_until = self.paid_until.lock();
+        *paid_until = ((*paid_until).max(now) + self.each).min(now + 2 * PAUSE_MAX);
+        (*paid_until > now + PAUSE_MAX).then(|| *paid_until - PAUSE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_pause_only_beyond_the_rate_and_never_for_long() {
+        let now = Instant::now();
+        let pace = StreamPace { each: PAUSE_MAX / 10, paid_until: Mutex::new(now) };
+        assert!((0..10).all(|_| pace.pause(now).is_none()));
+        assert_eq!(pace.pause(now), Some(now + pace.each));
+        assert_eq!((0..100).filter_map(|_| pace.pause(now)).max(), Some(now + PAUSE_MAX));
+        assert_eq!(pace.pause(now + 2 * PAUSE_MAX), None);
+    }
+}
