@@ -11,6 +11,8 @@ fn a_request_makes_the_nodes_do_no_more_than_its_budget() {
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["bench", "work", "--demo", "--format", "json"])
         .env_remove("OTTLA_SERVER")
+        // A starved leader is not to be succeeded: requests without an outcome cannot be counted.
+        .envs([("OTTLA_ELECTION_MIN_MS", "5000"), ("OTTLA_ELECTION_MAX_MS", "8000")])
         .stdin(Stdio::null())
         .output()
         .unwrap();

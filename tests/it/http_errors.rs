@@ -457,6 +457,15 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     })
     .await;
 
+    let body = eventually("a write runs out of time after it was proposed", async || {
+        let path = format!("/v1/topics/three/partitions/{ours}/records?timeout_ms=1");
+        let request = client.post(&path, "application/octet-stream", vec![7; 500_000]);
+        let body: Value = request.send().await.unwrap().json().await.unwrap();
+        (body["error_code"] == ErrorKind::OutcomeUnknown.row().code).then_some(body)
+    })
+    .await;
+    seen.check(ErrorKind::OutcomeUnknown, &body, false);
+
     cluster.stop_node(1).await;
     eventually("the leader misses a replica", async || {
         let body: Value = record().send().await.unwrap().json().await.unwrap();
@@ -485,12 +494,10 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     assert_eq!(refused["error_code"], ErrorKind::BrokerUnavailable.row().code);
     assert_eq!(refused["outcome"], "not_appended");
 
-    // Without a majority a leader neither commits nor confirms that it leads; soon it is none.
+    // Without a majority a leader does not confirm that it leads; soon it is none.
     let unsure = format!("/v1/topics/three/partitions/{ours}/records");
     let stopping = cluster.servers[0].take().unwrap().shutdown();
     stopping.await.unwrap();
-    let request = client.post(&format!("{unsure}?timeout_ms=400"), JSON, r#"{"records":[{}]}"#);
-    seen.provoke(ErrorKind::OutcomeUnknown, request).await;
     seen.provoke(ErrorKind::ReadTimedOut, client.get(&format!("{unsure}?read=linearizable"))).await;
     // Until its lease is over the last leader believes that it leads.
     let body = eventually("the metadata has no leader", async || {
