@@ -5,7 +5,7 @@ use super::compare::Comparable;
 use super::connection::Connection;
 use super::ledger::Ledger;
 use super::nodes::{Access, Nodes};
-use super::options::{ConnectionsArgs, Load};
+use super::options::{ConnectionsArgs, Handshakes, Load};
 use super::producer::Goal;
 use super::recorder::{Latency, Recorder};
 use super::request;
@@ -26,6 +26,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 /// Connections that are opened at the same time.
@@ -36,6 +38,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 const PAIRS: usize = 3;
 /// Before each measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
+/// The type of a TLS record that belongs to a handshake (RFC 8446, section 5.1).
+const HANDSHAKE_RECORD: u8 = 22;
 
 /// The whole result.
 #[derive(Debug, Clone, Serialize)]
@@ -44,6 +48,7 @@ pub(super) struct ConnectionsReport {
     version: &'static str,
     /// Whether they are with TLS, and those who write log in.
     encrypted: bool,
+    handshakes: Handshakes,
     idle_connections: u32,
     /// Of the node that they were opened to, without and with them.
     resident_bytes: [u64; 2],
@@ -85,12 +90,13 @@ pub(super) async fn run(
     let mut rounds = Vec::new();
     for each in [0, args.rate].repeat(PAIRS) {
         output.note(format!("producing for {:?}, {each} new connections a second", args.duration));
-        rounds.push(round(&target, &load, each, args.duration).await?);
+        rounds.push(round(&target, &load, each, args).await?);
     }
     Ok(ConnectionsReport {
         bench: "connections",
         version: env!("CARGO_PKG_VERSION"),
         encrypted: args.closed.access() == Access::Closed,
+        handshakes: args.handshakes,
         idle_connections: count,
         resident_bytes,
         rounds,
@@ -113,10 +119,11 @@ async fn round(
     target: &Arc<Target>,
     load: &Arc<Load>,
     connections: u32,
-    duration: Duration,
+    args: &ConnectionsArgs,
 ) -> Result<Round, Failure> {
     let began = Instant::now();
-    let schedule = Schedule { began, from: began + WARM_UP, until: began + WARM_UP + duration };
+    let schedule =
+        Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
     let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<Ledger>::default());
     let mut workers = Workers::new(target, load, schedule);
     workers.produce((0, Goal::Time, None), &ledger, &recorder);
@@ -128,6 +135,7 @@ async fn round(
             Arc::clone(target),
             number,
             Duration::from_secs(1) * u32::try_from(OPENED_AT_ONCE).unwrap_or(1) / connections,
+            args.handshakes,
             Arc::clone(&opened),
         )));
     }
@@ -148,22 +156,36 @@ async fn open_over_and_over(
     target: Arc<Target>,
     number: usize,
     every: Duration,
+    handshakes: Handshakes,
     opened: Arc<AtomicU64>,
 ) {
+    let broker = target.http.broker(number);
+    let hello = target.login.client_hello().filter(|_| handshakes == Handshakes::Begun);
     // One after the other, not all in the same moment.
     let [number_of, all] = [number, OPENED_AT_ONCE].map(|it| u32::try_from(it).unwrap_or(1));
     let mut every = interval_at(Instant::now() + every * number_of / all, every);
     every.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         every.tick().await;
-        if Connection::open(target.http.broker(number), &target.login).await.is_ok() {
+        let is_answered = match &hello {
+            Some(hello) => begin(broker, hello).await.is_ok_and(|first| first == HANDSHAKE_RECORD),
+            None => Connection::open(broker, &target.login).await.is_ok(),
+        };
+        if is_answered {
             opened.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
+/// Sends a `ClientHello`, and returns the first byte of the answer, which the broker sends in one piece with its signature.
+async fn begin(broker: &str, hello: &[u8]) -> io::Result<u8> {
+    let mut stream = TcpStream::connect(broker).await?;
+    stream.write_all(hello).await?;
+    stream.read_u8().await
+}
+
 impl Comparable for ConnectionsReport {
-    const SETTINGS: &'static [&'static str] = &["encrypted", "idle_connections"];
+    const SETTINGS: &'static [&'static str] = &["encrypted", "handshakes", "idle_connections"];
     const FIGURES: &'static [&'static str] = &[
         "resident_bytes[]",
         "rounds[].connections_per_second",

@@ -10,8 +10,9 @@ use raft::transport::Secured;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -44,6 +45,14 @@ impl Login {
             format!("authorization: Basic {user}\r\n")
         };
         self.user().map_or_else(String::new, line)
+    }
+
+    /// The first message of a handshake, which can be sent any number of times; none without TLS.
+    pub(super) fn client_hello(&self) -> Option<Vec<u8>> {
+        let name = ServerName::from(Ipv4Addr::LOCALHOST);
+        let mut hello = Vec::new();
+        ClientConnection::new(self.tls.clone()?, name).ok()?.write_tls(&mut hello).ok()?;
+        Some(hello)
     }
 
     /// Connects, with a whole handshake if it is with TLS.

@@ -300,6 +300,16 @@ pub(in crate::cli) struct ChurnArgs {
     pub(super) duration: Duration,
 }
 
+/// What the clients of a storm of connections do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Handshakes {
+    /// To the end, which costs the client more than the broker
+    Whole,
+    /// Until the broker has agreed on a key and signed, as an attacker does it: that costs the client little
+    Begun,
+}
+
 /// Options of `connections`.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct ConnectionsArgs {
@@ -316,6 +326,9 @@ pub(in crate::cli) struct ConnectionsArgs {
     #[arg(long, value_name = "N", default_value_t = 2000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) rate: u32,
+    /// How far these connections take their TLS handshakes
+    #[arg(long, value_enum, default_value_t = Handshakes::Whole)]
+    pub(super) handshakes: Handshakes,
     /// Records a second that are written meanwhile, one a request (1 to 100000)
     #[arg(long, value_name = "N", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
