@@ -8,7 +8,7 @@
 //! | has members that nobody wants and that do not vote | [`Step::Remove`] them |
 //! | lacks members | [`Step::Add`] them, without a vote |
 //! | has the voters that it should | [`Step::Settle`] until that is committed, then [`Step::Done`] |
-//! | has new members that lack records | [`Step::CatchUp`]: wait |
+//! | has new members that lack records, or would have no working majority | [`Step::CatchUp`]: wait |
 //! | is led by a replica that is to go, beside one that stays | [`Step::HandOver`] to that one |
 //! | has everybody it needs | [`Step::Replace`] the voters, in one joint step |
 //!
@@ -120,6 +120,12 @@ fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Me
     let behind: Vec<Member> = wanted.voters.iter().filter(is_behind).copied().collect();
     if !behind.is_empty() {
         return Step::CatchUp(behind);
+    }
+    // A joint step that the new voters cannot commit stops the group, and cannot be taken back.
+    let is_away = |member: &&Member| **member != us && !caught_up.contains(member);
+    let away: Vec<Member> = wanted.voters.iter().filter(is_away).copied().collect();
+    if 2 * away.len() >= wanted.voters.len() {
+        return Step::CatchUp(away);
     }
     let stays = |member: &&Member| members.voters.contains(member) && caught_up.contains(member);
     if !wanted.voters.contains(&us)
@@ -274,6 +280,8 @@ mod tests {
                 &[3, 4],
                 Step::HandOver(member(3)),
             ),
+            // The only one that is to stay is away.
+            (present(&[1, 2, 3], &[]), membership(&[3], &[]), &[2], Step::CatchUp(vec![member(3)])),
             // Nobody stays.
             (present(&[1], &[4]), membership(&[4], &[]), &[4], Step::Replace(set(&[4]))),
             // The move was called off, or goes elsewhere now.

@@ -456,3 +456,24 @@ async fn a_majority_of_the_metadata_voters_leaves_at_once() {
     }
     done(&cluster, 0, &["topic", "create", "t", "--replication-factor", "1"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_to_a_replica_that_is_dead_waits_and_can_be_called_off() {
+    let mut cluster = Cluster::start(nodes(3)).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    cluster.kill(2);
+    eventually("the leader misses it", async || {
+        let view = cluster.get(0, "/v1/topics/t").await?;
+        let in_sync = view["partitions"][0]["in_sync"].as_array()?;
+        (in_sync.len() == 2 && !in_sync.contains(&json!(3))).then_some(())
+    })
+    .await;
+    done(&cluster, 0, &["partition", "move", "t-0", "--to", "3"]).await;
+    let load = Load::through(&cluster, &[0, 1], "t", 1);
+    load.until_more(100).await;
+    let moves = done(&cluster, 0, &["partition", "moves"]).await;
+    assert_eq!(moves[0]["waits_for"][0], "broker 3 does not answer");
+    done(&cluster, 0, &["partition", "cancel", "--all"]).await;
+    until_nothing_moves(&cluster, 0).await;
+    load.stop().await.check(0, &cluster.read_all(0, "t", 0).await);
+}

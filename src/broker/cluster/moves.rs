@@ -143,7 +143,7 @@ impl Cluster {
                 .and_then(|it| it.copied_bytes.iter().find(of_node))
                 .map_or(0, |(_, bytes)| *bytes)
         };
-        let silent = joining.iter().filter(|node| !self.is_alive(***node));
+        let silent = pending.target.iter().filter(|node| !self.is_alive(**node));
         let mut waits_for: Vec<String> =
             silent.map(|node| format!("broker {node} does not answer")).collect();
         if status.is_none_or(|status| !status.has_quorum) {
