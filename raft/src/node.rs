@@ -18,8 +18,8 @@ use crate::succession;
 use crate::supervisor::{START_AFTER, supervise};
 use crate::tally::{GroupCounters, Tally};
 use crate::transport::{
-    Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, Transport,
-    TransportOptions,
+    Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
+    Transport, TransportOptions,
 };
 use crate::{CallError, Group, GroupHealth, GroupSpec, Machine, Member, NodeId, Role, Timing};
 use bytes::Bytes;
@@ -490,6 +490,12 @@ impl Node {
     /// Whether the peer can be reached, with the last error if not.
     pub fn reachable(&self, node: NodeId) -> Result<(), String> {
         self.inner.transport.reachable(node)
+    }
+
+    /// Whether a peer that was heard has given no sign of life for as long as it takes to succeed it.
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        let silence = self.inner.options.timing.election_min.max(2 * SIGN_OF_LIFE);
+        self.inner.transport.last_heard(node).is_some_and(|heard| heard.elapsed() > silence)
     }
 
     /// The peer's words, if it refused us when it was last dialled.

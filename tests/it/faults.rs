@@ -292,3 +292,26 @@ async fn drop_and_move(mut stranger: Cluster, cluster: &mut Cluster) {
     std::fs::rename(&stranger.nodes[0].data, &cluster.nodes[2].data).unwrap();
     cluster.start_node(2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_replica_leaves_a_leader_that_hangs() {
+    let cluster = Cluster::start(Options { nodes: 4, ..Options::three("segment") }).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let view = cluster.describe("t").await.unwrap();
+    let replicas = view["partitions"][0]["replicas"].as_array().unwrap();
+    let outsider = (0..4).find(|at| !replicas.contains(&json!(at + 1))).unwrap();
+    let produce = async || {
+        let url = cluster.url(outsider, "/v1/topics/t/partitions/0/records");
+        let answer = cluster.client.post(url).json(&json!({"records": [{}]})).send().await;
+        answer.unwrap().text().await.unwrap()
+    };
+    produce().await;
+    let leader = cluster.leader("t", 0).await;
+    cluster.pause(leader).await;
+    eventually("it has a successor", async || {
+        cluster.get(outsider, "/v1/topics/t").await?["partitions"][0]["leader"].as_u64()
+    })
+    .await;
+    let answer = produce().await;
+    assert!(answer.contains("offset"), "{answer}");
+}

@@ -99,6 +99,9 @@ impl Cluster {
                 if broker == self.router.id() {
                     return (broker, Some(self.status(question.groups.as_deref()).await));
                 }
+                if self.router.node().is_silent(broker) && !self.is_alive(broker) {
+                    return (broker, None);
+                }
                 let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
                 (broker, answer.ok().and_then(Result::ok))
             }

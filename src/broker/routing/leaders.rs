@@ -7,12 +7,13 @@
 use super::{Call, NotServed, Repeat, Router, Serve, Target, plain_messages};
 use crate::metadata::{METADATA_GROUP, Placement};
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -22,6 +23,8 @@ const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
 const MISSED_FOR: Duration = Duration::from_secs(10);
 /// How long a leader may take to say that it is there. One that takes longer is slow, or hangs, and is not gone.
 const CONFIRM_PATIENCE: Duration = Duration::from_millis(100);
+/// Between two looks whether a broker that owes an answer has fallen silent.
+const SILENCE_LOOK: Duration = Duration::from_millis(250);
 /// Before a leader that was gone is looked for again.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
@@ -93,6 +96,25 @@ impl Router {
             }
             sleep(LOOK_AGAIN).await;
         }
+    }
+
+    /// Ends when a broker is silent and another one leads the group, also where this node has no replica. Boxed, since it asks
+    /// brokers while one is asked.
+    pub(super) fn until_replaced(&self, broker: NodeId, group: GroupId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                sleep(SILENCE_LOOK).await;
+                if !self.node.is_silent(broker) {
+                    continue;
+                }
+                let image = self.image();
+                let Some(placed) = image.placed(group) else { return pending().await };
+                let leaders = Box::pin(self.leaders_believed(&[placed], WantedLeader::Any)).await;
+                if leaders.get(&group).is_some_and(|(leader, _)| *leader != broker) {
+                    return;
+                }
+            }
+        })
     }
 
     /// Whether no leader turns out to be gone. A client may hear of a death before this node does: it asks because of it.

@@ -11,8 +11,8 @@
 //! error is about this copy and not about the one before: if it can pass it is waited for, else the outcome stays
 //! unknown.
 //!
-//! A broker that hangs holds nobody up for longer than its succession takes: once the replica here follows another leader, the old one's
-//! answer is waited for a moment only.
+//! A broker that hangs holds nobody up for longer than its succession takes: once another broker leads, the old one's
+//! answer is waited for a moment only, and while it is silent it is not asked.
 //!
 //! Every candidate is asked once a round; between two rounds there is a pause, which ends early when the local
 //! replica learns of a leader. The deadline bounds all of it.
@@ -48,7 +48,7 @@ use leaders::Missed;
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Lane, Node, NodeId, Role};
 use search::{AttemptFailure, Search};
-use std::future::{Future, pending};
+use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
@@ -229,6 +229,9 @@ impl Router {
             };
             // Boxed: every caller would carry the depth of all that can be asked.
             Ok(Box::pin(here.serve(target, call.clone(), deadline)).await)
+        } else if target.group != METADATA_GROUP && self.node.is_silent(broker) {
+            // Not so for the metadata: a node that is new, or has left, gets no signs of life and has to ask.
+            Err(CallError::NotSent { to: broker, why: "it gives no sign of life".to_owned() })
         } else {
             self.ask(broker, target.group, call.clone(), deadline).await
         };
@@ -309,21 +312,21 @@ impl Router {
         Ok(reply)
     }
 
-    /// Ends when a broker that leads the group, as far as is known here, has had a successor for that long.
+    /// Ends when a broker that was taken for the leader of the group has had a successor for that long.
     async fn succeeded(&self, leader: NodeId, group: GroupId, patience: Duration) {
         let led_by = |role: &Role| match role {
             Role::Following { leader, .. } => *leader,
             Role::Electing { .. } => None,
             Role::Taking { .. } | Role::Leading { .. } => Some(self.id()),
         };
-        let Some(group) = self.node.group(group) else { return pending().await };
-        let mut roles = group.watch_role();
-        if led_by(&roles.borrow()) != Some(leader) {
-            return pending().await;
-        }
         let has_another = |role: &Role| led_by(role).is_some_and(|now| now != leader);
-        if roles.wait_for(has_another).await.is_err() {
-            return pending().await;
+        let roles = self.node.group(group).map(|group| group.watch_role());
+        let is_seen_here = match roles.filter(|roles| led_by(&roles.borrow()) == Some(leader)) {
+            Some(mut roles) => roles.wait_for(has_another).await.is_ok(),
+            None => false,
+        };
+        if !is_seen_here {
+            self.until_replaced(leader, group).await;
         }
         sleep(patience).await;
     }
