@@ -36,6 +36,8 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 const MEMBER_PATIENCE: Duration = Duration::from_mins(1);
 /// How long a member of a group may be silent.
 const SESSION: Duration = Duration::from_secs(5);
+/// By then a node that fell silent is succeeded, also if there were many elections of late.
+const FAILOVER_MAX: Duration = Duration::from_secs(5);
 /// Records that are shown of an anomaly.
 const SHOWN_MAX: usize = 5;
 
@@ -163,6 +165,7 @@ impl Round {
         recorder.finish().unwrap();
         totals.add(&judge(cluster));
         self.admit_members(&[&http, &kafka]).await;
+        self.fail_over(&topic, cluster, &http).await;
         cluster.delete_topic(&topic).await;
     }
 
@@ -189,6 +192,32 @@ impl Round {
             let copies = here.map(|(key, it)| copy(&name(node), key, store, it.group).unwrap());
             reader.record_dumps(u8::try_from(node.0).unwrap(), copies.collect());
         }
+    }
+
+    /// With one machine off, every other node serves everything that has further replicas, at the first request.
+    async fn fail_over(&self, topic: &TopicName, cluster: &mut Cluster, client: &Client) {
+        let off = cluster.power_off_one();
+        sleep(FAILOVER_MAX).await;
+        for (node, process) in cluster.processes() {
+            let (node, image) =
+                (u8::try_from(node.0).unwrap(), process.server.broker().cluster().metadata());
+            for (key, placed) in
+                self.keys().into_iter().zip(&image.topic(topic).unwrap().partitions)
+            {
+                if placed.replicas != [off] {
+                    let end = client.latest(node, key).await;
+                    assert!(end.is_ok(), "with {off} off, {node} does not serve {key}: {end:?}");
+                }
+            }
+            for group in self.rules.workload.groups() {
+                let offsets = client.committed(node, group, &self.keys()).await;
+                assert!(
+                    offsets.is_ok(),
+                    "with {off} off, {node} does not serve {group}: {offsets:?}"
+                );
+            }
+        }
+        cluster.settle().await;
     }
 
     /// Every group admits a new member, and gives it everything once the others are gone.

@@ -223,6 +223,14 @@ impl Cluster {
         self.end(node, end);
     }
 
+    /// Cuts the power of some machine until the cluster settles, and says which.
+    pub fn power_off_one(&mut self) -> NodeId {
+        let node = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
+        self.trace.happens(node, "loses its power".to_owned());
+        self.end(node, End::PowerCut);
+        node
+    }
+
     /// All machines lose their power at once.
     pub fn blackout(&mut self) {
         for node in self.topology.nodes.clone() {
