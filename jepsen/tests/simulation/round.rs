@@ -158,6 +158,7 @@ impl Round {
         reader.read_all(0).await.unwrap();
         self.compare_disks(&topic, cluster, &mut reader);
         if self.ends_dark {
+            cluster.lose_quorum().await;
             cluster.blackout();
             cluster.settle().await;
             reader.read_all(1).await.unwrap();
@@ -165,6 +166,7 @@ impl Round {
         recorder.finish().unwrap();
         totals.add(&judge(cluster));
         self.admit_members(&[&http, &kafka]).await;
+        cluster.refuse_the_removed().await;
         self.fail_over(&topic, cluster, &http).await;
         cluster.delete_topic(&topic).await;
     }

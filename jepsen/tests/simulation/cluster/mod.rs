@@ -35,6 +35,8 @@ const PATIENCE: Duration = Duration::from_mins(5);
 const STOPPED_MAX: Duration = Duration::from_secs(20);
 /// How long a change of the metadata may take that is asked for while nothing is broken.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+/// How soon a node tells that the quorum is lost.
+const QUORUM_LOSS_TOLD: Duration = Duration::from_secs(2);
 
 /// The simulated cluster under test.
 pub struct Cluster {
@@ -229,6 +231,20 @@ impl Cluster {
         self.trace.happens(node, "loses its power".to_owned());
         self.end(node, End::PowerCut);
         node
+    }
+
+    /// All machines but one lose their power. That one has to say in time that it is not ready.
+    pub async fn lose_quorum(&mut self) {
+        let left = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
+        for node in self.topology.nodes.clone().into_iter().filter(|node| *node != left) {
+            self.end(node, End::PowerCut);
+        }
+        sleep(QUORUM_LOSS_TOLD).await;
+        let (_, broker) = self.brokers().next().unwrap();
+        assert!(
+            broker.cluster().ready().is_err(),
+            "node {left} is alone, and says that it is ready"
+        );
     }
 
     /// All machines lose their power at once.

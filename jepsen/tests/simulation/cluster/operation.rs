@@ -11,12 +11,15 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use simulation::End;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::disk::Disk;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// How long an order may take. It is given again until the metadata shows it.
 const ORDER_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a node that was removed may take to see that.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
 /// A byte that the checksum of a segment's header covers.
 const HEADER_BYTE: u64 = 20;
 
@@ -74,6 +77,8 @@ pub enum Step {
 pub struct Agenda {
     operation: Option<(Operation, Instant)>,
     steps: VecDeque<(NodeId, Step)>,
+    /// The node that has left with it.
+    gone: Option<NodeId>,
 }
 
 impl Agenda {
@@ -119,8 +124,21 @@ impl Cluster {
         };
         nodes.extend(steps.contains(&(new, Step::Join)).then_some(new));
         let steps = [(old, Step::Begin(operation))].into_iter().chain(steps).collect();
-        self.agenda = Agenda { operation: Some((operation, Instant::now() + after)), steps };
+        self.agenda =
+            Agenda { operation: Some((operation, Instant::now() + after)), steps, gone: None };
         nodes
+    }
+
+    /// Starts the node that has left in this round once more, with the disk that it had. It has to end by itself.
+    pub async fn refuse_the_removed(&mut self) {
+        let Some(node) = self.agenda.gone else { return };
+        let member = self.members.get_mut(&node).unwrap();
+        if member.start(&self.topology, &self.wires, &self.tasks).await.is_ok() {
+            let ended =
+                timeout(REFUSAL_PATIENCE, member.process.as_ref().unwrap().server.failure()).await;
+            assert!(ended.is_ok(), "node {node} was removed, and goes on");
+            member.end(End::PowerCut, false, &self.wires, &self.tasks);
+        }
     }
 
     /// Takes the step that is due, or tries it again.
@@ -159,6 +177,7 @@ impl Cluster {
             Step::Vanish => {
                 self.end(node, End::PowerCut);
                 self.topology.nodes.retain(|other| *other != node);
+                self.agenda.gone = Some(node);
             }
             Step::Remove | Step::Become(_) if image.removed().any(|it| it == node) => {}
             Step::Become(state)
@@ -201,7 +220,7 @@ impl Cluster {
         let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
         let broker = brokers.choose(&mut self.chance).unwrap().clone();
         let (ordered, trace) =
-            (order(broker, Instant::now() + ORDER_PATIENCE), std::sync::Arc::clone(&self.trace));
+            (order(broker, Instant::now() + ORDER_PATIENCE), Arc::clone(&self.trace));
         self.tasks.spawn(async move {
             let outcome = ordered.await;
             trace.note(format_args!("the order: {outcome:?}"));
