@@ -30,8 +30,18 @@ impl Seen {
     async fn provoke(&mut self, kind: ErrorKind, request: RequestBuilder) -> Value {
         let (client, request) = request.build_split();
         let request = request.unwrap();
-        let (method, path) = (request.method().clone(), request.url().path().to_owned());
-        let response = client.execute(request).await.unwrap();
+        let method = request.method().clone();
+        self.check_response(kind, method, client.execute(request).await.unwrap()).await
+    }
+
+    /// Checks the status, the headers and the body of an answer against this row.
+    async fn check_response(
+        &mut self,
+        kind: ErrorKind,
+        method: Method,
+        response: reqwest::Response,
+    ) -> Value {
+        let path = response.url().path().to_owned();
         let status = response.status().as_u16();
         let headers = response.headers().clone();
         let text = response.text().await.unwrap();
@@ -457,14 +467,14 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     })
     .await;
 
-    let body = eventually("a write runs out of time after it was proposed", async || {
+    let response = eventually("a write runs out of time after it was proposed", async || {
         let path = format!("/v1/topics/three/partitions/{ours}/records?timeout_ms=1");
         let request = client.post(&path, "application/octet-stream", vec![7; 500_000]);
-        let body: Value = request.send().await.unwrap().json().await.unwrap();
-        (body["error_code"] == ErrorKind::OutcomeUnknown.row().code).then_some(body)
+        let response = request.send().await.unwrap();
+        (response.status() == ErrorKind::OutcomeUnknown.row().status).then_some(response)
     })
     .await;
-    seen.check(ErrorKind::OutcomeUnknown, &body, false);
+    seen.check_response(ErrorKind::OutcomeUnknown, Method::POST, response).await;
 
     cluster.stop_node(1).await;
     eventually("the leader misses a replica", async || {
