@@ -2,7 +2,6 @@
 
 use super::header::{HEADER_BYTES, Header, MAGIC};
 use super::{Compression, RecordBatch, deflate, varint};
-use bytes::{BufMut, BytesMut};
 
 /// Collects records into a batch with base offset 0 and no leader epoch: the log stamps both.
 ///
@@ -11,7 +10,7 @@ use bytes::{BufMut, BytesMut};
 #[derive(Debug)]
 pub struct BatchBuilder {
     /// Room for the header, then the records.
-    buffer: BytesMut,
+    buffer: Vec<u8>,
     header: Header,
 }
 
@@ -23,8 +22,8 @@ impl BatchBuilder {
 
     /// Nothing in it, with room for so many bytes of records.
     pub fn with_capacity(record_bytes: usize) -> Self {
-        let mut buffer = BytesMut::with_capacity(HEADER_BYTES.saturating_add(record_bytes));
-        buffer.put_bytes(0, HEADER_BYTES);
+        let mut buffer = Vec::with_capacity(HEADER_BYTES.saturating_add(record_bytes));
+        buffer.resize(HEADER_BYTES, 0);
         let header = Header {
             base_offset: 0,
             length: 0,
@@ -72,7 +71,7 @@ impl BatchBuilder {
         let to = &mut self.buffer;
         to.reserve(varint::INT_BYTES_MAX + body_bytes);
         varint::write_int(to, length(body_bytes));
-        to.put_i8(0); // attributes, of which none has a meaning
+        to.push(0); // attributes, of which none has a meaning
         varint::write_long(to, timestamp_delta);
         varint::write_int(to, offset_delta);
         write_field(to, key);
@@ -200,12 +199,12 @@ fn field_bytes(field: Option<&[u8]>) -> usize {
     }
 }
 
-fn write_field(to: &mut BytesMut, field: Option<&[u8]>) {
+fn write_field(to: &mut Vec<u8>, field: Option<&[u8]>) {
     match field {
         None => varint::write_int(to, -1),
         Some(field) => {
             varint::write_int(to, length(field.len()));
-            to.put_slice(field);
+            to.extend_from_slice(field);
         }
     }
 }

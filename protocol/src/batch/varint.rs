@@ -2,8 +2,6 @@
 //! Protocol Buffers. Longer than needed is read; bits beyond the type are refused, so that no two
 //! readers disagree about what a number was.
 
-use bytes::{BufMut, BytesMut};
-
 /// The most bytes that an `i32` takes.
 pub(super) const INT_BYTES_MAX: usize = 5;
 const LONG_BYTES_MAX: usize = 10;
@@ -49,22 +47,22 @@ fn read_unsigned(from: &mut &[u8], bytes_max: usize) -> Option<u64> {
 
 /// Appends an `i32`.
 #[inline]
-pub(super) fn write_int(to: &mut BytesMut, value: i32) {
+pub(super) fn write_int(to: &mut Vec<u8>, value: i32) {
     write_long(to, i64::from(value));
 }
 
 /// Appends an `i64`.
 #[inline]
-pub(super) fn write_long(to: &mut BytesMut, value: i64) {
+pub(super) fn write_long(to: &mut Vec<u8>, value: i64) {
     let mut rest = zigzag(value);
     loop {
         let [low, ..] = rest.to_le_bytes();
         rest >>= 7;
         if rest == 0 {
-            to.put_u8(low);
+            to.push(low);
             return;
         }
-        to.put_u8(low | 0x80);
+        to.push(low | 0x80);
     }
 }
 
@@ -107,7 +105,7 @@ mod tests {
             (i64::MIN, &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]),
         ];
         for (value, bytes) in rows {
-            let mut out = BytesMut::new();
+            let mut out = Vec::new();
             write_long(&mut out, value);
             assert_eq!(out, bytes, "{value}");
         }
@@ -128,7 +126,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read_and_measured(long in any::<i64>(), int in any::<i32>()) {
-            let mut out = BytesMut::new();
+            let mut out = Vec::new();
             write_long(&mut out, long);
             prop_assert_eq!(out.len(), long_bytes(long));
             write_int(&mut out, int);
