@@ -20,6 +20,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 pub const NODE_NAME: &str = "node.ottla.internal";
 /// The first byte of a connection with TLS: that of a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
+/// What a client encrypts ahead. With the 64 KiB of rustls a large batch takes several writes, and wakes the server for each.
+const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// What a node shows its peers, and asks of them. It may change at any time: new connections have what is new.
 pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
@@ -58,7 +60,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
         name: ServerName<'static>,
         socket: S,
     ) -> io::Result<Self> {
-        Ok(Self::Tls(Box::new(connector.connect(name, ReadAhead::new(socket)).await?.into())))
+        let mut stream = connector.connect(name, ReadAhead::new(socket)).await?;
+        stream.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX));
+        Ok(Self::Tls(Box::new(stream.into())))
     }
 
     /// The certificate that the other side has shown.
