@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Records without a key stay together, as Kafka's producers send them (KIP-480): all those of a request go to
-//! one partition, those of the next request to the next one. So a request makes few proposals, not one a partition.
+//! one partition, whose turn it is (see `turns`). So a request makes few proposals, not one a partition.
 //!
 //! A lane has one batch unless the topic's limit makes it more; that of an idempotent producer has one. Once one
 //! of a lane fails, those after it are not sent: the order of a partition is the order of the request.
@@ -18,6 +18,7 @@
 //! than that then, so a record of any size is tried, in a batch of its own.
 
 use super::normalize::without_key;
+use super::turns::Turn;
 use super::{AppendBatch, Durability, Idempotence, Produced, Replicas};
 use crate::broker::routing::Target;
 use crate::error::{Error, ErrorKind};
@@ -72,6 +73,7 @@ pub struct Append<'a> {
     now_ms: i64,
     idempotence: Idempotence,
     keyless: Keyless,
+    turn: Option<Turn>,
     /// The trace that the request belongs to, which its records name to their consumers.
     trace: Option<Arc<str>>,
     /// Of the partitions that have records, ascending: a request costs the same however many others there are.
@@ -153,6 +155,7 @@ impl<'a> Append<'a> {
             fixed,
             idempotence,
             keyless,
+            turn: None,
             trace: stages::named_trace(),
             now_ms: jiff::Timestamp::now().as_millisecond(),
             lanes: Vec::new(),
@@ -264,7 +267,8 @@ impl<'a> Append<'a> {
 
     /// Sends all of it.
     pub async fn send(self, terms: AppendTerms) -> Result<AppendResult, Error> {
-        let Self { replicas, name, topic, lanes, placed, compression, idempotence, .. } = self;
+        let Self { replicas, name, topic, lanes, placed, compression, idempotence, turn, .. } =
+            self;
         let batch_bytes_max = topic.settings.batch_bytes_max();
         if placed.is_empty() {
             return Err(Error::new(
@@ -277,6 +281,9 @@ impl<'a> Append<'a> {
             lanes.into_iter().map(|(partition, lane)| (partition, seal(lane))).collect();
         let sizes = lanes.iter().flat_map(|(_, lane)| lane).map(|batch| batch.bytes().len());
         let bytes = sizes.clone().sum();
+        if let Some(turn) = &turn {
+            turn.count(bytes);
+        }
         if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
             let what = format!("a batch of {bytes} bytes, compressed, that cannot be split");
             return Err(too_large(&name, &what, batch_bytes_max));
@@ -313,7 +320,11 @@ impl<'a> Append<'a> {
             (None, None) => {
                 let partition = match record.key {
                     Some(key) => Murmur2.partition(key, partitions),
-                    None => self.keyless.partition(|| self.replicas.next_partition(&self.topic)),
+                    None => self.keyless.partition(|| {
+                        let (turn, partition) = self.replicas.next_partition(&self.topic);
+                        self.turn = Some(turn);
+                        partition
+                    }),
                 };
                 Ok(partition.0)
             }
@@ -393,9 +404,10 @@ impl Replicas {
     }
 
     /// The partition that the next records without a key go to, together: the partitions of a topic take turns.
-    fn next_partition(&self, topic: &Topic) -> PartitionId {
-        let turn = self.turns.next(topic.id, &self.router.image());
-        PartitionId(turn % topic.partition_count().max(1))
+    fn next_partition(&self, topic: &Topic) -> (Turn, PartitionId) {
+        let turn = self.turns.take(topic.id, &self.router.image());
+        let partition = PartitionId(turn.number % topic.partition_count().max(1));
+        (turn, partition)
     }
 }
 

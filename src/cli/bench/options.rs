@@ -362,8 +362,10 @@ pub(super) enum Path {
     Json,
     /// The same a line each
     Ndjson,
-    /// JSON requests of one record
+    /// JSON requests of one record, each to the next partition, through any broker
     Single,
+    /// The same to the topic: the broker chooses the partition
+    Keyless,
 }
 
 /// The load, checked.
@@ -407,8 +409,8 @@ impl LoadArgs {
             ));
         }
         let batch = match (self.path, self.batch) {
-            (Path::Single, None) => Batch::Records(1),
-            (Path::Single, Some(batch)) if batch.records(size) != 1 => {
+            (Path::Single | Path::Keyless, None) => Batch::Records(1),
+            (Path::Single | Path::Keyless, Some(batch)) if batch.records(size) != 1 => {
                 return refuse(format!("--batch {batch}: --path single is one record a request"));
             }
             (_, Some(batch)) => batch,
@@ -531,6 +533,7 @@ impl Path {
             Self::Json => "json",
             Self::Ndjson => "ndjson",
             Self::Single => "single",
+            Self::Keyless => "keyless",
         }
     }
 }

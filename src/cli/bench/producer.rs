@@ -129,7 +129,7 @@ impl Producer {
         let addresses = self.target.addresses(self.path);
         let mut broker = match self.path {
             Path::Raw | Path::Kafka => addresses.leader(partition),
-            Path::Json | Path::Ndjson | Path::Single => addresses.broker(turn),
+            Path::Json | Path::Ndjson | Path::Single | Path::Keyless => addresses.broker(turn),
         };
         while Instant::now() < deadline {
             let kept = connections.remove(broker);

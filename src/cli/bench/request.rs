@@ -66,15 +66,15 @@ impl Writer {
                 let bytes = kafka::produce(&self.topic, partition, batch, terms);
                 return Request { bytes, tally, numbers: first..self.pen.next() };
             }
-            Path::Json | Path::Single => self.json(due_us),
+            Path::Json | Path::Single | Path::Keyless => self.json(due_us),
             Path::Ndjson => self.lines(due_us),
         };
         let topic = &self.topic;
         let target = match self.load.path {
-            Path::Raw | Path::Kafka => {
+            Path::Raw | Path::Kafka | Path::Single => {
                 format!("/v1/topics/{topic}/partitions/{partition}/records")
             }
-            Path::Json | Path::Single | Path::Ndjson => format!("/v1/topics/{topic}/records"),
+            Path::Json | Path::Keyless | Path::Ndjson => format!("/v1/topics/{topic}/records"),
         };
         let bytes = post(&format!("{target}?{}", self.query), media, &body, &self.login);
         Request { bytes, tally, numbers: first..self.pen.next() }

@@ -132,7 +132,10 @@ impl Target {
     pub(super) fn addresses(&self, path: Path) -> &Addresses {
         match (path, &self.kafka) {
             (Path::Kafka, Some(kafka)) => kafka,
-            (Path::Kafka | Path::Raw | Path::Json | Path::Ndjson | Path::Single, _) => &self.http,
+            (
+                Path::Kafka | Path::Raw | Path::Json | Path::Ndjson | Path::Single | Path::Keyless,
+                _,
+            ) => &self.http,
         }
     }
 }

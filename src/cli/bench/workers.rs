@@ -3,7 +3,7 @@
 use super::auditor::Auditor;
 use super::consumer::{Ends, Scan, Scanned, Tail};
 use super::ledger::{Consumed, Ledger};
-use super::options::Load;
+use super::options::{Load, Path};
 use super::producer::{Goal, Producer};
 use super::readback::PartitionDigest;
 use super::record::{RecordWriter, Tally};
@@ -90,7 +90,7 @@ impl Workers {
                 schedule: *schedule,
                 goal,
                 ahead_bytes_max,
-                partitions: share(number, load.producers, load.partitions),
+                partitions: turns_of(number, load),
                 ledger: Arc::clone(ledger),
                 recorder: Arc::clone(recorder),
             };
@@ -206,6 +206,16 @@ impl Workers {
         }
         Ok(())
     }
+}
+
+/// The partitions that a producer writes to in turn. With single records these are all, each producer from another one on.
+fn turns_of(number: u32, load: &Load) -> Vec<u32> {
+    let Load { path, producers, partitions, .. } = *load;
+    if path != Path::Single {
+        return share(number, producers, partitions);
+    }
+    let first = number * partitions.div_ceil(producers) % partitions;
+    (first..partitions).chain(0..first).collect()
 }
 
 /// Which partitions one of so many has: where there are more of them than partitions, they share.

@@ -74,7 +74,7 @@ pub(in crate::http) struct ProduceParams {
 ///
 /// Each goes to the partition that it (or `?partition=`) names, else to the one of its key (murmur2, as
 /// Kafka's own clients do). Records with neither stay together: all those of a request go to one partition,
-/// those of the next request to the next one.
+/// those of the next request to the next one. Small requests at the same time share a partition, up to 16 KiB.
 ///
 /// With an `Idempotency-Key` a request that is sent again appends nothing again: it is answered with the
 /// offsets of the first time and `Duplicate: true`. Its records without a key go to the partition of that
