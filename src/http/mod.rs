@@ -59,6 +59,7 @@ mod records;
 mod response;
 mod rest2;
 mod rest3;
+mod shared_chunks;
 mod socket;
 mod state;
 mod stream_pace;

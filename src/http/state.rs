@@ -5,6 +5,7 @@ use super::console::Console;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
 use super::options::HttpOptions;
+use super::shared_chunks::SharedChunks;
 use super::stream_pace::StreamPace;
 use crate::broker::{Broker, LogEnds, LoginPolicy};
 use crate::callers::Inflations;
@@ -59,6 +60,7 @@ pub(super) struct Inner {
     pub(super) tasks: Tasks,
     /// How often streams that follow a log get a chunk.
     pub(super) stream_pace: StreamPace,
+    pub(super) shared_chunks: SharedChunks,
     requests: Places,
     reads: Places,
     bodies: Budget,
@@ -96,6 +98,7 @@ impl HttpState {
             bodies,
             answers: answers.with_follows(&follows),
             stream_pace: StreamPace::new(),
+            shared_chunks: SharedChunks::default(),
             callers: Arc::new(Callers::new(limits.of_caller())),
             access,
             console,

@@ -6,16 +6,19 @@
 use parking_lot::Mutex;
 use std::thread::available_parallelism;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// Chunks a second and core, which take about a tenth of it.
 const CHUNKS_PER_CORE: u32 = 1000;
 /// The longest pause; the chunks of as long a time may go at once.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Pauses end at multiples of this.
+const STEP: Duration = Duration::from_millis(25);
 
 /// The pace of all streams of a node.
 pub(super) struct StreamPace {
     each: Duration,
+    began: Instant,
     /// When all chunks so far would have been sent at the rate.
     paid_until: Mutex<Instant>,
 }
@@ -26,12 +29,27 @@ impl StreamPace {
             available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
         Self {
             each: Duration::from_secs(1) / (CHUNKS_PER_CORE * cores),
+            began: Instant::now(),
             paid_until: Mutex::new(Instant::now()),
         }
     }
 
+    /// Counts a chunk, and returns the pause before it. Streams go on in step, so that they come to the same offset and share chunks.
+    pub(super) fn next_chunk(&self) -> impl Future<Output = ()> + use<> {
+        let now = Instant::now();
+        let in_step = |until: Instant| {
+            until - Duration::from_nanos_u128((until - self.began).as_nanos() % STEP.as_nanos())
+        };
+        let until = self.pause(now).map(in_step).filter(|until| *until > now);
+        async move {
+            if let Some(until) = until {
+                sleep_until(until).await;
+            }
+        }
+    }
+
     /// Counts a chunk, and returns until when its stream pauses, if it does.
-    pub(super) fn pause(&self, now: Instant) -> Option<Instant> {
+    fn pause(&self, now: Instant) -> Option<Instant> {
         let mut paid_until = self.paid_until.lock();
         *paid_until = ((*paid_until).max(now) + self.each).min(now + 2 * PAUSE_MAX);
         (*paid_until > now + PAUSE_MAX).then(|| *paid_until - PAUSE_MAX)
@@ -45,7 +63,7 @@ mod tests {
     #[test]
     fn streams_pause_only_beyond_the_rate_and_never_for_long() {
         let now = Instant::now();
-        let pace = StreamPace { each: PAUSE_MAX / 10, paid_until: Mutex::new(now) };
+        let pace = StreamPace { each: PAUSE_MAX / 10, began: now, paid_until: Mutex::new(now) };
         assert!((0..10).all(|_| pace.pause(now).is_none()));
         assert_eq!(pace.pause(now), Some(now + pace.each));
         assert_eq!((0..100).filter_map(|_| pace.pause(now)).max(), Some(now + PAUSE_MAX));

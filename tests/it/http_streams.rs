@@ -64,6 +64,30 @@ async fn a_partition_is_followed_and_gone_on_with_after_the_last_event_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn streams_that_wait_at_the_same_offset_keep_their_own_form_and_limit() {
+    let (cluster, client) = one_node(1).await;
+    let open = async |query: &str| Events::open(client.get(&format!("{PARTITION}{query}"))).await;
+    let (gone, mut short) = (open("").await, open("?max_records=1").await);
+    let mut whole = [open("").await, open("").await];
+    let lines = client.get(&format!("{PARTITION}?follow=true&max_records=3"));
+    let lines = lines.header("accept", "application/x-ndjson").send().await.unwrap();
+    drop(gone);
+    client.produce("t", &["a", "b"]).await;
+    client.produce("t", &["c"]).await;
+
+    for events in &mut whole {
+        assert_eq!(events.records(3).await, pairs(&[("0:0", "a"), ("0:1", "b"), ("0:2", "c")]));
+    }
+    assert_eq!(short.records(1).await, pairs(&[("0:0", "a")]));
+    assert_eq!(short.next().await.unwrap().data, Some(json!({ "reason": "max_records" })));
+    let lines = lines.text().await.unwrap();
+    let lines = serde_json::Deserializer::from_str(&lines).into_iter::<Value>();
+    let values: Vec<Value> = lines.map(|line| line.unwrap()["value"].take()).collect();
+    assert_eq!(values, ["a", "b", "c"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topics_events_say_how_far_each_partition_was_seen() {
     let (cluster, client) = one_node(2).await;
     produce_to(&client, 1, "a").await;

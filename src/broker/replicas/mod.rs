@@ -144,6 +144,11 @@ impl Replicas {
         self.router.route(self, &target, call, deadline).await
     }
 
+    /// Counts what was fetched once as read by a further reader.
+    pub fn count_further_reader(&self, topic: Uuid, fetched: &Fetched) {
+        self.traffic.fetched(topic, &fetched.batches);
+    }
+
     /// The ends of a partition.
     pub async fn tail(
         &self,

@@ -1,4 +1,5 @@
-//! What was written to each topic, and read from it, through partitions that this node leads.
+//! What was written to each topic, and read from it, through partitions that this node leads, and by further readers of
+//! what it has fetched.
 
 use crate::metadata::Image;
 use parking_lot::Mutex;

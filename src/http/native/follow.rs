@@ -4,6 +4,7 @@
 //!   memory and no more, and nothing is read for it meanwhile.
 //! - What is known to be there is read one partition after the other; only when there is nothing all of
 //!   them are waited for.
+//! - Streams of one partition that have caught up share their chunks.
 //! - A sign of life comes every so often. A failure that may pass (a leader is being elected) is waited
 //!   for; any other, or one that lasts, ends the stream and says why.
 //! - Any node goes on where another ended: at what the reader has seen.
@@ -17,14 +18,17 @@ use crate::error::{Error, ErrorKind};
 use crate::http::media::Media;
 use crate::http::record::native;
 use crate::http::records::{Bounds, fill};
+use crate::http::shared_chunks::{Chunk, ChunkKey};
 use crate::http::state::HttpState;
 use axum::response::Response;
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use protocol::PartitionId;
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 /// Partitions that one stream follows.
@@ -161,15 +165,15 @@ impl Follow {
             return self.end(Ending::Full);
         }
         let read = match self.grow() {
-            Ok(()) => self.read().await,
+            Ok(()) => match self.shared_chunk().await {
+                Some(chunk) => return Some((chunk, self)),
+                None => self.read().await,
+            },
             Err(error) => Some(Err(error)),
         };
         let Some(read) = read else { return self.end(Ending::ShuttingDown) };
-        let chunk = match read.and_then(|(at, fetched)| self.chunk(at, &fetched)) {
-            Ok(chunk) => {
-                self.retry = StreamRetry::Well;
-                chunk
-            }
+        let chunk = match read.and_then(|(at, fetched)| self.chunk(at, fetched)) {
+            Ok(chunk) => chunk,
             Err(error) if self.retry.bears(&error).await => self.framing.alive(),
             Err(error) => self.framing.failed(&error),
         };
@@ -221,9 +225,7 @@ impl Follow {
                 return self.page_of(at).await;
             }
             self.pages_since_news = 0;
-            if let Some(until) = self.state.stream_pace.pause(Instant::now()) {
-                sleep_until(until).await;
-            }
+            self.state.stream_pace.next_chunk().await;
             self.news().await
         };
         stopping.run_until_cancelled(reading).await
@@ -268,29 +270,88 @@ impl Follow {
         first.unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "a stream of no partition")))
     }
 
-    fn chunk(&mut self, at: usize, fetched: &Fetched) -> Result<Bytes, Error> {
-        let seen = self.seen();
-        let Some(lane) = self.lanes.get_mut(at) else { return Ok(Bytes::new()) };
+    /// The next chunk of a stream that waits at the end of one partition, as others may. Without one, for whatever reason, the stream
+    /// reads by itself.
+    async fn shared_chunk(&mut self) -> Option<Bytes> {
+        let [lane] = self.lanes.as_slice() else { return None };
+        let is_waiting = lane.next >= lane.end && matches!(self.retry, StreamRetry::Well);
+        if !is_waiting || lane.fetch.freshness != Freshness::Leader {
+            return None;
+        }
+        let key = ChunkKey {
+            topic: self.topic_id,
+            partition: lane.fetch.partition.0,
+            from: lane.next,
+            bytes_max: lane.fetch.bytes_max,
+            is_events: self.framing == Framing::Events,
+        };
+        let pause = self.state.stream_pace.next_chunk();
+        let shared = self.state.shared_chunks.get(key, || {
+            let (state, render) = (self.state.clone(), self.renderer(lane, u64::MAX));
+            let fetch = lane.waiting(state.limits.heartbeat);
+            let making = async move {
+                pause.await;
+                state.broker.replicas().fetch(fetch).await.and_then(render).ok().map(Arc::new)
+            };
+            making.boxed()
+        });
+        let chunk = self.state.stopping.run_until_cancelled(shared).await??;
+        if chunk.records > self.left {
+            return None;
+        }
+        // Each reader has a copy in his own budget, for as long as he takes to read it.
+        let mut to = Answer::new(&self.budget);
+        to.share().cover(chunk.bytes.len()).ok()?;
+        to.extend_from_slice(&chunk.bytes);
+        if chunk.is_sent.swap(true, Ordering::Relaxed) {
+            self.state.broker.replicas().count_further_reader(self.topic_id, &chunk.fetched);
+        }
+        Some(self.advance(0, &chunk, to.finish()))
+    }
+
+    fn chunk(&mut self, at: usize, fetched: Fetched) -> Result<Bytes, Error> {
+        let Some(lane) = self.lanes.get(at) else { return Ok(Bytes::new()) };
+        let chunk = self.renderer(lane, self.left)(fetched)?;
+        Ok(self.advance(at, &chunk, chunk.bytes.clone()))
+    }
+
+    /// What makes the next chunk of a partition out of its batches.
+    fn renderer(
+        &self,
+        lane: &Lane,
+        records_max: u64,
+    ) -> impl FnOnce(Fetched) -> Result<Chunk, Error> + use<> {
         let bounds = Bounds {
-            records_max: self.left,
+            records_max,
             page_bytes_max: lane.fetch.bytes_max,
             inflated_bytes_max: self.state.limits.inflated_bytes_max,
         };
         let PartitionId(partition) = lane.fetch.partition;
-        let (before, after) = seen.around(&partition);
-        let mut to = Answer::new(&self.budget);
-        let end = fill(&mut to, fetched, bounds, |to, record, _| {
-            let id = format_args!("{before}{}{after}", record.offset);
-            self.framing.record(to, id, |to| native(to, partition, record));
-        })?;
-        lane.next = end.next;
-        lane.fetch.from = FetchFrom::Offset(end.next);
-        lane.end = fetched.tail.high_watermark;
-        self.left = self.left.saturating_sub(end.records);
-        self.state.metrics.fetched(end.records, to.len());
+        let (before, after) = self.seen().around(&partition);
+        let (framing, budget) = (self.framing, self.budget.clone());
+        move |fetched| {
+            let mut to = Answer::new(&budget);
+            let end = fill(&mut to, &fetched, bounds, |to, record, _| {
+                let id = format_args!("{before}{}{after}", record.offset);
+                framing.record(to, id, |to| native(to, partition, record));
+            })?;
+            let (bytes, is_sent) = (to.finish(), false.into());
+            Ok(Chunk { bytes, records: end.records, next: end.next, fetched, is_sent })
+        }
+    }
+
+    /// Moves a partition on behind a chunk. Returns what is sent: these bytes of it, or a sign of life.
+    fn advance(&mut self, at: usize, chunk: &Chunk, bytes: Bytes) -> Bytes {
+        let lane = self.lanes.get_mut(at).expect("the chunk is of this lane");
+        lane.next = chunk.next;
+        lane.fetch.from = FetchFrom::Offset(chunk.next);
+        lane.end = chunk.fetched.tail.high_watermark;
+        self.left = self.left.saturating_sub(chunk.records);
+        self.retry = StreamRetry::Well;
+        self.state.metrics.fetched(chunk.records, bytes.len());
         // The partition just served goes to the end of the line.
         self.lanes.rotate_left(at + 1);
-        Ok(if end.records == 0 { self.framing.alive() } else { to.finish() })
+        if chunk.records == 0 { self.framing.alive() } else { bytes }
     }
 
     /// What the reader will have seen.

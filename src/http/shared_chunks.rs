@@ -1,0 +1,89 @@
+//! Streams that wait at the same place of a partition share their next chunk: it is fetched and rendered once.
+
+use crate::broker::Fetched;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+
+/// All that decides the bytes of a chunk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct ChunkKey {
+    pub(super) topic: Uuid,
+    pub(super) partition: u32,
+    pub(super) from: u64,
+    pub(super) bytes_max: usize,
+    /// Server-sent events, or else lines.
+    pub(super) is_events: bool,
+}
+
+/// Records as streams send them.
+pub(super) struct Chunk {
+    pub(super) bytes: Bytes,
+    pub(super) records: u64,
+    /// The offset after them.
+    pub(super) next: u64,
+    pub(super) fetched: Fetched,
+    /// Whether a stream has sent it: the leader has counted one reader.
+    pub(super) is_sent: AtomicBool,
+}
+
+/// Makes a chunk; none if that fails.
+type Making = BoxFuture<'static, Option<Arc<Chunk>>>;
+
+/// The chunks that are waited for, at most one for each stream. None is kept once it is made.
+#[derive(Clone, Default)]
+pub(super) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<Making>>>>);
+
+/// Takes a chunk off the list when it is made, or nobody waits for it any more.
+struct Listed(SharedChunks, ChunkKey);
+
+impl SharedChunks {
+    /// The chunk that others wait for, or else the one that `make` gives. Any stream that waits takes the work on, so that a slow
+    /// one holds up nobody.
+    pub(super) fn get(&self, key: ChunkKey, make: impl FnOnce() -> Making) -> Shared<Making> {
+        let mut all = self.0.lock();
+        if let Some(shared) = all.get(&key).and_then(WeakShared::upgrade) {
+            return shared;
+        }
+        let listed = Listed(self.clone(), key);
+        let shared = make().inspect(|_| drop(listed)).boxed().shared();
+        all.extend(shared.downgrade().map(|weak| (key, weak)));
+        shared
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        let Self(SharedChunks(all), key) = self;
+        all.lock().remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::{pending, ready};
+
+    #[tokio::test]
+    async fn a_chunk_is_made_once_also_if_the_first_stream_is_stuck() {
+        let (chunks, key) = (SharedChunks::default(), ChunkKey::default());
+        let _stuck = chunks.get(key, || ready(None).boxed());
+        assert!(chunks.get(key, || panic!("it is being made")).await.is_none());
+        assert!(chunks.0.lock().is_empty());
+    }
+
+    #[test]
+    fn nothing_is_left_of_streams_that_end_while_they_wait() {
+        let chunks = SharedChunks::default();
+        let at = |from| chunks.get(ChunkKey { from, ..ChunkKey::default() }, || pending().boxed());
+        let waiting = [1, 1, 2].map(at);
+        assert_eq!(chunks.0.lock().len(), 2);
+        drop(waiting);
+        assert!(chunks.0.lock().is_empty());
+    }
+}
