@@ -5,7 +5,9 @@
     benches/secured.py tenants    a tenant who keeps to his share, alone, beside one who uses all of his, and beside one
                                   who sends twenty times as much
 
-Each takes some minutes. OTTLA=PATH is the binary, or else target/release/ottla.
+Each takes some minutes. The runs are many and short, and each is compared with the one next to it: the speed of a shared machine
+changes by more than is measured here. `cost` takes the names of loads, or runs all. OTTLA=PATH is the binary, or else
+target/release/ottla.
 """
 
 import json
@@ -15,10 +17,12 @@ import statistics
 import subprocess
 import sys
 import tempfile
+from functools import reduce
+from operator import getitem
 from pathlib import Path
 
 OTTLA = str(Path(os.environ.pop("OTTLA", "target/release/ottla")).resolve())
-ROUNDS = 3
+ROUNDS = 11
 LOADS = {
     "single": "--path single --producers 64",
     "json": "--path json --batch 1000 --partitions 6 --producers 8",
@@ -46,7 +50,7 @@ def ottla(line, **settings):
 
 
 def bench(line, **settings):
-    return json.loads(ottla(f"bench produce {line} --duration 5s --no-baseline --format json", **settings))
+    return json.loads(ottla(f"bench produce {line} --duration 2s --warm-up 500ms --no-baseline --format json", **settings))
 
 
 def by_turns(*runs):
@@ -54,23 +58,29 @@ def by_turns(*runs):
     return zip(*[[run() for run in runs] for _ in range(ROUNDS)])
 
 
+def values(reports, *path):
+    return [reduce(getitem, path, report) for report in reports]
+
+
 def median(reports, *path):
-    def value(report):
-        for name in path:
-            report = report[name]
-        return report
-
-    return statistics.median(map(value, reports))
+    return statistics.median(values(reports, *path))
 
 
-def cost():
-    print("              records/s           CPU s a million, brokers and client")
-    for name, load in LOADS.items():
-        each = list(by_turns(lambda: bench(f"--demo {load}"), lambda: bench(f"--demo --secure {load}")))
-        rates = [median(reports, "written", "records_per_second") for reports in each]
-        for kind, reports, rate in zip(["open", "closed"], each, rates):
+def change(reports, against, *path):
+    """By how much a figure differs within a round: the median, and the quartiles."""
+    changes = [value / other - 1 for value, other in zip(values(reports, *path), values(against, *path))]
+    low, middle, high = statistics.quantiles(changes)
+    return f"{middle:+.0%} ({low:+.0%} to {high:+.0%})"
+
+
+def cost(*names):
+    print("records/s, CPU s a million of brokers and of the client, records/s against open")
+    rate = "written", "records_per_second"
+    for name in names or LOADS:
+        each = list(by_turns(lambda: bench(f"--demo {LOADS[name]}"), lambda: bench(f"--demo --secure {LOADS[name]}")))
+        for kind, reports, against in zip(["open", "closed"], each, ["", change(each[1], each[0], *rate)]):
             cpu = [median(reports, "cost", f"{who}_cpu_seconds_per_million") for who in ["broker", "client"]]
-            print(f"{name:8}{kind:8}{rate:10,.0f} {rate / rates[0] - 1:+6.0%}  {cpu[0]:8.2f} {cpu[1]:8.2f}", flush=True)
+            print(f"{name:8}{kind:8}{median(reports, *rate):10,.0f} {cpu[0]:8.2f} {cpu[1]:8.2f}  {against}", flush=True)
 
 
 def tenants():
@@ -106,13 +116,15 @@ def share(folder):
         def alone():
             return bench(MODEST, **tenant["modest"])
 
-        print("a tenant within his share: p50 and p99 in ms")
+        print("a tenant within his share: p50 and p99 in ms, p99 against that alone")
         runs = {"alone": alone, "beside a whole share": lambda: beside(1), "beside 20 shares": lambda: beside(20)}
-        for kind, reports in zip(runs, by_turns(*runs.values())):
-            print(f"{kind:20}", *(f"{median(reports, 'written', 'latency_ms', p):8.2f}" for p in ["p50", "p99"]))
+        each = list(by_turns(*runs.values()))
+        for kind, reports in zip(runs, each):
+            latencies = (f"{median(reports, 'written', 'latency_ms', p):8.2f}" for p in ["p50", "p99"])
+            print(f"{kind:20}", *latencies, change(reports, each[0], "written", "latency_ms", "p99"))
     finally:
         demo.send_signal(signal.SIGINT)
         demo.communicate()
 
 
-{"cost": cost, "tenants": tenants}[sys.argv[1]]()
+{"cost": cost, "tenants": tenants}[sys.argv[1]](*sys.argv[2:])
