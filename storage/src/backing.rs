@@ -6,7 +6,7 @@ use crate::directory::Directory;
 use crate::engine::Engine;
 use crate::log::Budget;
 use crate::space::Space;
-use crate::{Fault, GroupId, MemoryPart, State, fault};
+use crate::{Clock, Fault, GroupId, MemoryPart, State, fault};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -17,6 +17,7 @@ pub(crate) struct Backing {
     /// Who runs the commit cycles, if no thread does.
     pub(crate) stepped: OnceLock<Weak<Stepped>>,
     pub(crate) totals: Totals,
+    pub(crate) clock: Clock,
     /// What the tail caches of all logs share.
     pub(crate) budget: Arc<Budget>,
     /// A segment is sealed when the next entry would take it beyond this.
@@ -41,6 +42,7 @@ impl Backing {
             queue: Queue::default(),
             stepped: OnceLock::new(),
             totals: Totals::default(),
+            clock: Clock::default(),
             budget: Arc::new(Budget::new(cache_bytes)),
             segment_bytes,
             space,

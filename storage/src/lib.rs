@@ -15,6 +15,7 @@
 //! ```
 
 mod backing;
+mod clock;
 pub mod codec;
 mod commit;
 mod counters;
@@ -37,6 +38,7 @@ mod space;
 mod state;
 mod store;
 
+pub use clock::Clock;
 pub use counters::Counters;
 pub use durations::{DURATION_BOUNDS_US, DurationCounts, Durations};
 pub use entry::{Entry, EntryKind, Header, Marker, StoredEntry};

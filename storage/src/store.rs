@@ -10,7 +10,9 @@ use crate::engine::segment::{Helpers, SegmentEngine, discard_left};
 use crate::engine::sled::SledEngine;
 use crate::log::{Core, half_removed, remove_group};
 use crate::space::{ReservedDisk, Space};
-use crate::{DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table};
+use crate::{
+    Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
+};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -188,6 +190,11 @@ impl Store {
     /// Beyond how many bytes a segment is sealed, unless its log says otherwise.
     pub fn segment_bytes(&self) -> u64 {
         self.inner.backing.segment_bytes
+    }
+
+    /// The time of day of this node.
+    pub fn clock(&self) -> &Clock {
+        &self.inner.backing.clock
     }
 
     /// What was counted so far.

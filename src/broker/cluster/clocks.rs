@@ -4,7 +4,6 @@
 
 use super::Cluster;
 use crate::metadata::Image;
-use jiff::Timestamp;
 use parking_lot::Mutex;
 use raft::NodeId;
 use std::collections::BTreeMap;
@@ -70,13 +69,13 @@ fn told(broker: NodeId, ahead_ms: i64) -> String {
 impl Cluster {
     /// The time by which things are removed for their age, in milliseconds since 1970.
     pub(in crate::broker) fn now_ms(&self) -> i64 {
-        let own = Timestamp::now().as_millisecond();
+        let own = self.replicas.now_ms();
         removal_time(&self.liveness.clocks.now(self.router.id(), own), own)
     }
 
     /// The clocks that differ much from the one in the middle, in words.
     pub(super) fn wrong_clocks(&self) -> BTreeMap<NodeId, String> {
-        let times = self.liveness.clocks.now(self.router.id(), Timestamp::now().as_millisecond());
+        let times = self.liveness.clocks.now(self.router.id(), self.replicas.now_ms());
         let middle = middle(&times);
         let wrong = times.into_iter().map(|(broker, ms)| (broker, ms - middle));
         let wrong = wrong.filter(|(_, ahead)| ahead.abs() > TOLERATED_MS);

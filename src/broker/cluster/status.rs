@@ -11,7 +11,6 @@ use crate::metadata::settings::{Setting, TABLE};
 use crate::metadata::{Image, METADATA_GROUP, Placement, Settings};
 use crate::tasks::blocking;
 use futures::future::join_all;
-use jiff::Timestamp;
 use protocol::api::{HealthView, PartitionView, SettingView, TopicView};
 use protocol::{PartitionId, TopicName};
 use raft::{Group, GroupId, NodeId, ReplicaProgress, Role};
@@ -65,7 +64,7 @@ impl Cluster {
         let lost = self.router.node().groups().into_iter().filter_map(lost).collect();
         let broken =
             self.router.node().broken().into_iter().chain(self.router.node().damaged()).collect();
-        let (at_ms, descriptors) = (Timestamp::now().as_millisecond(), capacity::descriptors());
+        let (at_ms, descriptors) = (self.replicas.now_ms(), capacity::descriptors());
         NodeStatus { groups, broken, lost, at_ms, descriptors }
     }
 

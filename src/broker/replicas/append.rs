@@ -157,7 +157,7 @@ impl<'a> Append<'a> {
             keyless,
             turn: None,
             trace: stages::named_trace(),
-            now_ms: jiff::Timestamp::now().as_millisecond(),
+            now_ms: replicas.now_ms(),
             lanes: Vec::new(),
             placed: Vec::new(),
         })

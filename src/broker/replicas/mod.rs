@@ -198,6 +198,11 @@ impl Replicas {
         self.traffic.read(&self.router.image())
     }
 
+    /// The time by the clock of this node, in milliseconds since 1970.
+    pub(super) fn now_ms(&self) -> i64 {
+        self.store.clock().now_ms()
+    }
+
     /// The logs of this node.
     pub(super) fn store(&self) -> &Store {
         &self.store

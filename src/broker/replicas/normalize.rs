@@ -16,7 +16,6 @@ use crate::metadata::Settings;
 use crate::metadata::settings::{TimestampBounds, TimestampType};
 use crate::tasks::blocking;
 use bytes::Bytes;
-use jiff::Timestamp;
 use protocol::batch::{BatchError, Compression, RecordBatch};
 use tokio::sync::Semaphore;
 
@@ -82,9 +81,9 @@ pub(super) async fn normalized(
     name: &str,
     batch: RecordBatch,
     settings: &Settings,
+    now_ms: i64,
 ) -> Result<RecordBatch, Error> {
     let codec = batch.compression();
-    let now_ms = Timestamp::now().as_millisecond();
     let asked = Asked {
         keys: settings.cleaning().is_some(),
         codec: settings.compression().unwrap_or(codec),
@@ -153,6 +152,7 @@ pub(super) fn without_key(name: &str, number: usize) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::Timestamp;
     use protocol::batch::Record;
     use std::collections::BTreeMap;
 
@@ -170,11 +170,15 @@ mod tests {
         Settings::of(BTreeMap::from([(name.to_owned(), value.to_owned())]))
     }
 
+    async fn normalized_now(batch: RecordBatch, settings: &Settings) -> Result<RecordBatch, Error> {
+        normalized("t-0", batch, settings, Timestamp::now().as_millisecond()).await
+    }
+
     #[tokio::test]
     async fn a_batch_is_taken_as_it_is_without_settings() {
         for codec in Compression::ALL {
             let batch = batch(&[None], codec);
-            let taken = normalized("t-0", batch.clone(), &Settings::default()).await.unwrap();
+            let taken = normalized_now(batch.clone(), &Settings::default()).await.unwrap();
             assert_eq!(taken, batch);
         }
     }
@@ -186,9 +190,9 @@ mod tests {
         {
             let settings = settings("cleanup.policy", policy);
             let keyed = batch(&[Some("a"), Some("")], codec);
-            assert_eq!(normalized("t-0", keyed.clone(), &settings).await, Ok(keyed));
+            assert_eq!(normalized_now(keyed.clone(), &settings).await, Ok(keyed));
             let unkeyed = batch(&[Some("a"), None], codec);
-            let error = normalized("t-0", unkeyed, &settings).await.unwrap_err();
+            let error = normalized_now(unkeyed, &settings).await.unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidRecord);
             assert!(error.message.contains("record 1") && error.message.contains("t-0"), "{error}");
         }
@@ -200,7 +204,7 @@ mod tests {
             for codec in Compression::ALL {
                 let batch = batch(&[Some("a"), None], codec);
                 let settings = settings("compression.type", name);
-                let taken = normalized("t-0", batch.clone(), &settings).await.unwrap();
+                let taken = normalized_now(batch.clone(), &settings).await.unwrap();
                 assert_eq!(taken.compression(), wanted);
                 assert_eq!(taken.records(1 << 20), batch.records(1 << 20));
                 assert_eq!(RecordBatch::check(taken.bytes().clone()), Ok(taken));
@@ -213,8 +217,7 @@ mod tests {
         let before = Timestamp::now().as_millisecond();
         let settings = settings("message.timestamp.type", "LogAppendTime");
         for codec in Compression::ALL {
-            let taken =
-                normalized("t-0", batch(&[Some("a"), None], codec), &settings).await.unwrap();
+            let taken = normalized_now(batch(&[Some("a"), None], codec), &settings).await.unwrap();
             let records = taken.records(1 << 20).unwrap();
             let time = taken.max_timestamp();
             assert!(time >= before, "{time} is not before {before}");
@@ -233,15 +236,15 @@ mod tests {
         let strict = settings("message.timestamp.before.max.ms", "60000");
         for codec in Compression::ALL {
             let old = of(&[now, now - 90_000, now], codec);
-            assert!(normalized("t-0", old.clone(), &Settings::default()).await.is_ok(), "{codec}");
+            assert!(normalized_now(old.clone(), &Settings::default()).await.is_ok(), "{codec}");
             let ahead = of(&[now, now * 1000], codec);
             for (batch, settings) in [(old, &strict), (ahead, &Settings::default())] {
-                let error = normalized("t-0", batch, settings).await.unwrap_err();
+                let error = normalized_now(batch, settings).await.unwrap_err();
                 assert_eq!(error.kind, ErrorKind::InvalidTimestamp, "{codec}");
                 assert!(error.message.contains("message.timestamp.after.max.ms"), "{error}");
             }
             let stamped = settings("message.timestamp.type", "LogAppendTime");
-            assert!(normalized("t-0", of(&[now * 1000], codec), &stamped).await.is_ok(), "{codec}");
+            assert!(normalized_now(of(&[now * 1000], codec), &stamped).await.is_ok(), "{codec}");
         }
     }
 }

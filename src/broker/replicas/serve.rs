@@ -52,7 +52,7 @@ impl Replicas {
         if acks == Acks::Quorum {
             await_in_sync(target, &partition, settings.in_sync_min(), deadline).await?;
         }
-        let batch = normalized(&target.name, batch, settings).await?;
+        let batch = normalized(&target.name, batch, settings, self.now_ms()).await?;
         super::check_batch_size(&target.name, batch.bytes().len(), settings.batch_bytes_max())?;
         let sequenced = batch.sequenced();
         let append_time_ms = match settings.timestamp_type() {

@@ -15,7 +15,6 @@ use super::core::{Core, Inner, durable_mark, row_key};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use super::write::now_ms;
 use crate::backing::{Backing, about, group_key};
 use crate::engine::{Engine, Known, RecoverError, SegmentId};
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
@@ -138,7 +137,7 @@ impl<'a> Opening<'a> {
         let durable = durable.filter(|durable| *durable >= first);
         let known = Known { base_offset, durable };
         // Before the recovery writes to it.
-        let written_ms = engine.written_ms(segment)?.unwrap_or_else(now_ms);
+        let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.backing.clock.now_ms());
         let headers = engine.recover(segment, known).map_err(refused)?;
         let mut active = Active::with(first, base_offset, &headers);
         active.appended_ms = Some(written_ms);

@@ -11,7 +11,6 @@ use crate::{Entry, EntryKind, Header, Index, Marker, Offset, Position, fault};
 use protocol::batch;
 use std::io;
 use std::sync::{Arc, mpsc};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// An entry with what its batch says of itself.
 struct Summed {
@@ -60,7 +59,7 @@ impl Core {
         let mut steps: Vec<Step> = Vec::new();
         let mut records = 0;
         let durable = inner.marks.durable().previous();
-        let now_ms = now_ms();
+        let now_ms = self.backing.clock.now_ms();
         for Summed { entry, payload_len, record_count, max_timestamp } in summed {
             let header = Header {
                 position: entry.position,
@@ -261,13 +260,6 @@ impl Core {
             about(self.name(), &io::Error::new(io::ErrorKind::NotFound, why))
         })
     }
-}
-
-/// The time, for retention: when records came, whatever their own timestamps say.
-#[expect(clippy::disallowed_methods, reason = "nothing that replicas agree on depends on it")]
-pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Headers read at a time while a segment is counted again.
