@@ -38,6 +38,8 @@ bugs! {
     AckBeforeFsync      = "ack-before-fsync"      "an append counts as flushed before it is";
     IgnoreSyncError     = "ignore-fsync-error"    "a failed fsync is taken for one that went well";
     JournalIgnored      = "journal-ignored"       "what a power cut took from segments is not written again from the journal";
+    JournalReusedEarly  = "journal-reused-early"  "the journal begins anew before the segments in it are synced";
+    JournalOldLap       = "journal-old-lap"       "what is left of an earlier lap of the journal is written again too";
     ChecksumUnchecked   = "checksum-unchecked"    "the checksum of a payload on disk is not verified";
     WrongCursor         = "wrong-cursor"          "a reader that comes back is put one entry too far";
     AckOnLeaderAlone    = "ack-on-leader-alone"   "the leader's own disk is enough for an acknowledgement";

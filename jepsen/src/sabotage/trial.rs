@@ -389,7 +389,8 @@ mod tests {
     use storage::sabotage::{self, Bug};
 
     /// Clients see these only by rare chance. `.ci/nightly planted` has the simulation and a test of `raft` find them.
-    const FOUND_FROM_WITHIN: [Bug; 2] = [Bug::MemberIdReused, Bug::NewcomerVotes];
+    const FOUND_FROM_WITHIN: [Bug; 4] =
+        [Bug::JournalReusedEarly, Bug::JournalOldLap, Bug::MemberIdReused, Bug::NewcomerVotes];
 
     #[test]
     fn every_bug_has_one_trial_and_something_to_be_found_as() {

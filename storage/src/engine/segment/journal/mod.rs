@@ -189,7 +189,13 @@ impl Journal {
         if state.file.is_none() || state.at + self.bytes / 4 + RESERVED_BYTES <= self.bytes {
             return;
         }
-        let held: Vec<_> = state.held.values().flatten().cloned().collect();
+        let held: Vec<_> = state
+            .held
+            .values()
+            .flatten()
+            .filter(|_| !planted!(JournalReusedEarly))
+            .cloned()
+            .collect();
         if let Err(error) = sync(&held).and_then(|()| state.next_lap()) {
             tracing::warn!(%error, "the journal cannot begin anew: files are synced one by one");
         }
@@ -262,6 +268,7 @@ impl State {
     /// Begins anew: nothing of the lap before counts any more.
     fn next_lap(&mut self) -> io::Result<()> {
         let (salt, _) = uuid::Uuid::new_v4().as_u64_pair();
+        let salt = if planted!(JournalOldLap) { 0 } else { salt };
         let head = Head { lap: self.lap + 1, salt };
         let file = self.file.as_ref().expect("a lap begins in a file");
         file.write_all_at(Head::place(head.lap), &mut [IoSlice::new(&head.encode())])?;

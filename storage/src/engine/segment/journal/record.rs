@@ -13,7 +13,7 @@
 
 use super::super::frame::{Seed, in_memory, length};
 use crate::engine::SegmentId;
-use crate::{GroupId, Index};
+use crate::{GroupId, Index, planted};
 use std::io;
 
 /// What is written at once and alone: what is durable is never written over.
@@ -194,7 +194,8 @@ impl Record {
         let (crc, len) = (fields.u32(), fields.u32());
         let whole = bytes.get(..in_memory(u64::from(len))).filter(|it| it.len() >= RECORD_BYTES)?;
         let (lap, number, after) = (fields.u64(), fields.u64(), fields.u64());
-        if lap != head.lap || Seed::of(head.salt).checksum(whole.get(4..)?) != crc {
+        let is_stale = lap != head.lap && !planted!(JournalOldLap);
+        if is_stale || Seed::of(head.salt).checksum(whole.get(4..)?) != crc {
             return None;
         }
         let count = in_memory(u64::from(fields.u32()));
