@@ -411,7 +411,8 @@ impl LoadArgs {
         let batch = match (self.path, self.batch) {
             (Path::Single | Path::Keyless, None) => Batch::Records(1),
             (Path::Single | Path::Keyless, Some(batch)) if batch.records(size) != 1 => {
-                return refuse(format!("--batch {batch}: --path single is one record a request"));
+                let path = self.path.name();
+                return refuse(format!("--batch {batch}: --path {path} is one record a request"));
             }
             (_, Some(batch)) => batch,
             (Path::Raw | Path::Kafka | Path::Json | Path::Ndjson, None) => {
