@@ -4,6 +4,7 @@
 //! history when it begins and ends, and measures what it did by looking from outside: a term that advanced,
 //! bytes that are gone, packets that were dropped, calls that failed. What measured nothing proved nothing.
 
+mod attacked;
 mod budget;
 mod clock;
 mod copies;
@@ -34,9 +35,12 @@ mod wipe;
 use std::fmt;
 use std::str::FromStr;
 
+pub use attacked::{Attacked, Broke, Login};
 pub use budget::{Budget, Claim};
 pub use effect::Effect;
+pub use stranger::speak_as_stranger;
 pub use strike::{FaultContext, Strike, Trouble};
+pub use trespass::trespass;
 
 use crate::doctor::Need;
 

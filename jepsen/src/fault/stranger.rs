@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::transport::{Hello, Lane, Probe};
-use raft::{ClusterSecret, GroupId, NodeId};
+use raft::{GroupId, NodeId};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{Effect, Strike, Trouble};
-use crate::cluster::{CLUSTER_SECRET, Cluster, name_of};
+use super::{Attacked, Broke, Effect, Strike, Trouble};
+use crate::cluster::name_of;
 use crate::history::Promise;
 use crate::patience::stretched;
 
@@ -39,15 +39,32 @@ pub(super) async fn speaks(stage: &mut Strike) -> Result<Effect, Trouble> {
     let _claim = stage.claim_alone(&nodes).await?;
     let cluster = Arc::clone(&stage.arena.cluster);
     let terms = cluster.leaders().await.into_values().map(|leadership| leadership.term);
-    let term = terms.max().unwrap_or(0) + LEAP;
+    let term = terms.max().unwrap_or(0);
     stage.begins(&nodes, &[]);
-    let mut effect = Effect::default();
     // The metadata's group, and those of the first partitions.
-    let groups = 0..=u64::from(cluster.product.partitions);
-    for node in &nodes {
-        for group in groups.clone().map(GroupId::new) {
-            for (what, lane, kind, body) in said(term) {
-                let mut probe = connect(&cluster, *node, lane).await?;
+    let groups: Vec<GroupId> =
+        (0..=u64::from(cluster.product.partitions)).map(GroupId::new).collect();
+    let broke = &mut |promise, seen| stage.broke(promise, seen);
+    let effect = speak_as_stranger(&*cluster, &nodes, &groups, term, broke).await?;
+    stage.until_whole().await?;
+    Ok(effect)
+}
+
+/// Says all of it to these groups on each of these nodes. `term` is about theirs.
+pub async fn speak_as_stranger(
+    cluster: &impl Attacked,
+    nodes: &[u8],
+    groups: &[GroupId],
+    term: u64,
+    broke: Broke<'_>,
+) -> Result<Effect, Trouble> {
+    let mut effect = Effect::default();
+    for node in nodes {
+        for group in groups.iter().copied() {
+            for (what, lane, kind, body) in said(term + LEAP) {
+                let refused = |why| io::Error::other(format!("n{node} greets nobody: {why}"));
+                let greeted = cluster.greet(*node, lane, &hello_to(*node), None).await?;
+                let mut probe = greeted.map_err(refused)?;
                 effect.add("messages_sent", 1);
                 // To a replica that founded its group.
                 let answer = probe.call(kind, group, [&[0; 4], &*body].concat().into());
@@ -58,22 +75,22 @@ pub(super) async fn speaks(stage: &mut Strike) -> Result<Effect, Trouble> {
                     }
                     Ok(Ok(_)) => {
                         let seen = format!("{} answered {what} for group {group}", name_of(*node));
-                        stage.broke(Promise::StrangersRefused, seen);
+                        broke(Promise::StrangersRefused, seen);
                     }
                     Err(_) => {
                         let seen = format!("{} kept him after {what}", name_of(*node));
-                        stage.broke(Promise::StrangersRefused, seen);
+                        broke(Promise::StrangersRefused, seen);
                     }
                 }
             }
         }
     }
-    stage.until_whole().await?;
     Ok(effect)
 }
 
-async fn connect(cluster: &Cluster, node: u8, lane: Lane) -> Result<Probe, Trouble> {
-    let hello = Hello {
+/// His greeting.
+pub(super) fn hello_to(node: u8) -> Hello {
+    Hello {
         from: NodeId(STRANGER),
         to: NodeId(u64::from(node)),
         to_disk: Uuid::nil(),
@@ -82,11 +99,7 @@ async fn connect(cluster: &Cluster, node: u8, lane: Lane) -> Result<Probe, Troub
         address: String::new(),
         run: Uuid::nil(),
         proved: false,
-    };
-    let address = cluster.node(node).site.peer_bind.to_string();
-    let secret = ClusterSecret::new(CLUSTER_SECRET.as_bytes());
-    let refused = |why| Trouble::Harness(io::Error::other(format!("n{node} greets nobody: {why}")));
-    Probe::greet(&address, lane, &hello, &secret).await?.map_err(refused)
+    }
 }
 
 fn said(term: u64) -> [ForgedRequest; 5] {

@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::transport::{Hello, Lane, PeerTls, Probe};
-use raft::{ClusterSecret, NodeId};
+use raft::NodeId;
+use raft::transport::{Lane, PeerTls};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -17,10 +17,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use uuid::Uuid;
 
-use super::{Effect, Strike, Trouble};
-use crate::cluster::{Cluster, name_of, security_folder};
+use super::stranger::hello_to;
+use super::{Attacked, Broke, Effect, Strike, Trouble};
+use crate::cluster::name_of;
 use crate::history::Promise;
 use crate::patience::stretched;
 
@@ -59,13 +59,24 @@ pub(super) async fn tries(stage: &mut Strike) -> Result<Effect, Trouble> {
     let _claim = stage.claim_alone(&nodes).await?;
     let cluster = Arc::clone(&stage.arena.cluster);
     stage.begins(&nodes, &[]);
+    let broke = &mut |promise, seen| stage.broke(promise, seen);
+    let effect = trespass(&*cluster, &nodes, &cluster.product.topic, broke).await?;
+    stage.until_whole().await?;
+    Ok(effect)
+}
+
+/// Makes every attempt on a topic at each of these nodes.
+pub async fn trespass(
+    cluster: &impl Attacked,
+    nodes: &[u8],
+    topic: &str,
+    broke: Broke<'_>,
+) -> Result<Effect, Trouble> {
     let mut effect = Effect::default();
-    let topic = cluster.product.topic.clone();
     let records = format!("/v1/topics/{topic}/partitions/0/records");
-    let nobody = cluster.as_user(None)?;
-    for node in &nodes {
-        let status = nobody.status(Method::GET, *node, &records, &Value::Null).await;
-        judge(stage, &mut effect, &status, &format!("{} let nobody read", name_of(*node)));
+    for node in nodes {
+        let status = cluster.status(None, *node, (Method::GET, &records), &Value::Null).await?;
+        judge(broke, &mut effect, &status, &format!("{} let nobody read", name_of(*node)));
     }
     for Attempt { user, rules, method, what } in &ATTEMPTS {
         let rules: Vec<Value> = rules
@@ -74,75 +85,80 @@ pub(super) async fn tries(stage: &mut Strike) -> Result<Effect, Trouble> {
                 rule(user, (*allows, operation), &format!("{topic}{end}"), *is_prefix)
             })
             .collect();
-        make(&cluster, user, &rules).await?;
-        let caller = cluster.as_user(Some((user, PASSWORD)))?;
-        for node in &nodes {
+        make(cluster, user, &rules).await?;
+        for node in nodes {
             let body = json!({ "records": [{ "value": "of a trespasser" }] });
-            let status = caller.status(method.clone(), *node, &records, &body).await;
-            judge(stage, &mut effect, &status, &format!("on {} {user} {what}", name_of(*node)));
+            let status = cluster
+                .status(Some((user, PASSWORD)), *node, (method.clone(), &records), &body)
+                .await?;
+            judge(broke, &mut effect, &status, &format!("on {} {user} {what}", name_of(*node)));
         }
     }
-    uses_up_his_quota(stage, &nodes, &records).await?;
-    for node in &nodes {
+    uses_up_his_quota(cluster, nodes, (topic, &records), broke).await?;
+    for node in nodes {
         // Whoever follows it, the certificate is of one node.
         let other = nodes.iter().find(|other| *other != node).copied().unwrap_or(*node);
         effect.add("attempts", 1);
-        if greets_as_another(&cluster, *node, other).await? {
+        if greets_as_another(cluster, *node, other).await? {
             let seen = format!("{} took n{other} for somebody else", name_of(*node));
-            stage.broke(Promise::RightsKept, seen);
+            broke(Promise::RightsKept, seen);
         } else {
             effect.add("refused", 1);
         }
     }
-    for node in &nodes {
+    for node in nodes {
         effect.add("attempts", 1);
-        match follows_without_right(&cluster, *node, &records).await {
+        match follows_without_right(cluster, *node, (topic, &records)).await {
             Ok(true) => effect.add("refused", 1),
             Ok(false) => {
                 let seen = format!(
                     "{} went on with the stream of a reader who lost his right",
                     name_of(*node)
                 );
-                stage.broke(Promise::RightsKept, seen);
+                broke(Promise::RightsKept, seen);
             }
             Err(why) => return Err(Trouble::Harness(io::Error::other(why))),
         }
     }
-    stage.until_whole().await?;
     Ok(effect)
 }
 
 /// Whether an attempt came to nothing. A node that does not answer has let nobody do anything.
-fn judge(stage: &mut Strike, effect: &mut Effect, status: &Result<StatusCode, String>, what: &str) {
+fn judge(broke: Broke<'_>, effect: &mut Effect, status: &Result<StatusCode, String>, what: &str) {
     effect.add("attempts", 1);
     match status {
-        Ok(status) if status.is_success() => stage.broke(Promise::RightsKept, what),
+        Ok(status) if status.is_success() => broke(Promise::RightsKept, what.to_owned()),
         Ok(_) | Err(_) => effect.add("refused", 1),
     }
 }
 
 /// Two users whose software calls itself the same have a quota each. One uses up his, and the other one is not to wait for it.
-async fn uses_up_his_quota(stage: &mut Strike, nodes: &[u8], records: &str) -> Result<(), Trouble> {
+async fn uses_up_his_quota(
+    cluster: &impl Attacked,
+    nodes: &[u8],
+    (topic, records): (&str, &str),
+    broke: Broke<'_>,
+) -> Result<(), Trouble> {
     /// What each may write in a second, and how much one of them sends.
     const LIMIT: usize = 1024;
     const SENT: usize = 300 * LIMIT;
-    let cluster = Arc::clone(&stage.arena.cluster);
-    let mut callers = Vec::new();
-    for user in ["greedy", "modest"] {
-        make(&cluster, user, &[rule(user, (true, "write"), &cluster.product.topic, false)]).await?;
+    let users = [("greedy", SENT), ("modest", 1)];
+    for (user, _) in users {
+        make(cluster, user, &[rule(user, (true, "write"), topic, false)]).await?;
         let quota = json!({ "user": user, "client_id": "*", "produce_bytes_per_second": LIMIT });
-        let set = cluster.admin.order(Method::PUT, "/v1/quotas", &quota).await;
+        let set = cluster.order(Method::PUT, "/v1/quotas", &quota).await;
         set.map_err(|why| Trouble::Lasting(format!("no quota for {user}: {why}")))?;
-        callers.push(cluster.as_user(Some((user, PASSWORD)))?);
     }
     for node in nodes {
         // It counts, and is no record: the topic stays as it is.
-        for (caller, bytes) in callers.iter().zip([SENT, 1]) {
+        for (user, bytes) in users {
             let body = json!({ "records": "x".repeat(bytes) });
-            let status = caller.status(Method::POST, *node, records, &body).await;
+            let status = cluster
+                .status(Some((user, PASSWORD)), *node, (Method::POST, records), &body)
+                .await?;
             if bytes == 1 && status == Ok(StatusCode::TOO_MANY_REQUESTS) {
                 let seen = format!("{} had a user wait for what another one sent", name_of(*node));
-                stage.broke(Promise::QuotasApart, seen);
+                broke(Promise::QuotasApart, seen);
             }
         }
     }
@@ -157,45 +173,32 @@ fn rule(user: &str, (allows, operation): (bool, &str), name: &str, is_prefix: bo
     })
 }
 
-async fn make(cluster: &Cluster, user: &str, rules: &[Value]) -> Result<(), Trouble> {
+async fn make(cluster: &impl Attacked, user: &str, rules: &[Value]) -> Result<(), Trouble> {
     let failed = |why: String| Trouble::Lasting(format!("user {user} cannot be made: {why}"));
     let path = format!("/v1/users/{user}");
-    let admin = &cluster.admin;
-    admin.order(Method::PUT, &path, &json!({ "password": PASSWORD })).await.map_err(failed)?;
-    admin.order(Method::POST, "/v1/acls", &json!({ "add": rules })).await.map_err(failed)
+    cluster.order(Method::PUT, &path, &json!({ "password": PASSWORD })).await.map_err(failed)?;
+    cluster.order(Method::POST, "/v1/acls", &json!({ "add": rules })).await.map_err(failed)
 }
 
 /// Begins to read with a right, which is taken away then; whether the stream ends.
-async fn follows_without_right(cluster: &Cluster, node: u8, records: &str) -> Result<bool, String> {
-    let topic = &cluster.product.topic;
+async fn follows_without_right(
+    cluster: &impl Attacked,
+    node: u8,
+    (topic, records): (&str, &str),
+) -> Result<bool, String> {
     let rule = rule("follower", (true, "read"), topic, false);
     make(cluster, "follower", std::slice::from_ref(&rule)).await.map_err(|why| why.to_string())?;
-    let reader = cluster.as_user(Some(("follower", PASSWORD))).map_err(|why| why.to_string())?;
-    let mut stream = reader.follow(node, records).await?;
-    cluster.admin.order(Method::POST, "/v1/acls", &json!({ "remove": [rule] })).await?;
+    let mut stream = cluster.follow(("follower", PASSWORD), node, records).await?;
+    cluster.order(Method::POST, "/v1/acls", &json!({ "remove": [rule] })).await?;
     let ended = async { while let Ok(Some(_)) = stream.chunk().await {} };
     Ok(timeout(stretched(END_PATIENCE), ended).await.is_ok())
 }
 
 /// Whether a node lets somebody speak for a node whose certificate he does not have.
-async fn greets_as_another(cluster: &Cluster, node: u8, of: u8) -> Result<bool, Trouble> {
-    /// No node of a run has this id.
-    const CLAIMED: NodeId = NodeId(99);
+async fn greets_as_another(cluster: &impl Attacked, node: u8, of: u8) -> Result<bool, Trouble> {
     let to = NodeId(u64::from(node));
     let tls: Arc<dyn PeerTls> = Arc::new(Forged::read(cluster, of, to)?);
-    let hello = Hello {
-        from: CLAIMED,
-        to,
-        to_disk: Uuid::nil(),
-        cluster: Uuid::nil(),
-        disk: Uuid::from_u128(99),
-        address: String::new(),
-        run: Uuid::nil(),
-        proved: false,
-    };
-    let address = cluster.node(node).site.peer_bind.to_string();
-    let secret = ClusterSecret::new(&[]);
-    let greeted = Probe::greet_by(Some(&tls), &address, Lane::Control, &hello, &secret).await;
+    let greeted = cluster.greet(node, Lane::Control, &hello_to(node), Some(&tls)).await;
     Ok(matches!(greeted, Ok(Ok(_))))
 }
 
@@ -207,8 +210,8 @@ struct Forged {
 }
 
 impl Forged {
-    fn read(cluster: &Cluster, of: u8, to: NodeId) -> io::Result<Self> {
-        let folder = security_folder(&cluster.node(of).site).join(format!("node-{of}"));
+    fn read(cluster: &impl Attacked, of: u8, to: NodeId) -> io::Result<Self> {
+        let folder = cluster.certificates_of(of);
         let read = |name: &str| fs::read(folder.join(name));
         let (authority, certificate, key) = (read("ca.crt")?, read("node.crt")?, read("node.key")?);
         let mut roots = RootCertStore::empty();
