@@ -25,7 +25,8 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
     tokio::task::spawn_blocking(work)
 }
 
-/// Runs work on threads of a lower priority, which are started when they are first needed. The work ends with its handle.
+/// Runs work on threads of a lower priority, which are started when they are first needed. The work ends with its handle. A runtime
+/// of one thread does it itself, as with [`blocking`].
 pub fn in_background<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
@@ -40,6 +41,9 @@ pub fn in_background<T: Send + 'static>(
         builder.worker_threads(available_parallelism().map_or(1, usize::from).div_ceil(2));
         builder.thread_name("background").on_thread_start(lower_priority).enable_all().build().ok()
     });
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return AbortOnDropHandle::new(Handle::current().spawn(work));
+    }
     // Without descriptors for another runtime the work is done all the same.
     let threads = THREADS.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
     AbortOnDropHandle::new(threads.spawn(work))
@@ -153,7 +157,7 @@ mod tests {
         assert_eq!(tasks.running(), ["stubborn"]);
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn work_in_the_background_has_a_lower_priority_and_other_work_keeps_its_own() {
         let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();

@@ -217,7 +217,7 @@ async fn secured(
     state: &HttpState,
 ) -> io::Result<(Wire, Secured<Watched>)> {
     let is_tls = match &state.tls {
-        Some(_) => begins_with_tls(&stream).await?,
+        Some(_) => begins_with_tls(&mut stream).await?,
         None => false,
     };
     match &state.tls {

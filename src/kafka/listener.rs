@@ -167,9 +167,9 @@ async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), 
 }
 
 /// The connection with TLS, if the node has it and the client begins so.
-async fn secured(stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
+async fn secured(mut stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
     let Some(tls) = &state.options.tls else { return Ok(Secured::Plain(stream)) };
-    if begins_with_tls(&stream).await? {
+    if begins_with_tls(&mut stream).await? {
         return tls.accept(tls.kafka(), stream).await;
     }
     if tls.takes_plain() {

@@ -33,6 +33,9 @@ pub(crate) struct Arguments {
     /// Simulated minutes of each seed
     #[arg(long, value_name = "N", default_value_t = 5)]
     minutes: u32,
+    /// What keeps the logs [default: sled for one seed in four]
+    #[arg(long, value_parser = ["segment", "sled"])]
+    engine: Option<String>,
     /// Plant each of these bugs, with commas, and fail unless it is found; `sabotage --list` names them
     #[arg(long, value_name = "NAME")]
     plant: Option<String>,
@@ -52,7 +55,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 
 impl Arguments {
     fn for_cargo(&self) -> Vec<String> {
-        let Self { scope, seed, runs, hours, minutes, plant, format } = self;
+        let Self { scope, seed, runs, hours, minutes, engine, plant, format } = self;
         let package = match scope {
             Scope::Servers => "jepsen",
             Scope::Raft => "raft",
@@ -63,6 +66,7 @@ impl Arguments {
             plant.as_ref().map(|_| "--features=sabotage".to_owned()),
             Some("--".to_owned()),
             seed.map(|seed| format!("--seed={seed}")),
+            engine.as_ref().map(|name| format!("--engine={name}")),
             runs.map(|runs| format!("--runs={runs}")),
             Some(format!("--minutes={}", hours.map_or(*minutes, |it| it.saturating_mul(60)))),
             plant.as_ref().map(|bugs| format!("--plant={bugs}")),

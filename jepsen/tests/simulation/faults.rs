@@ -17,6 +17,7 @@ simulation::faults! {
     FailedRead  = 2 "failed-read"   "a disk fails to read";
     FullDisk    = 3 "full-disk"     "a disk is full for a while";
     ClockJump   = 2 "clock-jump"    "the time of day jumps by minutes, forth or back, on all machines";
+    ClockSkew   = 3 "clock-skew"    "the time of day of one node is wrong, by minutes or weeks";
     Move        = 8 "move"          "the replicas of a partition are to be on other nodes, one to five";
 }
 

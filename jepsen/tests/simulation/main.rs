@@ -6,6 +6,8 @@
 //!   cluster ── nodes that run or do not, faults and repairs; what has to hold once everything is mended
 //!     ├── member ── a node: the server on a machine
 //!     ├── operation ── lost disks, brokers that come and go, upgrades
+//!     ├── drill ─── promises that histories do not show
+//!     ├── outside ─ how clients and attackers reach the nodes
 //!     ├── membership ── what holds of the members of groups at any time
 //!     ├── round ─── a topic, clients, faults, and the history that is judged
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
@@ -28,6 +30,7 @@ mod copies;
 mod faults;
 mod member;
 mod membership;
+mod outside;
 mod round;
 
 use cluster::Cluster;
@@ -37,7 +40,7 @@ use raft::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use round::Round;
-use simulation::{Run, Schedule, Simulation, Summary};
+use simulation::{Run, Simulation, Summary};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -57,8 +60,7 @@ async fn simulate(run: Run) -> Summary {
     jepsen::patience::simulate_time();
     let mut chance = StdRng::seed_from_u64(seed);
     let nodes: Vec<NodeId> = (1..=[3, 3, 4, 5][chance.random_range(0..4)]).map(NodeId).collect();
-    let schedule = Schedule::new(&run, &nodes);
-    let mut cluster = Cluster::new(chance.random(), nodes, Arc::clone(&trace), schedule);
+    let mut cluster = Cluster::new(chance.random(), nodes, &run);
     cluster.start_all().await;
     cluster.settle().await;
     let mut totals = round::Totals::default();

@@ -2,6 +2,7 @@
 
 use futures::FutureExt;
 use ottla::config::{Config, Founder, KafkaListener};
+use ottla::security::folder::ClusterFolder;
 use ottla::server::{Endpoints, Failure, Server};
 use raft::NodeId;
 use raft::transport::Endpoint;
@@ -10,6 +11,7 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use storage::EngineKind;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
@@ -21,8 +23,10 @@ const KAFKA_PORT: u16 = 9092;
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
 /// How long a process that is dead may take to end behind the scenes.
 const AFTERLIFE: Duration = Duration::from_mins(1);
-/// The file with the cluster's secret in a data directory, and what is in it.
-const SECRET: (&str, &str) = ("cluster.secret", "the secret of the simulation");
+/// How long a node that its cluster does not take may need to see that.
+const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
+/// The secret of an open cluster.
+pub const SECRET: &str = "the secret of the simulation";
 
 /// A process that runs.
 pub struct Process {
@@ -45,6 +49,8 @@ pub struct Topology {
     pub nodes: Vec<NodeId>,
     /// Where they listen to each other.
     pub peer_port: u16,
+    /// Who issues their certificates, if the cluster is closed.
+    pub security: Option<ClusterFolder>,
 }
 
 /// Where a node is reached by HTTP.
@@ -59,7 +65,7 @@ pub fn kafka_of(node: NodeId) -> SocketAddr {
 
 /// The settings of a node.
 fn config(member: &Member, topology: &Topology) -> Config {
-    let (machine, Topology { founders, nodes, peer_port }) = (&member.machine, topology);
+    let (machine, Topology { founders, nodes, peer_port, security }) = (&member.machine, topology);
     let peer_of = |node: NodeId| address_of(node, *peer_port).to_string();
     let founder = |node: &NodeId| Founder { id: node.0, peer: peer_of(*node) };
     let (initial, join) = if founders.contains(&machine.id) {
@@ -70,6 +76,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
             nodes.iter().copied().filter(|node| *node != machine.id).map(peer_of).collect(),
         )
     };
+    let hosts = [http_of(machine.id).ip().to_string()];
     Config {
         node_id: machine.id.0,
         data: machine.dir(),
@@ -81,7 +88,9 @@ fn config(member: &Member, topology: &Topology) -> Config {
         feature_level: member.level,
         // Most faults are over before, and some are not.
         repair_after: Duration::from_secs(10),
-        insecure: true,
+        // Each process has a new certificate.
+        secure: security.as_ref().map(|it| it.issue_node(machine.id, &hosts).unwrap()),
+        insecure: security.is_none(),
         segment_bytes: SIZES.segment_bytes,
         tail_cache_bytes: SIZES.tail_cache_bytes,
         // What is sealed is compacted, and what is too old goes, while a round lasts.
@@ -94,8 +103,8 @@ fn config(member: &Member, topology: &Topology) -> Config {
 }
 
 impl Member {
-    pub fn new(id: NodeId, seed: u64, level: u32) -> Self {
-        Self { machine: Machine::new(id, seed), process: None, level }
+    pub fn new(id: NodeId, engine: EngineKind, seed: u64, level: u32) -> Self {
+        Self { machine: Machine::new(id, engine, seed), process: None, level }
     }
 
     /// Starts a process.
@@ -111,8 +120,7 @@ impl Member {
         config.check().unwrap();
         let life = self.machine.begin(SIZES, tasks)?;
         // As the node left it there at its first start.
-        let (name, secret) = SECRET;
-        fs::write(self.machine.dir().join(name), secret)?;
+        fs::write(self.machine.dir().join("cluster.secret"), SECRET)?;
         wires.join(id, &life.death);
         let endpoint = |port| Endpoint::Simulated(wires.listen(id, port));
         let endpoints = Endpoints {
@@ -133,6 +141,22 @@ impl Member {
         };
         self.process = Some(Process { server, life });
         Ok(())
+    }
+
+    /// Starts a process for a while, and returns whether it ended by itself.
+    pub async fn is_refused(
+        &mut self,
+        topology: &Topology,
+        wires: &Wires,
+        tasks: &TaskTracker,
+    ) -> bool {
+        if self.start(topology, wires, tasks).await.is_err() {
+            return true;
+        }
+        let ended =
+            timeout(REFUSAL_PATIENCE, self.process.as_ref().unwrap().server.failure()).await;
+        self.end(End::PowerCut, false, wires, tasks);
+        ended.is_ok()
     }
 
     /// Why the process cannot go on, if that is so: then it would end by itself.

@@ -11,7 +11,6 @@ use jepsen::index::Index;
 use jepsen::recorder::Recorder;
 use jepsen::run::FinalReader;
 use jepsen::workload::{Load, Rules, Workload};
-use ottla::broker::NewTopic;
 use protocol::TopicName;
 use raft::NodeId;
 use rand::Rng;
@@ -128,16 +127,8 @@ impl Round {
         let topic = TopicName::new(&format!("round-{}", self.number)).unwrap();
         cluster.trace.note(format_args!("{topic}: {} for {time:?}", rules.workload));
         let is_compacted = rules.workload.record_keys().is_some();
-        let config = is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned()));
-        let new = NewTopic {
-            name: topic.clone(),
-            partitions: Some(self.partitions),
-            replication_factor: None,
-            config: config.into_iter().collect(),
-            validate_only: false,
-        };
-        cluster.create_topic(new).await;
-        cluster.settle().await;
+        let setting = is_compacted.then_some(("cleanup.policy", "compact"));
+        cluster.create_topic(&topic, self.partitions, setting).await;
 
         let nodes = cluster.plan(self.operation, *time / 4);
         let header = self.header(&topic, &nodes);
@@ -169,6 +160,7 @@ impl Round {
         cluster.refuse_the_removed().await;
         self.fail_over(&topic, cluster, &http).await;
         cluster.delete_topic(&topic).await;
+        cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
     }
 
     /// Clients by HTTP, and those that speak Kafka's protocol where they can.

@@ -2,17 +2,19 @@
 //!
 //! The keys of std's `HashMap`, tokio's `select!` and the crate `rand` all begin with `getrandom` of the C library.
 //! A program that links this crate has its own `getrandom`: after [`seed`] every thread gets the same sequence from
-//! it in every run. Until then it gives what the operating system gives.
+//! it in every run. Until then it gives what the operating system gives. The keys of TLS come from the same call by its
+//! number, so the program has its own `syscall` too.
 //!
 //! In the same way it has its own `clock_gettime`, by which std's `Instant` and `SystemTime` go: a thread that called
 //! [`set_time`] sees that time and no other. All other threads see the machine's.
 
 use libc::{clockid_t, timespec};
 use std::cell::Cell;
-use std::ffi::{c_int, c_uint, c_void};
+use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::fs::File;
 use std::io::Read;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicPtr, Ordering};
 use std::time::Duration;
 
 static SEED: OnceLock<u64> = OnceLock::new();
@@ -96,6 +98,47 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, _flags: c_ui
         None => File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes)).is_ok(),
     };
     if filled { isize::try_from(len).unwrap_or(-1) } else { -1 }
+}
+
+/// `syscall(2)`: `getrandom` is answered here, and any other call goes to the C library.
+///
+/// # Safety
+/// The arguments have to be what the system call of that number takes. On Linux for x86-64 and ARM64 those of a variadic function
+/// are where these are looked for.
+///
+/// # Panics
+/// If the C library is linked statically.
+#[expect(unsafe_code, reason = "it is called by this name, with bare pointers")]
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn syscall(
+    number: c_long,
+    first: *mut c_void,
+    second: usize,
+    third: usize,
+    fourth: usize,
+    fifth: usize,
+    sixth: usize,
+) -> isize {
+    type Syscall = unsafe extern "C" fn(c_long, ...) -> isize;
+    // No lock: whoever waits for one comes here.
+    static NEXT: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+    if number == libc::SYS_getrandom {
+        // SAFETY: that call takes a buffer and its length.
+        return unsafe { getrandom(first, second, 0) };
+    }
+    let mut next = NEXT.load(Ordering::Relaxed);
+    if next.is_null() {
+        // SAFETY: the name ends with a zero.
+        next = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
+        assert!(!next.is_null(), "a simulation needs a C library that is linked dynamically");
+        NEXT.store(next, Ordering::Relaxed);
+    }
+    // SAFETY: it is the function of that name and type, and gets what the caller gave.
+    unsafe {
+        std::mem::transmute::<*mut c_void, Syscall>(next)(
+            number, first, second, third, fourth, fifth, sixth,
+        )
+    }
 }
 
 /// The next bytes of this thread's sequence: `SplitMix64` (Steele, Lea and Flood, 2014).

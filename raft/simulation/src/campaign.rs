@@ -2,12 +2,13 @@
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options, Task};
+use crate::process::{in_a_process, seed_after_seed};
 use crate::report::{Case, Report, Verdict};
-use crate::runner::{Simulation, dir_of};
+use crate::runner::Simulation;
 use crate::shrink::shrink;
 use rand::Rng;
 use serde_json::json;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Instant;
 use storage::sabotage::{Bug, VARIABLE};
 
@@ -30,6 +31,7 @@ impl Simulation {
             // Short enough to be typed.
             seed: options.seed.unwrap_or_else(|| rand::rng().random_range(0..1_000_000_000)),
             minutes: options.minutes.unwrap_or(self.minutes),
+            engine: options.engine.clone(),
             only_faults: options.faults.clone(),
             planted: std::env::var(VARIABLE).ok(),
         };
@@ -41,12 +43,13 @@ impl Simulation {
             }
             _ if !options.is_wanted() => true,
             (Task::Hunt(bugs), _, runs) => {
-                let hunted = |bug: &&Bug| hunt(**bug, &case, runs.unwrap_or(HUNTED_SEEDS), format);
+                let hunted =
+                    |bug: &&Bug| hunt(**bug, &case, runs.unwrap_or(HUNTED_SEEDS), &options);
                 bugs.iter().filter(hunted).count() == bugs.len()
             }
             (_, Some(_), None) => return self.run(case, &options),
             (_, None, None) if options.minutes.is_none() => self.twice(&case, format),
-            (_, _, runs) => match self.batch(&case, runs.unwrap_or(1), format) {
+            (_, _, runs) => match self.batch(&case, runs.unwrap_or(1), &options) {
                 Some(failed) => {
                     shrunk(failed).print(self.package, format);
                     false
@@ -70,10 +73,10 @@ impl Simulation {
     }
 
     /// Runs seeds until one fails, and returns that run. If none does, it prints how often each fault met each state.
-    fn batch(&self, first: &Case, runs: u64, format: Format) -> Option<Report> {
+    fn batch(&self, first: &Case, runs: u64, options: &Options) -> Option<Report> {
+        let format = options.format;
         let (mut met, mut seconds, began) = (Coverage::default(), 0, Instant::now());
-        for seed in (0..runs).map(|run| first.seed.wrapping_add(run)) {
-            let report = in_a_process(Case { seed, ..first.clone() });
+        for report in seed_after_seed(first.clone(), runs, options.jobs) {
             report.print(self.package, format);
             let Verdict::Passed { faults, .. } = &report.verdict else { return Some(report) };
             met.add(faults);
@@ -106,13 +109,13 @@ fn shrunk(failed: Report) -> Report {
 }
 
 /// Plants a bug in seed after seed, and prints after how much simulated time it is found; returns whether it is.
-fn hunt(bug: Bug, first: &Case, runs: u64, format: Format) -> bool {
+fn hunt(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
     let (name, mut catches, mut seconds) = (bug.name(), Vec::new(), 0);
-    for seed in (0..runs).map(|run| first.seed.wrapping_add(run)) {
-        let report = in_a_process(Case { seed, planted: Some(name.to_owned()), ..first.clone() });
+    let first = Case { planted: Some(name.to_owned()), ..first.clone() };
+    for report in seed_after_seed(first, runs, options.jobs) {
         seconds += report.seconds;
         if let Verdict::Failed { why, .. } = report.verdict {
-            catches.push((std::mem::take(&mut seconds), seed, why));
+            catches.push((std::mem::take(&mut seconds), report.case.seed, why));
         }
         if catches.len() == CATCHES {
             break;
@@ -120,7 +123,7 @@ fn hunt(bug: Bug, first: &Case, runs: u64, format: Format) -> bool {
     }
     catches.sort();
     let (count, median) = (catches.len(), catches.get(catches.len() / 2));
-    match (format, median) {
+    match (options.format, median) {
         (Format::Json, None) => {
             println!("{}", json!({ "bug": name, "catches": 0, "seconds": seconds }));
         }
@@ -137,21 +140,4 @@ fn hunt(bug: Bug, first: &Case, runs: u64, format: Format) -> bool {
         }
     }
     median.is_some()
-}
-
-/// Runs a case in a process of its own, so that nothing is left of the one before it.
-fn in_a_process(case: Case) -> Report {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(case.arguments()).arg("--format=json");
-    command.envs(case.planted.iter().map(|bug| (VARIABLE, bug)));
-    let running = command.stdout(Stdio::piped()).spawn().unwrap();
-    let dir = dir_of(running.id());
-    let output = running.wait_with_output().unwrap();
-    // It removes its files itself, unless it was killed.
-    drop(std::fs::remove_dir_all(dir));
-    let text = String::from_utf8_lossy(&output.stdout);
-    text.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| {
-        let (why, check) = ("it ended without a result".to_owned(), output.status.to_string());
-        Report { case, seconds: 0, verdict: Verdict::Failed { why, check, timeline: Vec::new() } }
-    })
 }

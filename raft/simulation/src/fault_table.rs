@@ -17,6 +17,12 @@ macro_rules! faults {
                 match self { $(Self::$fault => $name,)* }
             }
 
+            /// What happens in its place with an engine: `sled` is not on the faulty disk, whose calls it would never see fail.
+            pub fn with(self, engine: storage::EngineKind) -> Self {
+                let fails_a_call = matches!(self, Self::FailedSync | Self::FailedWrite | Self::FailedRead);
+                if fails_a_call && engine == storage::EngineKind::Sled { Self::SlowDisk } else { self }
+            }
+
             /// The next one.
             pub fn draw(chance: &mut rand::rngs::StdRng) -> Self {
                 $crate::draw_weighted(&[$((Self::$fault, $weight),)*], chance)

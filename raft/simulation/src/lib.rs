@@ -30,6 +30,7 @@ mod coverage;
 mod fault_table;
 mod machine;
 mod options;
+mod process;
 mod report;
 mod runner;
 mod schedule;

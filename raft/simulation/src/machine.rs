@@ -1,12 +1,13 @@
 //! A machine: its disk, which outlives the processes that run on it, and the store of the process that runs now.
 //!
 //! Segments are on the faulty disk, which is in memory. The small state is in sled, on a real file system: its picture is
-//! taken after every durable flush, and is what the next process finds.
+//! taken after every durable flush, and is what the next process finds. The engine `sled` is on that file system too: the next
+//! process finds what it has written, which it does when it is flushed.
 //!
 //! A process that dies cannot be taken out of the only thread. It is cut off from its disk and the network and shut down
 //! behind the scenes, and nobody is told what it answers.
 
-use raft::NodeId;
+use raft::{GroupId, NodeId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::fs;
@@ -59,6 +60,8 @@ pub struct Life {
 pub struct Machine {
     /// The node that runs on it.
     pub id: NodeId,
+    /// What keeps its logs.
+    pub engine: EngineKind,
     /// The disk with its segments, as the process that runs now has it.
     pub disk: FaultyDisk,
     /// The longest commit cycle, in milliseconds.
@@ -69,14 +72,19 @@ pub struct Machine {
 
 impl Machine {
     /// One with an empty disk.
-    pub fn new(id: NodeId, seed: u64) -> Self {
+    pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
         let cycle_ms_max = Arc::new(AtomicU64::new(CYCLE_MS_MAX));
-        Self { id, disk: FaultyDisk::new(seed), cycle_ms_max, seed, lives: 0 }
+        Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, lives: 0 }
     }
 
     /// The data directory: relative, so that it is called the same in every run.
     pub fn dir(&self) -> PathBuf {
         PathBuf::from(format!("node-{}", self.id))
+    }
+
+    /// Where the segments of a log are on its disk.
+    pub fn segments_of(&self, group: GroupId) -> PathBuf {
+        self.dir().join("segments").join(group.to_string())
     }
 
     fn picture(&self) -> PathBuf {
@@ -90,7 +98,7 @@ impl Machine {
         let told = Arc::clone(&work);
         let options = StoreOptions {
             dir: self.dir(),
-            engine: EngineKind::Segment,
+            engine: self.engine,
             disk: Arc::new(self.disk.clone()),
             segment_bytes: sizes.segment_bytes,
             tail_cache_bytes: sizes.tail_cache_bytes,
@@ -100,7 +108,8 @@ impl Machine {
             Store::open_stepped(options, SpaceOptions::default(), clock, move || told.notify_one());
         let (store, cycles) = opened?;
         let (death, ended) = (CancellationToken::new(), CancellationToken::new());
-        let (state, picture, dead) = (self.dir().join("state"), self.picture(), death.clone());
+        let (state, picture, dead) =
+            (self.dir().join("state"), self.picture().join("state"), death.clone());
         copy(&state, &picture);
         store.state().after_flush(move || {
             if !dead.is_cancelled() {
@@ -133,10 +142,26 @@ impl Machine {
             End::PowerCut => self.disk.power_cut(),
         };
         let dir = self.dir();
+        if self.engine == EngineKind::Sled {
+            copy(&dir.join("entries"), &self.picture().join("entries"));
+        }
         // Its files stay open until it is gone; what the next process finds is the picture.
         fs::remove_dir_all(&dir).unwrap();
-        fs::create_dir(&dir).unwrap();
-        fs::rename(self.picture(), dir.join("state")).unwrap();
+        fs::rename(self.picture(), dir).unwrap();
+    }
+
+    /// Mostly has the disk stop in the middle of what it does next, and waits for that: the moment for a process to die.
+    pub async fn stop_midway(&self, chance: &mut StdRng) {
+        if chance.random_range(0..3) == 0 {
+            return;
+        }
+        self.disk.stop_after(chance.random_range(0..40));
+        for _ in 0..100 {
+            if !self.disk.is_on() {
+                break;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 }
 

@@ -35,6 +35,10 @@ pub struct Options {
     pub runs: Option<u64>,
     /// How long each run is to last, in simulated minutes.
     pub minutes: Option<u64>,
+    /// The name of the engine, unless each seed decides.
+    pub engine: Option<String>,
+    /// How many seeds run at the same time.
+    pub jobs: Option<u64>,
     /// The names of the faults that happen, if not all do.
     pub faults: Option<Vec<String>>,
     /// How the results are printed.
@@ -55,6 +59,8 @@ Simulates clusters under faults. Without arguments: one seed twice.
   --seed N          run this seed
   --runs N          run so many seeds, from --seed on, until one fails; that one is shrunk
   --minutes N       simulated minutes of each run (default 5)
+  --engine NAME     segment or sled (default: sled for one seed in four)
+  --jobs N          seeds at the same time (default: one for each core)
   --faults LIST     only these faults happen, as a shrunk run names them: 1.4,2.7
   --plant BUGS      find each of these planted bugs, in a build with the feature `sabotage`
   --format FORMAT   text or json
@@ -81,6 +87,13 @@ impl Options {
                 "--seed" => options.seed = Some(number("--seed", &value()?)?),
                 "--runs" => options.runs = Some(number("--runs", &value()?)?),
                 "--minutes" => options.minutes = Some(number("--minutes", &value()?)?),
+                "--jobs" => options.jobs = Some(number("--jobs", &value()?)?),
+                "--engine" => match value()?.as_str() {
+                    name @ ("segment" | "sled") => options.engine = Some(name.to_owned()),
+                    other => {
+                        return Err(format!("--engine: {other:?} is neither segment nor sled"));
+                    }
+                },
                 "--faults" => {
                     options.faults =
                         Some(value()?.split_terminator(',').map(str::to_owned).collect());

@@ -5,6 +5,7 @@ use crate::options::Format;
 use crate::timeline::{self, Moment};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use storage::EngineKind;
 
 /// The most faults and repairs that are drawn: the last ones.
 const DRAWN_MAX: usize = 60;
@@ -13,6 +14,8 @@ const DRAWN_MAX: usize = 60;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
+    /// The name of the engine, unless the seed decides.
+    pub(crate) engine: Option<String>,
     /// Simulated minutes that it lasts at least.
     pub(crate) minutes: u64,
     /// The names of the faults that happen, if not all do.
@@ -52,11 +55,18 @@ pub(crate) enum Verdict {
 }
 
 impl Case {
+    /// Its engine. One seed in four has `sled`, unless it is said.
+    pub(crate) fn engine(&self) -> EngineKind {
+        let is_sled = self.engine.as_ref().map_or(self.seed % 4 == 3, |name| name == "sled");
+        if is_sled { EngineKind::Sled } else { EngineKind::Segment }
+    }
+
     /// The arguments that run it, but for its planted bug.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let faults = self.only_faults.as_ref().map(|only| format!("--faults={}", only.join(",")));
         let always = [format!("--seed={}", self.seed), format!("--minutes={}", self.minutes)];
-        always.into_iter().chain(faults).collect()
+        let engine = self.engine.as_ref().map(|name| format!("--engine={name}"));
+        always.into_iter().chain(engine).chain(faults).collect()
     }
 
     /// The command that runs it.
@@ -83,8 +93,9 @@ impl Report {
             (Format::Text, Verdict::Passed { nodes, hash, events, figures, .. }) => {
                 let figures = figures.iter().map(|(name, count)| format!("{name} {count}"));
                 let figures = figures.collect::<Vec<_>>().join(", ");
+                let engine = case.engine();
                 println!(
-                    "seed {seed}: {seconds} simulated seconds of {nodes} nodes, history {hash} of {events} events; {figures}"
+                    "seed {seed}: {seconds} simulated seconds of {nodes} nodes on {engine}, history {hash} of {events} events; {figures}"
                 );
             }
             (Format::Text, Verdict::Failed { why, check, timeline }) => {

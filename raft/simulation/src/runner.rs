@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Builder;
 use std::time::Duration;
+use storage::EngineKind;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -38,6 +39,8 @@ pub struct Simulation {
 pub struct Run {
     /// All that chance decides follows from it.
     pub seed: u64,
+    /// What keeps the logs.
+    pub engine: EngineKind,
     /// How long it is to last at least.
     pub time: Duration,
     /// The names of the faults that happen, if not all do.
@@ -78,6 +81,7 @@ impl Simulation {
         std::fs::create_dir_all(&dir).unwrap();
         std::env::set_current_dir(&dir).unwrap();
         let Case { seed, minutes, only_faults: faults, .. } = case.clone();
+        let engine = case.engine();
         let running = RUNNING.get_or_init(|| Running {
             package: self.package,
             case,
@@ -111,7 +115,8 @@ impl Simulation {
                 let trace = Arc::new(Trace::new(is_traced));
                 drop(running.trace.set(Arc::clone(&trace)));
                 let time = Duration::from_mins(minutes);
-                let summary = simulate(Run { seed, time, faults, trace: Arc::clone(&trace) }).await;
+                let summary =
+                    simulate(Run { seed, engine, time, faults, trace: Arc::clone(&trace) }).await;
                 // Nothing that is left needs an end in order.
                 running.end(passed(summary, &trace));
             });

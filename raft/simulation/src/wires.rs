@@ -19,7 +19,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream, duplex, split,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -232,9 +234,10 @@ impl Relay {
         source: &mut (impl AsyncRead + Unpin),
         target: &mut (impl AsyncWrite + Unpin),
     ) -> NodeId {
-        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         loop {
-            let Ok(count @ 1..) = source.read(&mut chunk).await else { return from };
+            chunk.clear();
+            let Ok(count @ 1..) = source.read_buf(&mut chunk).await else { return from };
             let bytes = &chunk[..count];
             self.wires.travel(from, to).await;
             let sum = crc32c::crc32c(bytes);
@@ -276,7 +279,7 @@ impl Network for Place {
             let connecting = self.wires.connect(self.node, &self.process, (to, port));
             let connected = self.process.run_until_cancelled(connecting).await;
             let stream = connected.unwrap_or_else(|| Err(io::ErrorKind::NetworkDown.into()))?;
-            let stream: Box<dyn Stream> = Box::new(stream);
+            let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));
             Ok(stream)
         }
         .boxed()
@@ -290,7 +293,7 @@ impl Network for Place {
                     // Whoever has died meanwhile is not there to greet.
                     Some((.., dialler)) if dialler.is_cancelled() => {}
                     Some((stream, from, _)) => {
-                        let stream: Box<dyn Stream> = Box::new(stream);
+                        let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));
                         return Ok((stream, from));
                     }
                     None => std::future::pending().await,

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 /// TCP asks a silent peer's kernel for a sign of life after this time …
@@ -17,10 +17,10 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
 /// … and then at this interval.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// One end of a connection in a simulated network.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+/// One end of a connection in a simulated network. Its buffer stands for `MSG_PEEK`.
+pub trait Stream: AsyncBufRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
+impl<S: AsyncBufRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// A simulated network, as one of its nodes sees it.
 pub trait Network: fmt::Debug + Send + Sync + 'static {

@@ -6,7 +6,7 @@ use super::frame::{Class, Decoder, Message, Packer};
 use super::greeting::{self, Hello, Verdict};
 use super::lane::Lane;
 use super::limits::HANDSHAKE_TIMEOUT;
-use super::network::{Dialling, Socket};
+use super::network::{Dialling, Network, Socket};
 use super::secret::ClusterSecret;
 use super::tls::{PeerTls, Secured, to_prove};
 use super::wire::invalid;
@@ -47,6 +47,18 @@ impl Probe {
     ) -> io::Result<Result<Self, String>> {
         let connecting = connect_by(&Dialling::Tcp, tls, hello.to, address);
         Self::greet_over(connecting, lane, hello, secret).await
+    }
+
+    /// The same from a place in a simulated network.
+    pub async fn greet_from(
+        network: Arc<dyn Network>,
+        tls: Option<&Arc<dyn PeerTls>>,
+        (address, lane): (&str, Lane),
+        hello: &Hello,
+        secret: &ClusterSecret,
+    ) -> io::Result<Result<Self, String>> {
+        let dialling = Dialling::Simulated(network);
+        Self::greet_over(connect_by(&dialling, tls, hello.to, address), lane, hello, secret).await
     }
 
     /// The same on a connection that is being made.

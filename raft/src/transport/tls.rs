@@ -12,7 +12,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
@@ -84,11 +84,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
     }
 }
 
-/// Whether the other side begins with TLS; waits for its first byte. In a simulation nobody does.
-pub async fn begins_with_tls(socket: &Socket) -> io::Result<bool> {
-    let Socket::Tcp(socket) = socket else { return Ok(false) };
+/// Whether the other side begins with TLS; waits for its first byte.
+pub async fn begins_with_tls(socket: &mut Socket) -> io::Result<bool> {
     let mut first = [0];
-    Ok(socket.peek(&mut first).await? == 1 && first == [HANDSHAKE])
+    Ok(match socket {
+        Socket::Tcp(socket) => socket.peek(&mut first).await? == 1 && first == [HANDSHAKE],
+        Socket::Simulated(stream) => stream.fill_buf().await?.starts_with(&[HANDSHAKE]),
+    })
 }
 
 /// What both sides prove on a connection: with TLS their certificates have done it.
@@ -98,11 +100,11 @@ pub(super) fn to_prove(socket: &Secured<Socket>, secret: &ClusterSecret) -> Clus
 
 /// Accepts a peer; gives the node whose certificate it has shown, if it had to.
 pub(super) async fn accept(
-    socket: Socket,
+    mut socket: Socket,
     tls: Option<&Arc<dyn PeerTls>>,
 ) -> io::Result<(Secured<Socket>, Option<NodeId>)> {
     let Some(tls) = tls else { return Ok((Secured::Plain(socket), None)) };
-    if !begins_with_tls(&socket).await? {
+    if !begins_with_tls(&mut socket).await? {
         if tls.takes_plain() {
             return Ok((Secured::Plain(socket), None));
         }

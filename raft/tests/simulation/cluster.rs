@@ -61,7 +61,7 @@ impl Cluster {
         around: Surroundings,
         schedule: Schedule,
     ) -> Self {
-        let member = |id: &NodeId| (*id, Member::new(*id, seed ^ (id.0 << 48)));
+        let member = |id: &NodeId| (*id, Member::new(*id, around.engine, seed ^ (id.0 << 48)));
         Self {
             members: around.nodes.iter().map(member).collect(),
             around,
@@ -146,7 +146,7 @@ impl Cluster {
 
     async fn fault(&mut self, Strike { node, seed }: Strike) {
         self.chance = StdRng::seed_from_u64(seed);
-        let fault = Fault::draw(&mut self.chance);
+        let fault = Fault::draw(&mut self.chance).with(self.members[&node].machine.engine);
         let states = self.states();
         let names: Vec<&str> = states.iter().map(|state| state.name()).collect();
         self.schedule.note(fault.name(), &names);
@@ -260,14 +260,8 @@ impl Cluster {
     /// Ends a process, at once or in the middle of what its disk does next.
     async fn strike(&mut self, node: NodeId, end: End) {
         let member = &self.members[&node];
-        if member.process.is_some() && self.chance.random_range(0..3) > 0 {
-            member.machine.disk.stop_after(self.chance.random_range(0..40));
-            for _ in 0..100 {
-                if !member.machine.disk.is_on() {
-                    break;
-                }
-                sleep(Duration::from_millis(1)).await;
-            }
+        if member.process.is_some() {
+            member.machine.stop_midway(&mut self.chance).await;
         }
         self.end(node, end);
     }

@@ -72,6 +72,7 @@ async fn simulate(run: Run) -> Summary {
         trace: Arc::clone(&trace),
         history: invariants::History::default(),
         tasks: TaskTracker::new(),
+        engine: run.engine,
         nodes,
     };
     let service = Arc::new(Service {

@@ -7,6 +7,7 @@ use raft::{ClusterSecret, Group, GroupSpec, Node, NodeId, NodeOptions, Timing};
 use simulation::{End, Life, Machine, PEER_PORT, StoreSizes, Trace, Wires, address_of};
 use std::io;
 use std::sync::Arc;
+use storage::EngineKind;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
@@ -22,6 +23,7 @@ pub struct Surroundings {
     pub history: History,
     pub tasks: TaskTracker,
     pub nodes: Vec<NodeId>,
+    pub engine: EngineKind,
 }
 
 /// A process that runs.
@@ -48,8 +50,8 @@ impl Handler for Everyone {
 }
 
 impl Member {
-    pub fn new(id: NodeId, seed: u64) -> Self {
-        Self { machine: Machine::new(id, seed), process: None }
+    pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
+        Self { machine: Machine::new(id, engine, seed), process: None }
     }
 
     /// Starts a process, without groups.

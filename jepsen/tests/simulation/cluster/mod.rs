@@ -1,5 +1,6 @@
 //! The cluster under faults: who runs, what is broken and until when, and whether all comes together again.
 
+mod drill;
 mod operation;
 
 pub use operation::Operation;
@@ -7,25 +8,30 @@ pub use operation::Operation;
 use crate::faults::{Fault, State};
 use crate::member::{Member, Process, Topology};
 use crate::membership::Memberships;
+use crate::outside::{Outside, SECURITY};
 use operation::Agenda;
 use ottla::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
 use ottla::config::FEATURE_LEVEL;
+use ottla::security::folder::ClusterFolder;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
+use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use simulation::{
-    Breakage, Coverage, Due, End, Mending, PEER_PORT, Place, Repair, Schedule, Strike, Trace,
-    Wires, links_of,
+    Breakage, Coverage, Due, End, Mending, PEER_PORT, Repair, Run, Schedule, Strike, Trace, Wires,
+    links_of,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::EngineKind;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 /// The machine that all clients are on. Those before it are for nodes.
 const CLIENTS: NodeId = NodeId(100);
@@ -52,25 +58,35 @@ pub struct Cluster {
     memberships: Memberships,
     /// Since when a node has replicas that stopped for good.
     stopped: BTreeMap<NodeId, Instant>,
-    /// Where its clients are.
-    clients: Arc<Place>,
+    /// The node whose clock is wrong in this round: the others have to be a majority.
+    skewed: Option<NodeId>,
+    engine: EngineKind,
+    outside: Outside,
     pub coverage: Coverage,
 }
 
 impl Cluster {
-    pub fn new(seed: u64, nodes: Vec<NodeId>, trace: Arc<Trace>, schedule: Schedule) -> Self {
+    pub fn new(seed: u64, nodes: Vec<NodeId>, run: &Run) -> Self {
+        let (trace, engine, schedule) =
+            (Arc::clone(&run.trace), run.engine, Schedule::new(run, &nodes));
+        // One seed in three has TLS and logins.
+        let close = || ClusterFolder::make(SECURITY.as_ref(), Uuid::new_v4()).unwrap();
+        let security = (run.seed % 3 == 1).then(close);
         let mut chance = StdRng::seed_from_u64(seed);
         let machines: Vec<NodeId> = (1..=CLIENTS.0).map(NodeId).collect();
         let wires = Wires::new(chance.random(), &machines, Arc::clone(&trace));
         wires.join(CLIENTS, &CancellationToken::new());
-        let member = |id: &NodeId| (*id, Member::new(*id, seed ^ (id.0 << 48), FEATURE_LEVEL));
+        let member =
+            |id: &NodeId| (*id, Member::new(*id, engine, seed ^ (id.0 << 48), FEATURE_LEVEL));
         Self {
             trace,
             members: nodes.iter().map(member).collect(),
-            topology: Topology { founders: nodes.clone(), nodes, peer_port: PEER_PORT },
+            outside: Outside::new(wires.listen(CLIENTS, 0), security.as_ref()),
+            topology: Topology { founders: nodes.clone(), nodes, peer_port: PEER_PORT, security },
             agenda: Agenda::default(),
             memberships: Memberships::default(),
-            clients: wires.listen(CLIENTS, 0),
+            skewed: None,
+            engine,
             wires,
             tasks: TaskTracker::new(),
             chance,
@@ -85,8 +101,8 @@ impl Cluster {
     }
 
     /// Where clients connect from.
-    pub fn clients(&self) -> Arc<Place> {
-        Arc::clone(&self.clients)
+    pub fn clients(&self) -> Arc<dyn Network> {
+        Arc::clone(&self.outside.as_admin)
     }
 
     /// The processes that run.
@@ -105,12 +121,25 @@ impl Cluster {
         }
     }
 
-    /// Makes a topic, through a cluster that is whole.
-    pub async fn create_topic(&self, topic: NewTopic) {
+    /// Makes a topic, through a cluster that is whole, and waits until it is whole with it.
+    pub async fn create_topic(
+        &mut self,
+        name: &TopicName,
+        partitions: u32,
+        setting: Option<(&str, &str)>,
+    ) {
+        let topic = NewTopic {
+            name: name.clone(),
+            partitions: Some(partitions),
+            replication_factor: None,
+            config: setting.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+            validate_only: false,
+        };
         let deadline = Instant::now() + CHANGE_PATIENCE;
         let (_, broker) = self.brokers().next().unwrap();
         let created = broker.cluster().create_topic(topic, deadline).await.unwrap();
         assert!(matches!(created, Created::New(_)), "{created:?}");
+        self.settle().await;
     }
 
     /// Deletes one, likewise.
@@ -141,7 +170,7 @@ impl Cluster {
 
     async fn fault(&mut self, Strike { node, seed }: Strike) {
         self.chance = StdRng::seed_from_u64(seed);
-        let fault = Fault::draw(&mut self.chance);
+        let fault = Fault::draw(&mut self.chance).with(self.engine);
         let names: Vec<&str> = self.states().await.iter().map(|state| state.name()).collect();
         self.schedule.note(fault.name(), &names);
         self.coverage.count(fault.name(), &names);
@@ -162,6 +191,7 @@ impl Cluster {
                 self.schedule(Repair::Mend(Mending::Join(links)), 100..8000);
             }
             Fault::ClockJump => simulation::set_time_of_day(self.chance.random_range(-600..600)),
+            Fault::ClockSkew => self.skew_clock(node),
             Fault::Move => self.begin_move(),
             Fault::Isolate => self.break_down(node, Breakage::Isolate),
             Fault::OneWay => self.break_down(node, Breakage::OneWay),
@@ -173,6 +203,13 @@ impl Cluster {
             Fault::FailedRead => self.break_down(node, Breakage::FailedRead),
             Fault::FullDisk => self.break_down(node, Breakage::FullDisk),
         }
+    }
+
+    /// Sets the clock of one process minutes behind, or up to a month ahead, which is more than any record is kept for.
+    fn skew_clock(&mut self, node: NodeId) {
+        let Some(process) = &self.members[self.skewed.get_or_insert(node)].process else { return };
+        let most = [600_000, 30 * 86_400_000][self.chance.random_range(0..2)];
+        process.life.store.clock().set_skew(self.chance.random_range(-600_000..most));
     }
 
     /// Breaks a link or a disk, which is mended later.
@@ -213,14 +250,8 @@ impl Cluster {
     /// Ends a process, at once or in the middle of what its disk does next.
     async fn strike(&mut self, node: NodeId, end: End) {
         let member = &self.members[&node];
-        if member.process.is_some() && self.chance.random_range(0..3) > 0 {
-            member.machine.disk.stop_after(self.chance.random_range(0..40));
-            for _ in 0..100 {
-                if !member.machine.disk.is_on() {
-                    break;
-                }
-                sleep(Duration::from_millis(1)).await;
-            }
+        if member.process.is_some() {
+            member.machine.stop_midway(&mut self.chance).await;
         }
         self.end(node, end);
     }
@@ -299,6 +330,8 @@ impl Cluster {
 
     /// Ends every fault.
     async fn mend(&mut self) {
+        self.skewed = None;
+        self.processes().for_each(|(_, process)| process.life.store.clock().set_skew(0));
         for repair in self.schedule.all_repairs() {
             self.repair(repair).await;
         }

@@ -13,13 +13,12 @@ use simulation::End;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::EngineKind;
 use storage::disk::Disk;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// How long an order may take. It is given again until the metadata shows it.
 const ORDER_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a node that was removed may take to see that.
-const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
 /// A byte that the checksum of a segment's header covers.
 const HEADER_BYTE: u64 = 20;
 
@@ -106,6 +105,8 @@ impl Cluster {
         let old = *nodes.choose(&mut self.chance).unwrap();
         let new = NodeId(self.members.len() as u64 + 1);
         self.agenda = Agenda::default();
+        let operation =
+            operation.filter(|it| *it != Operation::BitFlip || self.engine == EngineKind::Segment);
         let Some(operation) = operation.filter(|_| new < CLIENTS) else { return nodes };
         let steps = match operation {
             Operation::LostDisk => {
@@ -133,12 +134,8 @@ impl Cluster {
     pub async fn refuse_the_removed(&mut self) {
         let Some(node) = self.agenda.gone else { return };
         let member = self.members.get_mut(&node).unwrap();
-        if member.start(&self.topology, &self.wires, &self.tasks).await.is_ok() {
-            let ended =
-                timeout(REFUSAL_PATIENCE, member.process.as_ref().unwrap().server.failure()).await;
-            assert!(ended.is_ok(), "node {node} was removed, and goes on");
-            member.end(End::PowerCut, false, &self.wires, &self.tasks);
-        }
+        let is_refused = member.is_refused(&self.topology, &self.wires, &self.tasks).await;
+        assert!(is_refused, "node {node} was removed, and goes on");
     }
 
     /// Takes the step that is due, or tries it again.
@@ -170,7 +167,8 @@ impl Cluster {
             }
             Step::Join => {
                 let level = self.members[&self.nodes()[0]].level;
-                self.members.insert(node, Member::new(node, self.chance.random(), level));
+                self.members
+                    .insert(node, Member::new(node, self.engine, self.chance.random(), level));
                 self.topology.nodes.push(node);
                 self.start(node).await;
             }
@@ -234,7 +232,7 @@ impl Cluster {
         let placed =
             image.hosted_by(node).map(|(_, placed)| placed).chain(image.coordinators_on(node));
         let logs = placed.filter(|placed| placed.replicas.len() > 1);
-        let logs = logs.map(|placed| machine.dir().join("segments").join(placed.group.to_string()));
+        let logs = logs.map(|placed| machine.segments_of(placed.group));
         let segments = logs.flat_map(|log| machine.disk.list(&log).unwrap_or_default());
         if let Some(segment) = segments.choose(&mut self.chance) {
             machine.disk.flip(&segment, HEADER_BYTE, 1);

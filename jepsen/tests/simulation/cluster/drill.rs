@@ -1,0 +1,226 @@
+//! Promises that histories do not show. After each round one of them is tried on the cluster, which is whole then, and has all that
+//! happened to it behind it.
+
+use super::{CHANGE_PATIENCE, Cluster};
+use crate::faults::State;
+use crate::member::Member;
+use crate::outside::Ports;
+use jepsen::fault::{speak_as_stranger, trespass};
+use ottla::broker::{Broker, Fetch, FetchFrom, Freshness, Produce};
+use ottla::error::ErrorKind;
+use protocol::batch::{BatchBuilder, Compression, RecordBatch};
+use protocol::{PartitionId, TopicName};
+use raft::{Acks, GroupId, NodeId};
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use simulation::End;
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::{Duration, UNIX_EPOCH};
+use storage::EngineKind;
+use storage::disk::Disk;
+use tokio::time::{Instant, sleep};
+
+/// By then every node has noticed what became of a disk.
+const NOTICED: Duration = Duration::from_secs(5);
+/// How long partitions take to come to rest, and how long they are watched then.
+const REST: Duration = Duration::from_secs(10);
+/// More than a node looks at in one go.
+const RESTING_PARTITIONS: u32 = 70;
+/// Two such records fill a segment, and the tail cache.
+const VALUE_BYTES: usize = 30_000;
+const FIRST: PartitionId = PartitionId(0);
+
+/// What is tried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Drill {
+    /// Trespassers of a closed cluster, or a stranger at the peers' port of an open one, come to nothing.
+    Attack,
+    /// A piece of a copy that is sent twice at the same time is there once.
+    Copy,
+    /// Partitions that nobody uses keep their leaders.
+    Rest,
+    /// A node with an empty disk is not let in under the id of a member.
+    WipedDisk,
+    /// Records are refused while disks are nearly full, and taken afterwards.
+    FullDisks,
+    /// What could not be opened for want of descriptors goes on without a restart.
+    Descriptors,
+    /// A record that was damaged on its leader's disk is not served.
+    Rot,
+}
+
+const DRILLS: [(Drill, &str); 7] = [
+    (Drill::Attack, "attack"),
+    (Drill::Copy, "copy"),
+    (Drill::Rest, "rest"),
+    (Drill::WipedDisk, "wiped-disk"),
+    (Drill::FullDisks, "full-disks"),
+    (Drill::Descriptors, "descriptors"),
+    (Drill::Rot, "rot"),
+];
+
+impl Cluster {
+    /// Tries one promise, with a topic of that name.
+    pub async fn drill(&mut self, topic: &TopicName) {
+        let (drill, name) = *DRILLS.choose(&mut self.chance).unwrap();
+        let needs_segments = matches!(drill, Drill::Descriptors | Drill::Rot);
+        if needs_segments && self.engine != EngineKind::Segment {
+            return;
+        }
+        let node = *self.topology.nodes.choose(&mut self.chance).unwrap();
+        self.trace.happens(node, format!("drill: {name}"));
+        self.coverage.count(name, &[State::Calm.name()]);
+        let partitions = if drill == Drill::Rest { RESTING_PARTITIONS } else { 1 };
+        self.create_topic(topic, partitions, None).await;
+        match drill {
+            Drill::Attack => self.attack(node, topic).await,
+            Drill::Copy => self.copy_twice(node, topic).await,
+            Drill::Rest => self.rest(node, topic).await,
+            Drill::WipedDisk => self.come_back_empty(node).await,
+            Drill::FullDisks => self.fill_disks(node, topic).await,
+            Drill::Descriptors => self.run_out_of_descriptors(node, topic).await,
+            Drill::Rot => self.rot(node, topic).await,
+        }
+        self.settle().await;
+        self.delete_topic(topic).await;
+    }
+
+    fn broker(&self, node: NodeId) -> &Broker {
+        self.members[&node].process.as_ref().unwrap().server.broker()
+    }
+
+    /// The group of the topic's first partition, and its replicas.
+    fn placement(&self, node: NodeId, topic: &TopicName) -> (GroupId, Vec<NodeId>) {
+        let image = self.broker(node).cluster().metadata();
+        let placed = &image.topic(topic).unwrap().partitions[0];
+        (placed.group, placed.replicas.clone())
+    }
+
+    /// Appends so many large records through a node.
+    async fn produce(&self, node: NodeId, topic: &TopicName, count: u32) -> Result<(), ErrorKind> {
+        for _ in 0..count {
+            let produce = Produce {
+                topic: topic.clone(),
+                partition: FIRST,
+                batch: large_record(),
+                acks: Acks::Quorum,
+                expected_end: None,
+                deadline: Instant::now() + CHANGE_PATIENCE,
+            };
+            self.broker(node).replicas().produce(produce).await.map_err(|error| error.kind)?;
+        }
+        Ok(())
+    }
+
+    async fn attack(&self, node: NodeId, topic: &TopicName) {
+        let ports = Ports { outside: &self.outside, node, peer_port: self.topology.peer_port };
+        let (group, replicas) = self.placement(node, topic);
+        let nodes: Vec<u8> = replicas.iter().map(|node| u8::try_from(node.0).unwrap()).collect();
+        let broke = &mut |_promise, seen: String| panic!("{seen}");
+        if self.topology.security.is_some() {
+            trespass(&ports, &nodes, topic.as_str(), broke).await.unwrap();
+        } else {
+            let term = self.broker(node).cluster().metadata_quorum().term;
+            speak_as_stranger(&ports, &nodes, &[GroupId::new(0), group], term, broke)
+                .await
+                .unwrap();
+        }
+    }
+
+    async fn copy_twice(&self, node: NodeId, topic: &TopicName) {
+        let (replicas, piece) = (self.broker(node).replicas(), large_record());
+        let copy =
+            || replicas.copy(topic, FIRST, vec![piece.clone()], Instant::now() + CHANGE_PATIENCE);
+        let outcomes = tokio::join!(copy(), copy());
+        let ends = replicas.tail(topic, FIRST, Freshness::Linearizable).await.unwrap();
+        assert_eq!(ends.high_watermark, 1, "one record was copied twice: {outcomes:?}");
+    }
+
+    async fn rest(&self, node: NodeId, topic: &TopicName) {
+        let mut leaders = [BTreeMap::new(), BTreeMap::new()];
+        for leaders in &mut leaders {
+            sleep(REST).await;
+            for (leader, broker) in self.brokers() {
+                let led = broker.cluster().led_here().await.into_iter();
+                let led = led.filter(|it| it.topic == topic.as_str());
+                leaders.extend(led.map(|it| (it.partition, (leader, it.leader_epoch))));
+            }
+        }
+        let image = self.broker(node).cluster().metadata();
+        for (partition, placed) in (0..).zip(&image.topic(topic).unwrap().partitions) {
+            let [before, after] = leaders.each_ref().map(|it| it.get(&partition).copied());
+            let home = placed.replicas[0];
+            let at_home =
+                before.filter(|(leader, _)| *leader != home).map(|(_, term)| (home, term + 1));
+            assert!(
+                after.is_some() && [before, at_home].contains(&after),
+                "partition {partition} had an election at rest: {before:?}, then {after:?}"
+            );
+        }
+    }
+
+    async fn come_back_empty(&mut self, node: NodeId) {
+        self.end(node, End::PowerCut);
+        let level = self.members[&node].level;
+        let mut empty = Member::new(node, self.engine, self.chance.random(), level);
+        let (dir, aside) = (empty.machine.dir(), "aside");
+        fs::rename(&dir, aside).unwrap();
+        let is_refused = empty.is_refused(&self.topology, &self.wires, &self.tasks).await;
+        assert!(is_refused, "node {node} has lost its disk, and is let in");
+        fs::remove_dir_all(&dir).unwrap();
+        fs::rename(aside, dir).unwrap();
+    }
+
+    async fn fill_disks(&self, node: NodeId, topic: &TopicName) {
+        // Too little for producers, and enough for followers.
+        let least = self.processes().map(|(_, it)| it.life.store.space().least).max().unwrap();
+        for (free, expected) in [(Some(least / 4 * 3), Err(ErrorKind::DiskFull)), (None, Ok(()))] {
+            self.members.values().for_each(|member| member.machine.disk.limit_space(free));
+            sleep(NOTICED).await;
+            assert_eq!(self.produce(node, topic, 1).await, expected, "with {free:?} bytes free");
+        }
+    }
+
+    async fn run_out_of_descriptors(&self, node: NodeId, topic: &TopicName) {
+        let follower = self.placement(node, topic).1[2];
+        let disk = &self.members[&follower].machine.disk;
+        disk.limit_open_files(Some(0));
+        // More segments than it has spare files open for.
+        let produced = self.produce(node, topic, 14).await;
+        self.trace.note(format_args!("{follower} can open no file: {produced:?}"));
+        disk.limit_open_files(None);
+        sleep(NOTICED).await;
+        let ready = self.broker(follower).cluster().ready();
+        assert_eq!(ready, Ok(()), "node {follower} has descriptors again");
+    }
+
+    async fn rot(&mut self, node: NodeId, topic: &TopicName) {
+        self.produce(node, topic, 8).await.unwrap();
+        sleep(NOTICED).await;
+        let (group, replicas) = self.placement(node, topic);
+        let machine = &self.members[&replicas[0]].machine;
+        let segments = machine.disk.list(&machine.segments_of(group)).unwrap();
+        machine.disk.flip(&segments[0], self.chance.random_range(10_000..VALUE_BYTES as u64), 1);
+        let fetch = Fetch {
+            topic: topic.clone(),
+            partition: FIRST,
+            from: FetchFrom::Offset(0),
+            bytes_max: 1,
+            bytes_min: 0,
+            wait: Duration::ZERO,
+            freshness: Freshness::Leader,
+        };
+        let fetched = self.broker(node).replicas().fetch(fetch).await.unwrap();
+        let records = fetched.batches[0].decode(usize::MAX).unwrap();
+        let value = records.iter().next().unwrap().unwrap().value;
+        assert!(value == Some(&vec![7; VALUE_BYTES]), "a damaged record was served");
+    }
+}
+
+fn large_record() -> RecordBatch {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap();
+    let mut batch = BatchBuilder::new();
+    batch.push(now_ms, None, Some(&vec![7; VALUE_BYTES]), []);
+    batch.finish(Compression::None)
+}

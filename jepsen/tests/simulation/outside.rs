@@ -1,0 +1,169 @@
+//! The cluster as it is reached from the clients' machine: with TLS and logins, if it is closed.
+
+use crate::member::{SECRET, http_of};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
+use jepsen::fault::{Attacked, Login};
+use ottla::security::UserName;
+use ottla::security::folder::{AUTHORITY, ClusterFolder};
+use ottla::security::tls::provider;
+use raft::transport::{Hello, Lane, Network, PeerTls, Probe, Stream};
+use raft::{ClusterSecret, NodeId};
+use reqwest::{Body, Method, Response, StatusCode};
+use serde_json::Value;
+use simulation::{Place, address_of};
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_util::task::TaskTracker;
+
+/// The folder with the certificates of a closed cluster.
+pub const SECURITY: &str = "security";
+
+/// The ways from the clients' machine to the nodes.
+pub struct Outside {
+    place: Arc<Place>,
+    /// Shows the administrator's certificate.
+    pub as_admin: Arc<dyn Network>,
+    /// Shows none.
+    as_anybody: Arc<dyn Network>,
+    connections: TaskTracker,
+}
+
+/// A place from which every connection has TLS.
+#[derive(Debug)]
+struct Encrypted(Arc<Place>, Arc<ClientConfig>);
+
+/// The same, and what an attacker has to know of the cluster as it is now.
+pub struct Ports<'a> {
+    pub outside: &'a Outside,
+    /// The node that takes the administrator's orders.
+    pub node: NodeId,
+    pub peer_port: u16,
+}
+
+impl Outside {
+    pub fn new(place: Arc<Place>, security: Option<&ClusterFolder>) -> Self {
+        let configs = security.map_or([None, None], |folder| client_configs(folder).map(Some));
+        let [as_admin, as_anybody] = configs.map(|config| -> Arc<dyn Network> {
+            match config {
+                Some(config) => Arc::new(Encrypted(Arc::clone(&place), Arc::new(config))),
+                None => Arc::<Place>::clone(&place),
+            }
+        });
+        Self { place, as_admin, as_anybody, connections: TaskTracker::new() }
+    }
+
+    /// Sends a request on a connection of its own. Nothing is broken meanwhile, so it is answered.
+    async fn send(
+        &self,
+        by: &dyn Network,
+        node: NodeId,
+        request: Request,
+        body: &Value,
+    ) -> Response {
+        let address = http_of(node).to_string();
+        let stream = TokioIo::new(by.dial(&address).await.unwrap());
+        let (mut sender, connection) = handshake(stream).await.unwrap();
+        self.connections.spawn(connection);
+        let is_read = request.method_ref() == Some(&Method::GET);
+        let body = Body::from(if is_read { String::new() } else { body.to_string() });
+        let request = request.header("host", address).header("content-type", "application/json");
+        sender.send_request(request.body(body).unwrap()).await.unwrap().map(Body::wrap).into()
+    }
+}
+
+/// The head of a request.
+type Request = hyper::http::request::Builder;
+
+fn request(method: Method, path: &str, login: Option<Login<'_>>) -> Request {
+    let request = Request::new().method(method).uri(path);
+    let Some((name, password)) = login else { return request };
+    let login = BASE64_STANDARD.encode(format!("{name}:{password}"));
+    request.header("authorization", format!("Basic {login}"))
+}
+
+/// With the administrator's certificate, and without.
+fn client_configs(folder: &ClusterFolder) -> [ClientConfig; 2] {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(Path::new(SECURITY).join(AUTHORITY)).unwrap()).unwrap();
+    let config = ClientConfig::builder_with_provider(provider());
+    let config =
+        config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+    let (certificate, key) = folder.issue_user(&UserName::new("admin").unwrap()).unwrap();
+    let chain = vec![CertificateDer::from_pem_file(certificate).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(key).unwrap();
+    [config.clone().with_client_auth_cert(chain, key).unwrap(), config.with_no_client_auth()]
+}
+
+impl Network for Encrypted {
+    fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr()
+    }
+
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        let Self(place, config) = self;
+        let dialling = async {
+            let name = address.parse::<SocketAddr>().unwrap().ip().into();
+            let connector = TlsConnector::from(Arc::clone(config));
+            let stream = connector.connect(name, place.dial(address).await?).await?;
+            Ok(Box::new(stream) as Box<dyn Stream>)
+        };
+        dialling.boxed()
+    }
+
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
+        unreachable!("nobody calls the clients")
+    }
+}
+
+impl Attacked for Ports<'_> {
+    async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String> {
+        let (Self { outside, node, .. }, request) = (self, request(method, path, None));
+        let answer = outside.send(&*outside.as_admin, *node, request, body).await;
+        if answer.status().is_success() { Ok(()) } else { Err(answer.text().await.unwrap()) }
+    }
+
+    async fn status(
+        &self,
+        login: Option<Login<'_>>,
+        node: u8,
+        (method, path): (Method, &str),
+        body: &Value,
+    ) -> io::Result<Result<StatusCode, String>> {
+        let (by, request) = (&*self.outside.as_anybody, request(method, path, login));
+        Ok(Ok(self.outside.send(by, NodeId(node.into()), request, body).await.status()))
+    }
+
+    async fn follow(&self, login: Login<'_>, node: u8, path: &str) -> Result<Response, String> {
+        let request = request(Method::GET, path, Some(login)).header("accept", "text/event-stream");
+        let by = &*self.outside.as_anybody;
+        let answer = self.outside.send(by, NodeId(node.into()), request, &Value::Null).await;
+        answer.error_for_status().map_err(|error| error.to_string())
+    }
+
+    async fn greet(
+        &self,
+        node: u8,
+        lane: Lane,
+        hello: &Hello,
+        tls: Option<&Arc<dyn PeerTls>>,
+    ) -> io::Result<Result<Probe, String>> {
+        let address = address_of(NodeId(node.into()), self.peer_port).to_string();
+        let (place, secret) =
+            (Arc::clone(&self.outside.place), ClusterSecret::new(SECRET.as_bytes()));
+        Probe::greet_from(place, tls, (&address, lane), hello, &secret).await
+    }
+
+    fn certificates_of(&self, node: u8) -> PathBuf {
+        Path::new(SECURITY).join(format!("node-{node}"))
+    }
+}

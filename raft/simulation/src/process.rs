@@ -1,0 +1,63 @@
+//! Each run has a process of its own, so that nothing is left of the one before it.
+
+use crate::report::{Case, Report, Verdict};
+use crate::runner::dir_of;
+use std::collections::VecDeque;
+use std::process::{Child, Command, Stdio};
+use std::thread::available_parallelism;
+use storage::sabotage::VARIABLE;
+
+/// A run that goes on until its report is taken or it is dropped.
+struct Process {
+    case: Case,
+    child: Child,
+}
+
+/// Runs a case.
+pub(crate) fn in_a_process(case: Case) -> Report {
+    Process::start(case).report()
+}
+
+/// Runs so many seeds from that of the case on, `jobs` at the same time or one for each core. The reports come in the order of the seeds.
+pub(crate) fn seed_after_seed(
+    first: Case,
+    runs: u64,
+    jobs: Option<u64>,
+) -> impl Iterator<Item = Report> {
+    let cores = available_parallelism().map_or(1, usize::from);
+    let jobs = jobs.map_or(cores, |jobs| usize::try_from(jobs.max(1)).unwrap());
+    let mut cases =
+        (0..runs).map(move |run| Case { seed: first.seed.wrapping_add(run), ..first.clone() });
+    let mut running = VecDeque::new();
+    std::iter::from_fn(move || {
+        running.extend(cases.by_ref().take(jobs - running.len()).map(Process::start));
+        running.pop_front().map(Process::report)
+    })
+}
+
+impl Process {
+    fn start(case: Case) -> Self {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(case.arguments()).arg("--format=json");
+        command.envs(case.planted.iter().map(|bug| (VARIABLE, bug)));
+        Self { case, child: command.stdout(Stdio::piped()).spawn().unwrap() }
+    }
+
+    fn report(mut self) -> Report {
+        let text = std::io::read_to_string(self.child.stdout.take().unwrap()).unwrap();
+        let status = self.child.wait().unwrap();
+        text.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| {
+            let (why, check) = ("it ended without a result".to_owned(), status.to_string());
+            let verdict = Verdict::Failed { why, check, timeline: Vec::new() };
+            Report { case: self.case.clone(), seconds: 0, verdict }
+        })
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop(self.child.kill().and_then(|()| self.child.wait()));
+        // It removes its files itself, unless it was killed.
+        drop(std::fs::remove_dir_all(dir_of(self.child.id())));
+    }
+}
