@@ -7,7 +7,6 @@ watches.
 """
 
 import os
-import re
 import signal
 import subprocess
 import tempfile
@@ -79,8 +78,9 @@ class Strace:
     def end(self) -> int:
         self.process.send_signal(signal.SIGINT)
         self.process.wait()
-        rows = re.findall(rf"(\d+)\s+(?:\d+\s+)?(?:{'|'.join(CALLS)})$", self.output.read(), re.M)
-        return sum(map(int, rows))
+        # The columns: share of time, seconds, microseconds a call, calls, errors if there are any, name.
+        rows = (line.split() for line in self.output)
+        return sum(int(row[3]) for row in rows if row and row[-1] in CALLS)
 
     def close(self) -> None:
         """Nothing is left."""
