@@ -97,9 +97,15 @@ impl Volume {
         Ok(bytes)
     }
 
-    /// Gives it back.
+    /// Gives that space back.
     pub fn drain(&self) -> io::Result<()> {
-        fs::remove_file(self.mount.join(FILLER))
+        let path = self.mount.join(FILLER);
+        // Removing it is not enough: it may be open in a program that another thread was starting during `fill`, and ext4 uses
+        // freed blocks again only once its journal is committed.
+        let filler = OpenOptions::new().write(true).open(&path)?;
+        filler.set_len(0)?;
+        filler.sync_all()?;
+        fs::remove_file(path)
     }
 }
 

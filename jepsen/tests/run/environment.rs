@@ -132,8 +132,10 @@ pub(crate) fn a_power_cut_takes_what_was_not_flushed_and_nothing_else() {
     assert!(taken > 10 << 20, "{taken}");
     let error = fs::write(site.data.join("large"), vec![3; 1_000_000]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+    let inherited = File::open(volume.path().join("filler")).unwrap();
     volume.drain().unwrap();
     fs::write(site.data.join("large"), vec![3; 1_000_000]).unwrap();
+    drop(inherited);
     environment.janitor.finish().unwrap();
 }
 
