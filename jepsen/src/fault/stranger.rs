@@ -88,7 +88,7 @@ pub async fn speak_as_stranger(
     Ok(effect)
 }
 
-/// His greeting.
+/// The stranger's greeting to a node.
 pub(super) fn hello_to(node: u8) -> Hello {
     Hello {
         from: NodeId(STRANGER),

@@ -33,7 +33,7 @@ pub struct Outside {
     place: Arc<Place>,
     /// Shows the administrator's certificate.
     pub as_admin: Arc<dyn Network>,
-    /// Shows none.
+    /// Shows no certificate.
     as_anybody: Arc<dyn Network>,
     connections: TaskTracker,
 }
