@@ -25,6 +25,8 @@ const TWO: NodeId = NodeId(2);
 async fn a_call_makes_the_round_trip_on_every_lane() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     for lane in Lane::ALL {
+        // Until it is connected, another lane stands in for it.
+        one.has_lane(&two, lane).await;
         let body = vec![Bytes::from_static(b"in "), Bytes::new(), Bytes::from_static(b"pieces")];
         let reply = one.transport.call(TWO, lane, 7, GroupId::new(42), body, soon()).await.unwrap();
         assert_eq!(reply, "in pieces");
