@@ -1,7 +1,7 @@
 //! A handle on one Raft group of this node.
 
+use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::blocking;
-use crate::adapter::machine::Raft;
 use crate::adapter::replica::Replica;
 use crate::announcer::Announcer;
 use crate::heartbeat::{Heartbeat, beat, wake};
@@ -101,7 +101,7 @@ pub(crate) struct Inner {
     pub(crate) member: Member,
     pub(crate) timing: Timing,
     pub(crate) log: Log,
-    pub(crate) raft: Raft,
+    pub(crate) raft: RaftHandle,
     pub(crate) replica: Arc<Replica>,
     pub(crate) role: watch::Sender<Role>,
     pub(crate) broken: Mutex<Option<String>>,
@@ -374,7 +374,9 @@ impl Group {
             return Ok(self.watermark());
         }
         self.inner.quiescence.end();
-        let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let handle = &self.inner.raft;
+        let confirmed = handle
+            .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await });
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(_read_log_id)) => Ok(self.watermark()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
@@ -427,8 +429,10 @@ impl Group {
         };
         self.inner.quiescence.forbid_in(self.role().term());
         wake(&self.inner);
-        let asked = self.inner.raft.trigger().transfer_leader(successor.member.raft_id()).await;
-        asked.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
+        let to = successor.member.raft_id();
+        let asking =
+            self.inner.raft.call(|raft| async move { raft.trigger().transfer_leader(to).await });
+        asking.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
     }
 
     /// The followers, as this leader sees them; `None` if this replica does not lead.

@@ -169,7 +169,8 @@ impl Heartbeat {
 /// The send stands outside of tokio's cooperative budget: within it only the first 128 sends of one poll of a
 /// task succeed, and the heartbeats of all groups after them would be lost.
 pub(crate) fn beat(group: &Inner) {
-    match coop::unconstrained(group.raft.trigger().heartbeat()).now_or_never() {
+    let asking = group.raft.call(|raft| async move { raft.trigger().heartbeat().await });
+    match coop::unconstrained(asking).now_or_never() {
         Some(Ok(())) => group.tally.heartbeats.add_one(),
         Some(Err(_stopped)) => {}
         None => group.tally.heartbeats_dropped.add_one(),
@@ -263,7 +264,7 @@ fn run_clocks(silent: &[Group], queue: &mut ElectionQueue, now: Instant) {
 /// Starts or stops the election clock of a group's core.
 fn run_clock(group: &Inner, runs: bool) {
     if std::mem::replace(&mut group.heartbeat.signs().clock_runs, runs) != runs {
-        group.raft.runtime_config().tick(runs);
+        group.raft.tick(runs);
     }
 }
 

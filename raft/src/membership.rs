@@ -180,8 +180,9 @@ impl Group {
             let unless_changed =
                 [Precondition::LastMembershipLogId { last_membership_log_id: as_of }];
             let keeps_old_voters = !wanted.learners.is_empty();
-            let making =
-                self.inner.raft.change_membership_if(changes, keeps_old_voters, unless_changed);
+            let making = self.inner.raft.call(|raft| async move {
+                raft.change_membership_if(changes, keeps_old_voters, unless_changed).await
+            });
             match timeout_at(deadline, making).await {
                 Ok(Ok(_)) => Ok(step),
                 Ok(Err(error)) => Err(error.to_string()),

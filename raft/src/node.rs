@@ -1,6 +1,7 @@
 //! All groups of a process: one transport, one ticker, one bound on the bytes in flight.
 
 use crate::adapter::codec::Kind;
+use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::{LogStore, blocking};
 use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
@@ -340,7 +341,7 @@ impl Node {
                 member,
                 timing: options.timing,
                 log: replica.log.clone(),
-                raft,
+                raft: RaftHandle::new(raft),
                 replica,
                 role: watch::Sender::new(Role::Following { term: Term::ZERO, leader: None }),
                 broken: Mutex::default(),

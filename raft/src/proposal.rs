@@ -436,8 +436,10 @@ async fn attempt(
         placed: None,
         ticket: Some(Arc::clone(&ticket)),
     };
-    let writing = group.raft.write(data).with_leader(term.get()).responder(completion);
-    match timeout_at(deadline, writing.into_future()).await {
+    let writing = group.raft.call(|raft| async move {
+        raft.write(data).with_leader(term.get()).responder(completion).await
+    });
+    match timeout_at(deadline, writing).await {
         Ok(Ok(())) => {}
         Ok(Err(_fatal)) => return Ended::For(group.stopped().into_outcome()),
         // Its queue was full all the time: the core never saw it.

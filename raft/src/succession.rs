@@ -119,7 +119,9 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
     group.heartbeat.retract();
     // Said to be for somebody else, it only ends our lease on this leader of this term.
     let released = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
-    if group.raft.handle_transfer_leader(released).await.is_err() {
+    let releasing =
+        group.raft.call(|raft| async move { raft.handle_transfer_leader(released).await });
+    if releasing.await.is_err() {
         return;
     }
     let Some((turn, turns)) = turn(group.id, group.node, gone, &voters) else { return };
@@ -142,7 +144,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
             Role::Taking { .. } | Role::Leading { .. } => return,
             Role::Following { .. } | Role::Electing { .. } => {}
         }
-        if is_back() || group.raft.trigger().elect(true).await.is_err() {
+        if is_back() || group.raft.elect(true).await.is_err() {
             return;
         }
     }

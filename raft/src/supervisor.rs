@@ -54,7 +54,7 @@ pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
             }
             () = sleep_until(first_election.as_ref().map_or(far, |it| it.next)), if first_election.is_some() => {
                 // An error means that the core has stopped, which is told below.
-                drop(group.raft.trigger().elect(true).await);
+                drop(group.raft.elect(true).await);
                 first_election = first_election.map(FirstElection::again);
             }
             () = sleep_until(start_at.unwrap_or(far)), if start_at.is_some() => {
@@ -163,7 +163,7 @@ async fn start(group: &Arc<Inner>, voters: &[NodeId], is_new: bool) -> Option<In
         Some(preferred) if *preferred == group.node => {
             if is_new {
                 // An error means that the core has stopped, which is told below.
-                drop(group.raft.trigger().elect(false).await);
+                drop(group.raft.elect(false).await);
             } else {
                 initialize(group, voters).await;
             }
@@ -186,7 +186,7 @@ async fn initialize(group: &Inner, voters: &[NodeId]) {
     }
     let voters: BTreeSet<u64> =
         voters.iter().map(|node| Member::founder(*node).raft_id()).collect();
-    if let Err(error) = group.raft.initialize(voters).await {
+    if let Err(error) = group.raft.call(|raft| async move { raft.initialize(voters).await }).await {
         // Another voter was faster: its membership is the same.
         tracing::debug!(group = %group.id, %error, "not initialized");
     }
@@ -204,9 +204,9 @@ async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     group.replica.want_purge(target);
     let snapshot = group.raft.metrics().borrow_watched().snapshot.map(|last| last.index);
     let asked = if snapshot >= Some(target.get()) {
-        group.raft.trigger().purge_log(target.get()).await
+        group.raft.call(|raft| async move { raft.trigger().purge_log(target.get()).await }).await
     } else {
-        group.raft.trigger().snapshot().await
+        group.raft.call(|raft| async move { raft.trigger().snapshot().await }).await
     };
     asked.ok().map(|()| Instant::now() + PURGE_RETRY)
 }

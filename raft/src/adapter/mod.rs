@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   config      the types openraft is run with: an entry's data, its answer, the responder
+//!   handle      calls to the core, made safe to cancel
 //!   ticket      what became of one proposal of this node, told by the log itself
 //!   replica     what the parts of one replica share: log, watermark, purge point
 //!   log_store   RaftLogStorage   over storage::Log
@@ -18,6 +19,9 @@ pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod config;
 pub(crate) mod guard;
+pub(crate) mod handle;
+#[cfg(test)]
+mod handle_tests;
 pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod network;

@@ -64,7 +64,7 @@ pub(crate) async fn serve(
             if !request.leadership_transfer && vouches_for_leader(group) {
                 return Ok(refuse(HAS_LEADER));
             }
-            reply(raft.vote(request).await)
+            reply(raft.call(|raft| async move { raft.vote(request).await }).await)
         }
         Kind::PreVote => {
             let request: VoteRequest<_> = decoded(group, &body)?;
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
             if vouches_for_leader(group) {
                 return Ok(refuse(HAS_LEADER));
             }
-            reply(raft.pre_vote(request).await)
+            reply(raft.call(|raft| async move { raft.pre_vote(request).await }).await)
         }
         Kind::TransferLeader => {
             let request: TransferLeaderRequest<Types> = decoded(group, &body)?;
@@ -83,13 +83,15 @@ pub(crate) async fn serve(
             if *request.to_node_id() == group.member.raft_id() {
                 group.heartbeat.ask_to_lead(Term::new(request.from_leader().leader_id().term));
             }
-            reply(raft.handle_transfer_leader(request).await)
+            reply(raft.call(|raft| async move { raft.handle_transfer_leader(request).await }).await)
         }
         Kind::Marker => {
             let marker: codec::Marker = decoded(group, &body)?;
             told(group, guard.check_marker(&marker))?;
-            let snapshot = marker.checkpoint.snapshot();
-            reply(raft.install_full_snapshot(marker.vote, snapshot).await)
+            let (vote, snapshot) = (marker.vote, marker.checkpoint.snapshot());
+            let installing =
+                raft.call(|raft| async move { raft.install_full_snapshot(vote, snapshot).await });
+            reply(installing.await)
         }
     };
     Ok(answered)
@@ -111,7 +113,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         Some(_) | None => None,
     };
     let began = (!request.entries.is_empty()).then(Instant::now);
-    let answer = raft.append_entries(request).await;
+    let answer = raft.call(|raft| async move { raft.append_entries(request).await }).await;
     // What a replica acknowledges before it votes is flushed under every policy: once it votes, the replica that it replaces is
     // deleted, and a power cut must not take a whole log with it.
     if began.is_some() && !group.replica.votes(group.member) && !group.log.is_durable() {

@@ -1,0 +1,100 @@
+//! The handle on the core of one group. All calls to openraft go through it, because they may be cancelled here.
+//!
+//! openraft's own may not (0.10.0-alpha.37, `RaftInner::join_core_task`): the first call that finds the core stopped joins its task, and
+//! if that call is dropped meanwhile, every later one panics. Deadlines and `select!` drop calls at any time.
+
+use crate::adapter::config::Types;
+use crate::adapter::machine::Raft;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::type_config::alias::WatchReceiverOf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::task::{JoinError, coop};
+
+/// The way to a running or stopped core.
+pub(crate) struct RaftHandle(Arc<Raft>);
+
+impl RaftHandle {
+    pub(crate) fn new(raft: Raft) -> Self {
+        Self(Arc::new(raft))
+    }
+
+    pub(crate) fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>> {
+        self.0.metrics()
+    }
+
+    pub(crate) fn server_metrics(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>> {
+        self.0.server_metrics()
+    }
+
+    /// Starts or stops the election clock.
+    pub(crate) fn tick(&self, runs: bool) {
+        self.0.runtime_config().tick(runs);
+    }
+
+    /// Makes a call. One that is dropped before the core has taken it has no effect.
+    pub(crate) fn call<F>(&self, call: impl FnOnce(Arc<Raft>) -> F) -> Call<'_, F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        Call {
+            handle: self,
+            unfinished: Some(call(Arc::clone(&self.0)).boxed()),
+            stops_core: false,
+        }
+    }
+
+    /// Stands for election, with a pre-vote first or without.
+    pub(crate) fn elect(&self, pre_vote: bool) -> Call<'_, Result<(), Fatal<Types>>> {
+        self.call(|raft| async move { raft.trigger().elect(pre_vote).await })
+    }
+
+    /// Stops the core and waits for its end.
+    pub(crate) fn shutdown(&self) -> Call<'_, Result<(), JoinError>> {
+        let mut call = self.call(|raft| async move { raft.shutdown().await });
+        call.stops_core = true;
+        call
+    }
+
+    /// Whether the core has said that it stops, or has panicked.
+    fn has_stopped(&self) -> bool {
+        let mut metrics = self.metrics();
+        let said_so = metrics.borrow_and_update().running_state.is_err();
+        said_so || matches!(coop::unconstrained(metrics.changed()).now_or_never(), Some(Err(_)))
+    }
+}
+
+/// A call under way. If it is dropped when the core has stopped, a task takes it to its end, which comes with that of the core.
+pub(crate) struct Call<'a, T: Send + 'static> {
+    handle: &'a RaftHandle,
+    unfinished: Option<BoxFuture<'static, T>>,
+    /// Whether it is a shutdown, which joins the core while that still runs.
+    stops_core: bool,
+}
+
+impl<T: Send> Future for Call<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let call = self.unfinished.as_mut().expect("no future is polled after its end");
+        let answer = ready!(call.poll_unpin(context));
+        self.unfinished = None;
+        Poll::Ready(answer)
+    }
+}
+
+impl<T: Send> Drop for Call<'_, T> {
+    fn drop(&mut self) {
+        if let Some(call) = self.unfinished.take()
+            && (self.stops_core || self.handle.has_stopped())
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(call.map(drop).boxed());
+        }
+    }
+}
