@@ -1,24 +1,39 @@
 //! The one owner of spawned tasks: each has a name, all are told to stop by one token and joined at
 //! shutdown. What still runs after the deadline is named in the log.
+//!
+//! Work is boxed before tokio gets it, which compiles its machinery for tasks anew for each type.
 
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// The nice value of background threads: beside a busy thread they get a tenth of a core.
 const BACKGROUND_NICE: i32 = 10;
 
+/// What blocking work returns, without its type.
+type AnyResult = Box<dyn Any + Send>;
+
 /// Runs what takes long, or waits for a disk, off the async threads. A runtime of one thread is that of a simulation, where
 /// other threads would make chance of the order of things, or of a test: there it runs as a task like any other.
+pub fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
+    let running = spawn_blocking(Box::new(|| Box::new(work())));
+    running.map_ok(|result| *result.downcast().expect("it is what the work returned"))
+}
+
 #[expect(clippy::disallowed_methods, reason = "this is where such work goes")]
-pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return tokio::spawn(async move { work() });
     }
@@ -76,19 +91,22 @@ impl Tasks {
 
     /// Runs a task until it ends by itself or, once the tasks are told to stop, at its next await.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.spawn_to_end(name, async move {
-            stop.run_until_cancelled_owned(task).await;
-        });
+        let task: BoxFuture<'static, ()> = Box::pin(task);
+        let until_stop = self.stop.clone().run_until_cancelled_owned(task);
+        self.spawn_to_end(name, until_stop.map(drop));
     }
 
     /// Runs a task to its own end: it watches [`Tasks::stopping`] itself, or is short.
-    #[expect(clippy::disallowed_methods, reason = "this is the owner of all tasks")]
     pub fn spawn_to_end(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
+        self.spawn_boxed(name, Box::pin(task));
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the owner of all tasks")]
+    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
         let running = Running::count(name, Arc::clone(&self.running));
         tokio::spawn(self.tracker.track_future(async move {
             let _running = running;
