@@ -18,6 +18,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
@@ -74,7 +75,7 @@ async fn guarded(
         None => match who::admit(state, request).await {
             Ok((request, permit)) => {
                 user = permit.as_ref().map(|permit| permit.user().clone());
-                let (response, busy) = timed(answer(&asked, request, next)).await;
+                let (response, busy) = timed(pin!(answer(&asked, request, next))).await;
                 match permit {
                     Some(permit) => permit.follow(state, &method, (response, busy)),
                     None => response,

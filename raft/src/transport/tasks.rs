@@ -1,5 +1,6 @@
 //! The tasks of a transport: one owner that stops and joins them all.
 
+use futures::future::BoxFuture;
 use std::future::Future;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -19,10 +20,9 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let stop = self.stop.clone();
-        let task = async move {
-            stop.run_until_cancelled(task).await;
-        };
+        // Boxed at once: each future around it would hold a copy, and there is a task for each request.
+        let task: BoxFuture<'static, ()> = Box::pin(task);
+        let task = self.stop.clone().run_until_cancelled_owned(task);
         self.tracker.spawn(task.instrument(tracing::debug_span!("transport", task = name)));
     }
 
