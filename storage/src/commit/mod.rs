@@ -10,6 +10,7 @@
 //!   one barrier over every segment that needs it
 //!   votes, one state flush                  (so a vote is never durable before its log)
 //!   all other callbacks, in the order of the queue
+//!   a short pause, if writes are many and small and no core is idle (`delay`)
 //! ```
 //!
 //! Invariants: a callback is called exactly once. None reports success for what the disk has refused:
@@ -17,6 +18,7 @@
 //! reports success for pages that the first one lost.
 
 mod cycle;
+mod delay;
 mod op;
 mod pending_writes;
 mod queue;

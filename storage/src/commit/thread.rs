@@ -1,6 +1,7 @@
 //! Starting, owning and stopping the commit thread.
 
 use super::cycle::Committer;
+use super::delay::CommitDelay;
 use super::queue::Drained;
 use crate::Fault;
 use crate::backing::Backing;
@@ -8,7 +9,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::{Builder, JoinHandle, current};
+use std::thread::{Builder, JoinHandle, current, sleep};
 use std::time::Instant;
 
 /// Owns the commit thread; joined by [`CommitThread::join`].
@@ -41,15 +42,19 @@ fn guarded(backing: &Arc<Backing>) {
     backing.queue.abandon();
 }
 
+#[expect(clippy::disallowed_methods, reason = "no operation is to wake it during the delay")]
 fn run(backing: &Arc<Backing>) {
     let mut committer = Committer::new(Arc::clone(backing));
-    loop {
-        match backing.queue.drain(committer.due()) {
-            Drained::Ops(ops) => committer.run(ops, Instant::now()),
-            Drained::Closed => return,
-        }
+    let mut delay = CommitDelay::new(Instant::now());
+    while let Drained::Ops(ops) = backing.queue.drain(committer.due()) {
+        let began = Instant::now();
+        let delay = delay.after(&ops, began);
+        committer.run(ops, began);
         if backing.failure().is_some() {
             return;
+        }
+        if let Some(left) = delay.checked_sub(began.elapsed()) {
+            sleep(left);
         }
     }
 }

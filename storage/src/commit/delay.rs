@@ -1,0 +1,147 @@
+//! The commit delay: a pause between two cycles, so that more small writes share one barrier, as with `commit_delay` of Postgres.
+//!
+//! While every core is busy, writes wait for a core anyway, and fewer barriers leave them more of it. Where a core is idle, a pause
+//! would only add to their latency. So the delay follows the idle time of the machine:
+//!
+//! | idle, of all cores | the delay |
+//! |---|---|
+//! | less than [`IDLE_PERCENT_LOW`] | grows by [`STEP`], up to [`DELAY_MAX`] |
+//! | more than [`IDLE_PERCENT_HIGH`] | is halved |
+//! | not known | is zero |
+//!
+//! It counts from the beginning of a cycle, so a slow disk has none. Neither has a cycle of few operations, or of large ones.
+
+use super::op::Op;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::time::{Duration, Instant};
+
+const DELAY_MAX: Duration = Duration::from_millis(2);
+const STEP: Duration = Duration::from_millis(1);
+const IDLE_PERCENT_LOW: u64 = 10;
+const IDLE_PERCENT_HIGH: u64 = 20;
+/// The kernel counts idle time in hundredths of a second.
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+/// Fewer operations in a cycle do not promise more for the next one.
+const OPS_MIN: usize = 3;
+/// With more bytes than this, a cycle is worth its barrier.
+const BYTES_MAX: usize = 64 << 10;
+
+/// The delay of one commit thread.
+#[derive(Debug)]
+pub(super) struct CommitDelay {
+    delay: Duration,
+    sampled_at: Instant,
+    sample: Option<CpuTime>,
+}
+
+/// The time of all cores since the machine started, in ticks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct CpuTime {
+    idle: u64,
+    total: u64,
+}
+
+impl CommitDelay {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { delay: Duration::ZERO, sampled_at: now, sample: None }
+    }
+
+    /// How long after the beginning of a cycle with these operations the next one may begin.
+    pub(super) fn after(&mut self, ops: &[Op], now: Instant) -> Duration {
+        if !is_worth_waiting(ops.iter().map(|op| op.bytes)) {
+            return Duration::ZERO;
+        }
+        if now >= self.sampled_at + SAMPLE_EVERY {
+            self.sampled_at = now;
+            self.adapt(CpuTime::read());
+        }
+        self.delay
+    }
+
+    fn adapt(&mut self, sample: Option<CpuTime>) {
+        let before = std::mem::replace(&mut self.sample, sample);
+        let idle = sample.zip(before).and_then(|(now, before)| now.idle_percent_since(before));
+        self.delay = match idle {
+            Some(idle) if idle < IDLE_PERCENT_LOW => (self.delay + STEP).min(DELAY_MAX),
+            Some(idle) if idle > IDLE_PERCENT_HIGH => self.delay / 2,
+            Some(_) => self.delay,
+            None => Duration::ZERO,
+        };
+    }
+}
+
+/// Whether operations of these sizes are many and small.
+fn is_worth_waiting(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
+    sizes.len() >= OPS_MIN && sizes.sum::<usize>() <= BYTES_MAX
+}
+
+impl CpuTime {
+    fn read() -> Option<Self> {
+        let file = File::open("/proc/stat").ok()?;
+        Self::parse(&BufReader::new(file).lines().next()?.ok()?)
+    }
+
+    /// Reads the first line of `proc_stat(5)`. A core that waits for a disk is idle; guests' time is part of the user's.
+    fn parse(line: &str) -> Option<Self> {
+        let columns = line.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let ticks: Vec<u64> = columns.map(|ticks| ticks.parse().ok()).collect::<Option<_>>()?;
+        Some(Self { idle: ticks.get(3..5)?.iter().sum(), total: ticks.iter().sum() })
+    }
+
+    fn idle_percent_since(self, before: Self) -> Option<u64> {
+        let idle = self.idle.saturating_sub(before.idle);
+        (idle * 100).checked_div(self.total.checked_sub(before.total)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The delay in microseconds after each of these samples, which are percent of idle time.
+    fn delays<const N: usize>(samples: [Option<u64>; N]) -> [u128; N] {
+        let (mut delay, mut time) =
+            (CommitDelay::new(Instant::now()), CpuTime { idle: 0, total: 0 });
+        delay.adapt(Some(time));
+        samples.map(|idle| {
+            time = CpuTime { idle: time.idle + idle.unwrap_or(0), total: time.total + 100 };
+            delay.adapt(idle.map(|_| time));
+            delay.delay.as_micros()
+        })
+    }
+
+    #[test]
+    fn the_delay_grows_while_cores_are_busy_and_shrinks_once_they_idle() {
+        let idle = [0, 5, 5, 15, 40, 90, 0].map(Some);
+        assert_eq!(delays(idle), [1000, 2000, 2000, 2000, 1000, 500, 1500]);
+    }
+
+    #[test]
+    fn a_machine_with_cores_to_spare_has_no_delay() {
+        assert_eq!(delays([90, 50, 15].map(Some)), [0, 0, 0]);
+    }
+
+    #[test]
+    fn there_is_no_delay_without_two_samples_in_a_row() {
+        assert_eq!(delays([Some(0), None, Some(0), Some(0)]), [1000, 0, 0, 1000]);
+        let standing = CpuTime { idle: 0, total: 0 };
+        assert_eq!(standing.idle_percent_since(standing), None, "as in some sandboxes");
+    }
+
+    #[test]
+    fn only_many_small_writes_are_waited_for() {
+        assert!(is_worth_waiting([200; OPS_MIN].into_iter()));
+        assert!(!is_worth_waiting([200].into_iter()));
+        assert!(!is_worth_waiting([BYTES_MAX; OPS_MIN].into_iter()));
+    }
+
+    #[test]
+    fn idle_time_is_read_as_the_kernel_writes_it() {
+        let line = "cpu  100 1 20 3000 400 0 5 7 90 1";
+        assert_eq!(CpuTime::parse(line), Some(CpuTime { idle: 3400, total: 3533 }));
+        for wrong in ["", "cpu0 1 2 3 4 5", "cpu  1 2 3", "cpu  1 2 x 4 5"] {
+            assert_eq!(CpuTime::parse(wrong), None, "{wrong}");
+        }
+    }
+}
