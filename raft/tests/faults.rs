@@ -18,7 +18,7 @@ use raft::{
     FlushPolicy, Group, GroupHealth, GroupId, NodeId, NotAppended, Outcome, ProposalProgress,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

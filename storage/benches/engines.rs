@@ -21,7 +21,7 @@
 )]
 
 use bytes::Bytes;
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;

@@ -5,7 +5,7 @@
 //!   KEY/VALUE/CRC/FILL      CRC-32C of "KEY/VALUE/FILL" in eight hexadecimal digits
 //! ```
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::history::{Alien, Key, Seen};
 
@@ -14,7 +14,7 @@ const FILL_BYTES_MAX: usize = 400;
 const FILL: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
 /// A new record's text.
-pub fn write(key: Key, value: u64, dice: &mut impl Rng) -> String {
+pub fn write(key: Key, value: u64, dice: &mut impl RngExt) -> String {
     let length = dice.random_range(0..=FILL_BYTES_MAX);
     let letter = |_| FILL.get(dice.random_range(0..FILL.len())).copied().map_or('x', char::from);
     let fill: String = (0..length).map(letter).collect();
@@ -64,8 +64,8 @@ fn short(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::SeedableRng;
+    use rand::SeedableRng;
+    use rand::rngs::ChaCha8Rng;
 
     #[test]
     fn a_record_tells_its_value_and_a_broken_or_lost_one_tells_that() {

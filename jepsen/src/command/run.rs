@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use jepsen::check::Verdict;
 use jepsen::doctor::{Findings, Need};

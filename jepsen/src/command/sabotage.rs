@@ -10,7 +10,7 @@ use jepsen::environment;
 use jepsen::fault::Kind;
 use jepsen::sabotage::{Catch, Ground, Hunt, TRIALS, Table, Trial};
 use jepsen::workload::Workload;
-use rand::Rng;
+use rand::RngExt;
 
 use super::check::Format;
 use super::run::seconds;

@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 
 /// The most nodes of a cluster under test.
@@ -200,7 +200,7 @@ impl Links {
         way: (Host, Host),
         bytes: usize,
         now: Instant,
-        dice: &mut impl Rng,
+        dice: &mut impl RngExt,
     ) -> Passage {
         let Some(link) = self.links.get(&way) else { return Passage::Dropped };
         let passage = link.lock().pass(bytes, now, dice);
@@ -246,7 +246,7 @@ impl Layers {
         self.together = self.by_fault.values().copied().fold(Layer::default(), Layer::with);
     }
 
-    fn pass(&mut self, bytes: usize, now: Instant, dice: &mut impl Rng) -> Passage {
+    fn pass(&mut self, bytes: usize, now: Instant, dice: &mut impl RngExt) -> Passage {
         let layer = self.together;
         if layer == Layer::default() {
             return Passage::Arrives { at: now, twice: false };
@@ -277,8 +277,8 @@ impl Layers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::SeedableRng;
+    use rand::SeedableRng;
+    use rand::rngs::ChaCha8Rng;
 
     const WAY: (Host, Host) = (Host::Node(1), Host::Node(2));
 

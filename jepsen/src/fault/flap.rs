@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::{Effect, Strike, Trouble};

@@ -1,6 +1,6 @@
 //! Cuts between hosts. Effect: packets that were dropped, terms that advanced.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Effect, Strike, Trouble};
 use crate::environment::{Host, Layer};

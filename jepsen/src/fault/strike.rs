@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::rngs::ChaCha8Rng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
-use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 
 use super::{Budget, Claim, Kind};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
+use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
-use rand_chacha::ChaCha8Rng;
 
 use super::cluster::crc_of;
 use super::shape::{Shape, Workload};
@@ -130,7 +130,7 @@ impl Client {
             _ if self.positions.is_empty() || dice < 49 => {
                 let keys: Vec<Key> = (0..shape.keys).map(Key).collect();
                 let some = rng.random_range(1..=keys.len());
-                let mut keys: Vec<Key> = keys.choose_multiple(rng, some).copied().collect();
+                let mut keys: Vec<Key> = keys.sample(rng, some).copied().collect();
                 keys.sort_unstable();
                 Operation::Assign(keys)
             }

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use rand::{Rng, SeedableRng};
-use rand_chacha::ChaCha8Rng;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
 
 use super::client::{Busy, Client, Effect, PlannedOutcome};
 use super::cluster::Cluster;

@@ -7,9 +7,9 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
+use rand::rngs::ChaCha8Rng;
 use rand::seq::IndexedRandom;
-use rand_chacha::ChaCha8Rng;
 
 use super::Rules;
 use super::pace::dice;

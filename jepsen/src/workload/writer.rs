@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::actor::Actor;
@@ -100,7 +100,7 @@ impl Writer {
     /// Reads some partitions from now on: where it was, or near the end, or from the beginning.
     fn assign(&mut self) {
         let count = self.actor.dice.random_range(1..=self.keys.len());
-        let mut keys = self.keys.iter().copied().choose_multiple(&mut self.actor.dice, count);
+        let mut keys = self.keys.iter().copied().sample(&mut self.actor.dice, count);
         keys.sort_unstable();
         // Who goes back while it reads sees old records again, which nobody could tell from an error.
         let from_beginning = self.positions.is_empty() && self.actor.dice.random_ratio(1, 4);

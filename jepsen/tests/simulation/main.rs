@@ -38,7 +38,7 @@ use faults::State;
 use futures::FutureExt;
 use raft::NodeId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use round::Round;
 use simulation::{Run, Simulation, Summary};
 use std::process::ExitCode;

@@ -13,7 +13,7 @@ use jepsen::run::FinalReader;
 use jepsen::workload::{Load, Rules, Workload};
 use protocol::TopicName;
 use raft::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeMap;
 use std::fmt::Write;

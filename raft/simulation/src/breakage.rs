@@ -3,7 +3,7 @@
 use crate::machine::{CYCLE_MS_MAX, Machine};
 use crate::wires::Wires;
 use raft::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::atomic::Ordering;

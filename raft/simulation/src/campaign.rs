@@ -6,7 +6,7 @@ use crate::process::{in_a_process, seed_after_seed};
 use crate::report::{Case, Report, Verdict};
 use crate::runner::Simulation;
 use crate::shrink::shrink;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Instant;

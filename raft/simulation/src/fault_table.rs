@@ -1,6 +1,6 @@
 //! Tables of faults: each with how often it comes, what it is called, and what it does.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Makes an enum `Fault` of a table: `Variant = weight "name" "what it does";`.

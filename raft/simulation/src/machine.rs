@@ -9,7 +9,7 @@
 
 use raft::{GroupId, NodeId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ use crate::trace::Trace;
 use raft::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -73,12 +73,12 @@ pub struct Schedule {
 impl Schedule {
     /// The schedule of a run, for these nodes.
     pub fn new(run: &Run, nodes: &[NodeId]) -> Self {
-        let rounds = StdRng::seed_from_u64(!run.seed);
+        let mut rounds = StdRng::seed_from_u64(!run.seed);
         Self {
             nodes: nodes.to_vec(),
             trace: Arc::clone(&run.trace),
             only: run.faults.clone(),
-            chance: rounds.clone(),
+            chance: StdRng::from_rng(&mut rounds),
             rounds,
             last: (0, 0),
             repairs: BTreeMap::new(),

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, FutureExt};
 use raft::NodeId;
 use raft::transport::{Network, Stream};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;

@@ -3,7 +3,7 @@
 use crate::ledger::{self, Ledger};
 use raft::{Group, GroupId, Node, NodeId, NotAppended, Offset, Outcome, Proposal};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use simulation::Trace;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -9,7 +9,7 @@ use crate::placement::{Change, Placement};
 use raft::{Group, GroupHealth, GroupId, GroupSpec, Index, NodeId, Role, Step};
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use simulation::{Breakage, Coverage, Due, End, Repair, Schedule, Strike};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -117,7 +117,7 @@ impl Cluster {
             before.iter().all(|(.., quiet, has_quorum)| *quiet && *has_quorum),
             "at rest: {before:?}"
         );
-        let pair = self.around.nodes.iter().copied().choose_multiple(&mut self.chance, 2);
+        let pair = self.around.nodes.iter().copied().sample(&mut self.chance, 2);
         for is_cut in [true, false] {
             self.around.wires.cut(pair[0], pair[1], is_cut);
             self.around.wires.cut(pair[1], pair[0], is_cut);

@@ -42,7 +42,7 @@ use ledger::Ledger;
 use member::Surroundings;
 use raft::{NodeId, Role};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use simulation::{Run, Schedule, Simulation, Summary, Wires};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};

@@ -10,7 +10,7 @@
 //! in whatever order, none twice and none damaged (but for a chance in 2⁶⁴).
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Serialize, Serializer};
 use std::ops::{Add, AddAssign};
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use ottla::error::ErrorKind;
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId, NodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use simulation::End;
 use std::collections::BTreeMap;

@@ -18,7 +18,7 @@ use raft::NodeId;
 use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use simulation::{
     Breakage, Coverage, Due, End, Mending, PEER_PORT, Repair, Run, Schedule, Strike, Trace, Wires,
     links_of,

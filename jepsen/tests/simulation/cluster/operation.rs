@@ -7,7 +7,7 @@ use ottla::broker::Broker;
 use ottla::error::Error;
 use ottla::metadata::{BrokerState, Image};
 use raft::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use simulation::End;
 use std::collections::VecDeque;
