@@ -179,6 +179,10 @@ pub struct Config {
     #[arg(long = "repair-after-ms", env = "OTTLA_REPAIR_AFTER_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "900000", hide_short_help = true)]
     pub repair_after: Duration,
+    /// Milliseconds in which every segment is read once to find damage, or 0 for never
+    #[arg(long = "scrub-every-ms", env = "OTTLA_SCRUB_EVERY_MS", value_name = "MS")]
+    #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
+    pub scrub_every: Duration,
     /// Milliseconds between looks whether some nodes have much more than others, or 0 for never
     #[arg(long = "balance-every-ms", env = "OTTLA_BALANCE_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "60000", hide_short_help = true)]

@@ -7,7 +7,7 @@ use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
-use super::upkeep::{Balancer, Compactor, MemoryGauge, Mover, Reconciler, Retainer};
+use super::upkeep::{Balancer, Compactor, MemoryGauge, Mover, Reconciler, Retainer, Scrubber};
 use super::{Broker, Parts};
 use crate::config::{Bootstrap, Founder, LiveConfig};
 use crate::metadata::settings::Tuning;
@@ -199,6 +199,8 @@ impl Parts {
             "retention",
             Retainer { router: router(), cluster: cluster(), live: live.clone() }.run(),
         );
+        let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
+        tasks.spawn("scrub", scrubber.run());
         let compactor = Compactor {
             router: router(),
             cluster: cluster(),

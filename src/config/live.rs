@@ -44,6 +44,7 @@ live! {
     "new-topic-settings" new_topic_settings ToString::to_string;
     "repair-after-ms" repair_after milliseconds;
     "retention-check-ms" retention_check milliseconds;
+    "scrub-every-ms" scrub_every milliseconds;
     "slow-request-ms" slow_request milliseconds;
     "trace-every" trace_every ToString::to_string;
     "trace-url" trace_url ToString::to_string;

@@ -18,6 +18,8 @@ pub struct Counters {
     pub bytes: u64,
     /// The number of votes stored.
     pub votes: u64,
+    /// Payload bytes that were read only to check them.
+    pub scrubbed_bytes: u64,
     /// How long barriers and state flushes took.
     pub flushes: DurationCounts,
     /// The longest of them, in ns.
@@ -42,6 +44,7 @@ pub(crate) struct Totals {
     entries: AtomicU64,
     bytes: AtomicU64,
     votes: AtomicU64,
+    scrubbed_bytes: AtomicU64,
     flushes: Durations,
     barrier_ns_max: AtomicU64,
     faults: [AtomicU64; Fault::ALL.len()],
@@ -63,6 +66,10 @@ impl Totals {
     pub(crate) fn wrote(&self, entries: u64, bytes: u64) {
         self.entries.fetch_add(entries, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn scrubbed(&self, bytes: u64) {
+        self.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn barrier(&self, took: Duration) {
@@ -90,6 +97,7 @@ impl Totals {
             entries: load(&self.entries),
             bytes: load(&self.bytes),
             votes: load(&self.votes),
+            scrubbed_bytes: load(&self.scrubbed_bytes),
             flushes: self.flushes.read(),
             barrier_ns_max: load(&self.barrier_ns_max),
             faults: self.faults.each_ref().map(load),

@@ -129,3 +129,52 @@ async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebu
     done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
     assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "it has everything again");
 }
+
+/// Damages the log of these nodes while they are down, and has all nodes scrub often and repair soon.
+async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
+    for at in damaged {
+        cluster.terminate(*at).await;
+        damage(cluster, *at);
+        cluster.start_node(*at);
+        cluster.until_healthy().await;
+    }
+    done(cluster, 0, &["config", "set", "scrub-every-ms", "1000"]).await;
+    eventually("every damaged replica is found", async || {
+        let health = cluster.get(0, "/v1/cluster/health").await?;
+        (health["broken"].as_array()?.len() == damaged.len()).then_some(())
+    })
+    .await;
+    done(cluster, 0, &["config", "set", "repair-after-ms", "1000"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_nobody_reads_is_found_by_scrubbing_and_its_replica_rebuilt() {
+    let mut cluster = filled(3).await;
+    let follower = (cluster.leader("t", 0).await + 1) % 3;
+    damage_and_scrub(&mut cluster, &[follower]).await;
+    let metrics = cluster.client.get(cluster.url(follower, "/metrics")).send().await.unwrap();
+    assert!(metrics.text().await.unwrap().contains("ottla_storage_scrubbed_bytes_total "));
+
+    cluster.until_healthy().await;
+    let rebuilt = cluster.nodes[follower].id.to_string();
+    done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
+    let log = cluster.read_all(0, "t", 0).await;
+    assert!(log.into_iter().eq((0..RECORDS).map(|offset| (offset, value(offset)))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_damaged_replicas_go_on_until_the_partition_is_moved_to_the_third() {
+    let mut cluster = filled(3).await;
+    let leader = cluster.leader("t", 0).await;
+    damage_and_scrub(&mut cluster, &[(leader + 1) % 3, (leader + 2) % 3]).await;
+    let kept = "t-0 is damaged here and is not replaced: another of its replicas";
+    eventually("both say that they stay", async || {
+        (1..3).all(|other| cluster.log_text((leader + other) % 3).contains(kept)).then_some(())
+    })
+    .await;
+
+    let whole = cluster.nodes[leader].id.to_string();
+    done(&cluster, 0, &["partition", "move", "t-0", "--to", &whole, "--wait"]).await;
+    cluster.until_healthy().await;
+    assert_eq!(cluster.read_all(0, "t", 0).await.len() as u64, RECORDS);
+}

@@ -1,4 +1,4 @@
-//! Replaces replicas that have stopped over a damaged log, by ordinary moves.
+//! Replaces replicas whose log is damaged, by ordinary moves.
 //!
 //! ```text
 //!   with a spare broker   1 2 3 ──move──► 1 4 3
@@ -7,10 +7,13 @@
 //!
 //! A move ends only if the other replicas are a majority that has everything, so the damaged files stay for as long as they may
 //! be needed. Nothing is remembered between the two moves: an even number of replicas says that one is missing.
+//!
+//! A damaged replica that still runs helps its group to a majority. It is given up only while no other one is stopped or damaged.
 
 use super::Cluster;
 use super::calls::Change;
 use super::relocation::{self, MoveRequest};
+use crate::metadata::{Image, Placement};
 use raft::{Fault, GroupId, Member};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,20 +26,31 @@ impl Cluster {
     /// Runs as long as the broker. Each node reports its own replicas, after `repair-after-ms`.
     pub(in crate::broker) async fn keep_rebuilding(self: Arc<Self>) {
         self.until_caught_up().await;
-        let mut stopped: Vec<((GroupId, Member), Instant)> = Vec::new();
+        let mut waiting: Vec<((GroupId, Member), Instant)> = Vec::new();
         loop {
             sleep(EVERY).await;
             let (image, after) = (self.image(), self.plans.live.now().repair_after);
             let since = |group| {
                 let replica = (group, image.member(group, self.router.id()));
-                let known = stopped.iter().find(|(known, _)| *known == replica);
+                let known = waiting.iter().find(|(known, _)| *known == replica);
                 known.copied().unwrap_or((replica, Instant::now()))
             };
-            stopped =
-                self.router.node().stopped_by(Fault::Damaged).into_iter().map(since).collect();
-            let due =
-                stopped.iter().filter(|(_, since)| !after.is_zero() && since.elapsed() >= after);
-            let due: Vec<(GroupId, Member)> = due.map(|(replica, _)| *replica).collect();
+            let (stopped, running) =
+                (self.router.node().stopped_by(Fault::Damaged), self.running_damaged());
+            waiting =
+                stopped.into_iter().chain(running.iter().map(|(id, _)| *id)).map(since).collect();
+            let mut due = Vec::new();
+            for ((group, member), since) in &mut waiting {
+                if after.is_zero() || since.elapsed() < after {
+                    continue;
+                }
+                match running.iter().find(|(id, _)| id == group) {
+                    Some((_, why)) if !self.step_back(&image, *group, why).await => {
+                        *since = Instant::now();
+                    }
+                    Some(_) | None => due.push((*group, *member)),
+                }
+            }
             if due.is_empty() && image.short_of_a_replica().next().is_none() {
                 continue;
             }
@@ -48,5 +62,34 @@ impl Cluster {
                 tracing::debug!(why, "damaged replicas are not replaced now");
             }
         }
+    }
+
+    /// The groups whose replica here runs although a part of its log is damaged, with what is damaged.
+    fn running_damaged(&self) -> Vec<(GroupId, String)> {
+        let node = self.router.node();
+        let is_damaged = |(id, _): &(GroupId, String)| {
+            node.group(*id).is_some_and(|group| group.log().fault() == Some(Fault::Damaged))
+        };
+        node.damaged().into_iter().filter(is_damaged).collect()
+    }
+
+    /// Whether a group can do without the damaged replica that runs here. If so and it leads, it hands over: it could not fill its
+    /// successor.
+    async fn step_back(&self, image: &Image, group: GroupId, why: &str) -> bool {
+        let mut others = image.placed(group).map(Placement::candidates).unwrap_or_default();
+        others.retain(|node| *node != self.router.id());
+        if others.is_empty() {
+            return false;
+        }
+        let told = self.gather(image, None).await;
+        if !others.iter().all(|node| told.is_whole(*node, group)) {
+            tracing::warn!(
+                "{} is damaged here and is not replaced: another of its replicas is damaged, stopped or away",
+                image.name_of(group)
+            );
+            return false;
+        }
+        self.router.node().retire(group, why).await;
+        true
     }
 }

@@ -274,6 +274,12 @@ impl Cluster {
 }
 
 impl Told {
+    /// Whether a broker answered, and its replica of the group is neither stopped nor damaged.
+    pub(super) fn is_whole(&self, broker: NodeId, group: GroupId) -> bool {
+        !self.silent.contains(&broker)
+            && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
+    }
+
     fn note(&mut self, broker: NodeId, status: NodeStatus) {
         for group in status.groups {
             // Two may think they lead; the newer term does.

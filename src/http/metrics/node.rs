@@ -149,6 +149,7 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
         entries,
         bytes,
         votes,
+        scrubbed_bytes,
         flushes,
         barrier_ns_max: _,
         queue_depth,
@@ -162,6 +163,7 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
     counter(to, "storage_entries_written", "Log entries written", entries)?;
     counter(to, "storage_payload_written_bytes", "Payload bytes written to logs", bytes)?;
     counter(to, "storage_votes", "Votes stored", votes)?;
+    counter(to, "storage_scrubbed_bytes", "Payload bytes read to find damage", scrubbed_bytes)?;
     let help = "How long flushes to disk took";
     durations(to, "storage_fsync", help, &flushes)?;
     gauge(to, "storage_queue_operations", "Writes that wait for the commit thread", queue_depth)?;

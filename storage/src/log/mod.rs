@@ -237,6 +237,18 @@ impl Log {
     pub fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
         self.core.segment_ends()
     }
+    /// The entries of each segment, ascending.
+    pub fn segment_ranges(&self) -> Vec<Range<Index>> {
+        self.core.segment_ranges()
+    }
+    /// Reads the first entries of the range from the disk, up to `bytes_max` payload bytes, only to check them. Returns the
+    /// index to go on at, or `None` if there was nothing to read. Entries in the tail cache are not read, nor is a broken log.
+    ///
+    /// # Errors
+    /// If they cannot be read; [`Log::damage`] tells of it from then on.
+    pub fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
+        self.core.scrub(range, bytes_max)
+    }
     /// Bytes on disk.
     pub fn disk_bytes(&self) -> io::Result<u64> {
         self.core.backing.engine.disk_bytes(self.group())

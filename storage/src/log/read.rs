@@ -56,6 +56,21 @@ impl Core {
         Ok(found)
     }
 
+    pub(super) fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
+        if self.failure().is_some() {
+            return Ok(None);
+        }
+        let end = range.end.min(self.lock().tail.first());
+        let read = self.entries(range.start..end, bytes_max)?;
+        let bytes = read.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
+        self.backing.totals.scrubbed(bytes);
+        Ok(read.last().map(|last| last.header.position.index.next()))
+    }
+
+    pub(super) fn segment_ranges(&self) -> Vec<Range<Index>> {
+        self.stretches_with(i64::MIN)
+    }
+
     pub(super) fn headers(
         &self,
         range: Range<Index>,

@@ -48,9 +48,11 @@ enum Drill {
     Descriptors,
     /// A record that was damaged on its leader's disk is not served.
     Rot,
+    /// A record that was damaged on a follower's disk, where nobody reads, is found.
+    Scrub,
 }
 
-const DRILLS: [(Drill, &str); 7] = [
+const DRILLS: [(Drill, &str); 8] = [
     (Drill::Attack, "attack"),
     (Drill::Copy, "copy"),
     (Drill::Rest, "rest"),
@@ -58,13 +60,14 @@ const DRILLS: [(Drill, &str); 7] = [
     (Drill::FullDisks, "full-disks"),
     (Drill::Descriptors, "descriptors"),
     (Drill::Rot, "rot"),
+    (Drill::Scrub, "scrub"),
 ];
 
 impl Cluster {
     /// Tries one promise, with a topic of that name.
     pub async fn drill(&mut self, topic: &TopicName) {
         let (drill, name) = *DRILLS.choose(&mut self.chance).unwrap();
-        let needs_segments = matches!(drill, Drill::Descriptors | Drill::Rot);
+        let needs_segments = matches!(drill, Drill::Descriptors | Drill::Rot | Drill::Scrub);
         if needs_segments && self.engine != EngineKind::Segment {
             return;
         }
@@ -81,6 +84,7 @@ impl Cluster {
             Drill::FullDisks => self.fill_disks(node, topic).await,
             Drill::Descriptors => self.run_out_of_descriptors(node, topic).await,
             Drill::Rot => self.rot(node, topic).await,
+            Drill::Scrub => self.scrub(node, topic).await,
         }
         self.settle().await;
         self.delete_topic(topic).await;
@@ -195,13 +199,37 @@ impl Cluster {
         assert_eq!(ready, Ok(()), "node {follower} has descriptors again");
     }
 
-    async fn rot(&mut self, node: NodeId, topic: &TopicName) {
+    /// Fills some segments, and damages the first record on one replica: the preferred leader is number 0.
+    async fn damage(&mut self, node: NodeId, topic: &TopicName, replica: usize) {
         self.produce(node, topic, 8).await.unwrap();
         sleep(NOTICED).await;
         let (group, replicas) = self.placement(node, topic);
-        let machine = &self.members[&replicas[0]].machine;
+        let machine = &self.members[&replicas[replica]].machine;
         let segments = machine.disk.list(&machine.segments_of(group)).unwrap();
         machine.disk.flip(&segments[0], self.chance.random_range(10_000..VALUE_BYTES as u64), 1);
+    }
+
+    async fn scrub(&mut self, node: NodeId, topic: &TopicName) {
+        self.damage(node, topic, 1).await;
+        self.set_scrubbing(node, Some(NOTICED)).await;
+        let deadline = Instant::now() + 6 * NOTICED;
+        let is_damaged = |why: &String| why.starts_with(&format!("{topic}-0 on node"));
+        while !self.broker(node).cluster().health().await.broken.iter().any(is_damaged) {
+            assert!(Instant::now() < deadline, "scrubbing does not find a damaged record");
+            sleep(Duration::from_secs(1)).await;
+        }
+        self.set_scrubbing(node, None).await;
+    }
+
+    async fn set_scrubbing(&self, node: NodeId, every: Option<Duration>) {
+        let every = every.map(|every| every.as_millis().to_string());
+        let change = BTreeMap::from([("scrub-every-ms".to_owned(), every)]);
+        let (cluster, deadline) = (self.broker(node).cluster(), Instant::now() + CHANGE_PATIENCE);
+        cluster.alter_live_settings(change, deadline).await.unwrap();
+    }
+
+    async fn rot(&mut self, node: NodeId, topic: &TopicName) {
+        self.damage(node, topic, 0).await;
         let fetch = Fetch {
             topic: topic.clone(),
             partition: FIRST,

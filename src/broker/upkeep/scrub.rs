@@ -1,0 +1,130 @@
+//! Scrubbing: every segment is read once in each `scrub-every-ms`, so that damage is found while the other replicas are whole.
+//!
+//! Nothing else reads old segments of a follower. A read that fails marks the log as damaged, as that of a consumer does; health
+//! reports it, and `cluster::rebuild` replaces the replica.
+//!
+//! A hash gives each segment its moment within an interval. So the work is spread evenly, and a restart has no progress to lose. The
+//! moment is another one in each interval: a node that is down at the same time every week does not always miss the same segments.
+
+use crate::broker::replicas::Replicas;
+use crate::broker::routing::Router;
+use crate::config::LiveConfig;
+use crate::tasks::blocking;
+use raft::GroupId;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::Index;
+use tokio::time::sleep;
+
+/// The least and the most time between two looks for segments that are due.
+const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
+const LOOK_EVERY_MAX: Duration = Duration::from_mins(1);
+/// What is read at a time, and the pause after it: 50 MB a second at most.
+const PIECE_BYTES: usize = 256 << 10;
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Reads the segments of this node to check them.
+pub(in crate::broker) struct Scrubber {
+    pub(in crate::broker) router: Arc<Router>,
+    pub(in crate::broker) replicas: Arc<Replicas>,
+    pub(in crate::broker) live: LiveConfig,
+}
+
+impl Scrubber {
+    /// Runs for as long as the broker.
+    pub(in crate::broker) async fn run(self) {
+        let now_ms = || u64::try_from(self.replicas.now_ms()).unwrap_or(0);
+        let mut looked = 0..now_ms();
+        loop {
+            self.live.pause(|config| look_every(config.scrub_every)).await;
+            looked = looked.end..now_ms();
+            for (group, entries) in self.due(&looked) {
+                self.scrub(group, entries).await;
+            }
+        }
+    }
+
+    /// The entries of the segments whose moment lies in that time.
+    fn due(&self, time_ms: &Range<u64>) -> Vec<(GroupId, Range<Index>)> {
+        let every_ms = u64::try_from(self.live.now().scrub_every.as_millis()).unwrap_or(u64::MAX);
+        let mut due = Vec::new();
+        for group in self.router.node().groups() {
+            for entries in group.log().segment_ranges() {
+                if is_due((self.router.id(), group.id(), entries.start), every_ms, time_ms) {
+                    due.push((group.id(), entries));
+                }
+            }
+        }
+        due
+    }
+
+    async fn scrub(&self, id: GroupId, mut entries: Range<Index>) {
+        // The group may close meanwhile, and its log must not be held then.
+        while let Some(log) = self.router.node().group(id).map(|group| group.log().clone()) {
+            let rest = entries.clone();
+            // The log itself reports an error.
+            let Ok(Ok(Some(next))) = blocking(move || log.scrub(rest, PIECE_BYTES)).await else {
+                return;
+            };
+            entries.start = next;
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+fn look_every(scrub_every: Duration) -> Duration {
+    if scrub_every.is_zero() {
+        return LOOK_EVERY_MAX;
+    }
+    (scrub_every / 10).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)
+}
+
+/// Whether a moment of the segment lies in that time. Two intervals are enough to look at: one of them is whole.
+fn is_due(segment: impl Hash, every_ms: u64, time_ms: &Range<u64>) -> bool {
+    let Some(last) = time_ms.end.checked_div(every_ms) else { return false };
+    (last.saturating_sub(1)..=last).any(|interval| {
+        let mut hasher = DefaultHasher::new();
+        (&segment, interval).hash(&mut hasher);
+        time_ms.contains(&(interval * every_ms).saturating_add(hasher.finish() % every_ms))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EVERY: u64 = 1000;
+
+    /// The looks of an interval, a hundred of them, at which a segment is due.
+    fn looks(segment: u32, interval: u64) -> Vec<u64> {
+        let time = |look: u64| interval * EVERY + look * 10..interval * EVERY + look * 10 + 10;
+        (0..100).filter(|look| is_due(segment, EVERY, &time(*look))).collect()
+    }
+
+    #[test]
+    fn each_segment_is_due_once_in_an_interval_and_few_at_the_same_look() {
+        let mut due_at = [0; 100];
+        for segment in 0..2000 {
+            let [look] = looks(segment, 7)[..] else { panic!("{:?}", looks(segment, 7)) };
+            due_at[usize::try_from(look).unwrap()] += 1;
+        }
+        assert!(due_at.iter().all(|count| *count < 50), "{due_at:?}");
+    }
+
+    #[test]
+    fn a_segment_has_another_moment_in_each_interval() {
+        assert!((1..10).any(|interval| looks(1, interval) != looks(1, 0)));
+    }
+
+    #[test]
+    fn everything_is_due_after_a_long_time_and_nothing_when_the_clock_went_back_or_it_is_off() {
+        let (early, late) = (3 * EVERY, 90 * EVERY + 1);
+        for segment in 0..100 {
+            assert!(is_due(segment, EVERY, &(early..late)));
+            assert!(!is_due(segment, EVERY, &(late..early)));
+            assert!(!is_due(segment, 0, &(early..late)));
+        }
+    }
+}
