@@ -4,6 +4,7 @@ use crate::harness::{Cluster, Options, eventually};
 use crate::kafka::{Connection, PRODUCE, producing};
 use regex_lite::Regex;
 use serde_json::json;
+use std::time::{Duration, Instant};
 
 /// The line about a slow request to `orders`, and its longest part.
 async fn told(cluster: &Cluster, at: usize, request: &str) -> (String, String) {
@@ -25,9 +26,20 @@ async fn told(cluster: &Cluster, at: usize, request: &str) -> (String, String) {
     (line, longest)
 }
 
+async fn entries_written(cluster: &Cluster, at: usize) -> Option<u64> {
+    let metrics = cluster.client.get(cluster.url(at, "/metrics")).send().await.ok()?;
+    let metrics = metrics.text().await.ok()?;
+    let mut lines = metrics.lines();
+    lines.find_map(|line| line.strip_prefix("ottla_storage_entries_written_total "))?.parse().ok()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_waits_for_stopped_followers_says_so() {
-    let options = Options::three("segment").with_flag("--slow-request-ms", 0);
+    // The leader has to have its lease when the writes arrive, however long that takes on a busy machine.
+    let options = Options::three("segment")
+        .with_flag("--slow-request-ms", 0)
+        .with_flag("--election-min-ms", 20_000)
+        .with_flag("--election-max-ms", 40_000);
     let cluster = Cluster::start(options).await;
     cluster.create_topic("orders", 1, json!({ "min.insync.replicas": "1" })).await;
     cluster.until_in_sync("orders").await;
@@ -40,6 +52,7 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
         settings.contains("\"200\"").then_some(())
     })
     .await;
+    let (entries, began) = (entries_written(&cluster, leader).await.unwrap(), Instant::now());
     let followers = (0..cluster.nodes.len()).filter(|at| *at != leader);
     for at in followers.clone() {
         cluster.pause(at).await;
@@ -55,11 +68,13 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
         connection.ask(PRODUCE, &producing("orders", &["2"])).await
     };
     let resumed = async {
-        eventually("the leader misses its followers", async || {
-            let metrics = cluster.client.get(cluster.url(leader, "/metrics")).send().await.ok()?;
-            let metrics = metrics.text().await.ok()?;
-            let has = |line: &str| metrics.lines().any(|it| it == line);
-            (!has("ottla_raft_groups_without_quorum 0")).then_some(())
+        eventually("the leader has the three writes", async || {
+            entries_written(&cluster, leader).await.filter(|now| *now >= entries + 3)
+        })
+        .await;
+        let slow_after = 2 * began.elapsed() + Duration::from_millis(500);
+        eventually("they have waited for the followers longest", async || {
+            (began.elapsed() > slow_after).then_some(())
         })
         .await;
         // One client waits no longer: the log says all the same what he had waited for.
@@ -71,7 +86,6 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
         followers.for_each(|at| cluster.resume(at));
     };
     let (by_http, _, ()) = tokio::join!(by_http, by_kafka, resumed);
-    // What became of them is another matter: a follower may have been elected meanwhile.
     let answered = by_http.unwrap();
     let id = answered.headers()["request-id"].to_str().unwrap();
     let (line, longest) = told(&cluster, leader, &format!("id=\"{id}\"")).await;
