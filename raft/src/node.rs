@@ -371,6 +371,14 @@ impl Node {
         self.inner.registry.groups()
     }
 
+    /// The open groups whose log has a [`Fault`]. That costs nothing while none has ever had one.
+    pub fn faulty_groups(&self) -> Vec<Group> {
+        if !self.inner.options.store.has_had_faults() {
+            return Vec::new();
+        }
+        self.groups().into_iter().filter(|group| group.log().fault().is_some()).collect()
+    }
+
     /// Groups that could not be opened or stopped, with the reason.
     pub fn broken(&self) -> Vec<(GroupId, String)> {
         let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
@@ -388,8 +396,8 @@ impl Node {
     pub fn stopped_by(&self, fault: Fault) -> Vec<GroupId> {
         let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
         let unopened = unopened.into_iter().map(|(id, (_, its))| (id, its));
-        let all =
-            unopened.chain(self.groups().into_iter().map(|group| (group.id(), group.fault())));
+        let all = unopened
+            .chain(self.faulty_groups().into_iter().map(|group| (group.id(), group.fault())));
         all.filter_map(|(id, its)| (its == Some(fault)).then_some(id)).collect()
     }
 
@@ -397,7 +405,7 @@ impl Node {
     pub fn damaged(&self) -> Vec<(GroupId, String)> {
         let running = |group: &Group| group.health() == GroupHealth::Running;
         let damage = |group: Group| Some((group.id(), group.log().damage()?));
-        self.groups().into_iter().filter(running).filter_map(damage).collect()
+        self.faulty_groups().into_iter().filter(running).filter_map(damage).collect()
     }
 
     /// Stops a replica whose log is damaged, if the others can do without it: one of them leads then. It

@@ -59,6 +59,10 @@ impl Totals {
         }
     }
 
+    pub(crate) fn has_faults(&self) -> bool {
+        self.faults.iter().any(|count| count.load(Ordering::Relaxed) > 0)
+    }
+
     pub(crate) fn cycle(&self) {
         self.group_commits.fetch_add(1, Ordering::Relaxed);
     }

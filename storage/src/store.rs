@@ -197,6 +197,11 @@ impl Store {
         &self.inner.backing.clock
     }
 
+    /// Whether any log has had a [`Fault`] since the store was opened.
+    pub fn has_had_faults(&self) -> bool {
+        self.inner.backing.totals.has_faults()
+    }
+
     /// What was counted so far.
     pub fn counters(&self) -> Counters {
         self.inner.backing.counters()

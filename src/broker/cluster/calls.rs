@@ -117,9 +117,9 @@ impl Call for GetStatus {
 pub(in crate::broker) struct NodeStatus {
     /// The groups that it leads.
     pub(super) groups: Vec<GroupStatus>,
-    /// Replicas that stopped or are damaged, and why.
+    /// Replicas that stopped or are damaged, and why; only if all groups were asked for.
     pub(super) broken: Vec<(GroupId, String)>,
-    /// Replicas whose log lost committed entries, and which.
+    /// Those of the replicas asked for whose log lost committed entries, and which.
     pub(super) lost: Vec<(GroupId, String)>,
     /// What its clock says, in milliseconds since 1970.
     pub(super) at_ms: i64,

@@ -49,21 +49,18 @@ pub(super) fn number(count: usize, one: &str, many: &str) -> String {
 impl Cluster {
     /// How this broker and its replicas are.
     async fn status(&self, groups: Option<&[GroupId]>) -> NodeStatus {
-        let asked: Vec<Group> = match groups {
-            Some(groups) => {
-                groups.iter().filter_map(|group| self.router.node().group(*group)).collect()
-            }
-            None => self.router.node().groups(),
+        let node = self.router.node();
+        let (asked, broken): (Vec<Group>, _) = match groups {
+            // Every other broker asks so twice a second: it must not cost a look at all groups.
+            Some(groups) => (groups.iter().filter_map(|id| node.group(*id)).collect(), Vec::new()),
+            None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
+        let lost = asked.iter().filter_map(|group| Some((group.id(), group.loss()?))).collect();
         let leads = |group: &Group| matches!(group.role(), Role::Leading { .. });
         let leading: Vec<Group> = asked.into_iter().filter(leads).collect();
         let sizes = if groups.is_some() { log_sizes(&leading).await } else { Vec::new() };
         let led = leading.iter().zip(sizes.into_iter().chain(repeat(0)));
         let groups = led.map(|(group, size)| self.group_status(group, size)).collect();
-        let lost = |group: Group| Some((group.id(), group.loss()?));
-        let lost = self.router.node().groups().into_iter().filter_map(lost).collect();
-        let broken =
-            self.router.node().broken().into_iter().chain(self.router.node().damaged()).collect();
         let (at_ms, descriptors) = (self.replicas.now_ms(), capacity::descriptors());
         NodeStatus { groups, broken, lost, at_ms, descriptors }
     }

@@ -107,12 +107,12 @@ impl Monitor {
 
     fn see(&self) -> Seen {
         let (image, node) = (self.router.image(), self.router.node());
-        let led = node.groups().into_iter().filter_map(|group| match group.role() {
+        let groups = node.groups();
+        let led = groups.iter().filter_map(|group| match group.role() {
             Role::Leading { term } => Some((group.id(), term.get())),
             Role::Following { .. } | Role::Electing { .. } | Role::Taking { .. } => None,
         });
-        let setbacks =
-            node.groups().into_iter().filter_map(|group| Some((group.id(), group.setback()?)));
+        let setbacks = groups.iter().filter_map(|group| Some((group.id(), group.setback()?)));
         let brokers = image.brokers().map(|broker| broker.id);
         Seen {
             led: led.collect(),

@@ -110,7 +110,7 @@ impl Replicas {
             Fault::NoDescriptors => true,
             Fault::Damaged | Fault::Device => false,
         };
-        let groups = self.router.node().groups().into_iter();
+        let groups = self.router.node().faulty_groups().into_iter();
         let stopped = groups.filter(|group| group.id() != METADATA_GROUP);
         let due = stopped.filter(|group| group.fault().is_some_and(passed));
         self.reopen(&due.map(|group| group.id()).collect::<Vec<GroupId>>());
