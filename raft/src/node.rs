@@ -512,6 +512,11 @@ impl Node {
         self.inner.transport.refused_by(node)
     }
 
+    /// Which peer has dialled this node and expected another disk, if one has.
+    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
+        self.inner.transport.known_with_another_disk()
+    }
+
     /// What went over the wires to peers since the start.
     pub fn counters(&self) -> crate::transport::Counters {
         self.inner.transport.counters()

@@ -266,6 +266,20 @@ fn hello(node: &Bench) -> Hello {
     }
 }
 
+#[tokio::test]
+async fn a_node_notes_who_knows_it_with_another_disk() {
+    let (one, two) = Bench::pair(Answering::Echo).await;
+    let (address, to_disk) = (two.transport.local_address().to_string(), Uuid::from_u128(99));
+    let secret = ClusterSecret::new(SECRET);
+    for (to, noted) in [(NodeId(3), None), (TWO, Some(one.node))] {
+        let hello = Hello { to, to_disk, ..hello(&one) };
+        let greeted = Probe::greet(&address, Lane::Control, &hello, &secret).await.unwrap();
+        assert!(greeted.is_err());
+        assert_eq!(two.transport.known_with_another_disk().map(|(peer, _)| *peer), noted);
+    }
+    Bench::stop([one, two]).await;
+}
+
 /// Connects to node 2 by hand, as a node.
 async fn by_hand(two: &Bench, from: NodeId) -> Probe {
     let (to, to_disk, cluster) = (TWO, Uuid::nil(), Uuid::nil());

@@ -141,7 +141,7 @@ impl Hello {
                 format!("node {from} belongs to cluster {other}, node {node} to cluster {cluster}");
             return refuse(Refusal::OtherCluster, why);
         }
-        if !to_disk.is_nil() && *to_disk != disk {
+        if self.means_another_disk(disk) {
             let why = format!(
                 "node {from} knows node {node} with disk {to_disk}, but its disk now is {disk}"
             );
@@ -155,6 +155,11 @@ impl Hello {
             return refuse(Refusal::Unwanted, why);
         }
         Ok(())
+    }
+
+    /// Whether the dialler knows the node that it means, and with another disk than this one.
+    pub(super) fn means_another_disk(&self, disk: Uuid) -> bool {
+        !self.to_disk.is_nil() && self.to_disk != disk
     }
 
     /// What version 1 said: no address.

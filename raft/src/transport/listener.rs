@@ -122,7 +122,15 @@ impl Listener {
 
     fn judge(&self, greeting: &Greeting, from: IpAddr) -> Result<(), Refused> {
         let hello = &greeting.hello;
-        hello.fits(self.local.node, self.local.disk, self.local.cluster())?;
+        if let Err(refused) = hello.fits(self.local.node, self.local.disk, self.local.cluster()) {
+            let is_meant = hello.proved && refused.told == Refusal::Unwanted;
+            if is_meant && hello.means_another_disk(self.local.disk) {
+                self.local
+                    .known_with_another_disk
+                    .get_or_init(|| (hello.from, refused.why.clone()));
+            }
+            return Err(refused);
+        }
         let room = || self.current.room((hello.from, hello.to, greeting.lane), from);
         let admitted = self.handler.admit(hello).and_then(|()| room());
         admitted.map_err(|why| Refused { told: Refusal::Unwanted, why })

@@ -11,7 +11,7 @@ use super::secret::ClusterSecret;
 use super::tasks::Tasks;
 use super::tls::PeerTls;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -34,6 +34,8 @@ const EVENTS_MAX: usize = 256;
 pub(super) struct Local {
     pub(super) node: NodeId,
     pub(super) disk: Uuid,
+    /// The first peer that meant this node with another disk, and the same in words.
+    pub(super) known_with_another_disk: OnceLock<(NodeId, String)>,
     /// Names this process.
     run: Uuid,
     cluster: Mutex<Uuid>,
@@ -66,6 +68,7 @@ impl Local {
         Self {
             node,
             disk,
+            known_with_another_disk: OnceLock::new(),
             run: Uuid::new_v4(),
             cluster: Mutex::new(cluster),
             address,

@@ -216,6 +216,11 @@ impl Transport {
         self.peers.get(node)?.refusal()
     }
 
+    /// Which peer has dialled this node and expected another disk, if one that proved the secret has.
+    pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
+        self.local.known_with_another_disk.get()
+    }
+
     /// Tells of peers that come and go from now on. `Down` means that the process is gone, well
     /// before an election timeout; silence means nothing.
     pub fn peer_events(&self) -> broadcast::Receiver<PeerEvent> {

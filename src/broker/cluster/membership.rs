@@ -91,6 +91,12 @@ impl Cluster {
     /// The words of a peer that refuses us.
     fn refused_by_peers(&self) -> Option<String> {
         let others = self.metadata_candidates();
+        // The nodes that its settings name may all have been replaced. It does not dial their successors, but they dial it.
+        if let Some((peer, why)) = self.router.node().known_with_another_disk()
+            && !others.contains(peer)
+        {
+            return Some(format!("{why}. A wiped or new disk needs a node id that was never used"));
+        }
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
             let why = self.router.node().refused_by(peer)?;
             Some(match peer {
