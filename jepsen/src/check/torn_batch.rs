@@ -98,8 +98,27 @@ fn torn(index: &Index, batch: &Batch) -> Option<String> {
     let gone = batch.places.iter().filter(|(at, value)| {
         last.value_at(log, *at).is_none() && index.is_superseded(batch.key, *at, *value)
     });
-    (kept > 0 && kept + gone.count() < records)
+    (kept > 0 && kept + gone.count() + compacted_unseen(index, batch) < records)
         .then(|| format!("of a batch of {records} records the final log has {kept}"))
+}
+
+/// How many records of a batch that was not acknowledged were compacted away before anybody read them. The others say where such
+/// a record stood: nothing else was ever seen there, and a later record has its key.
+fn compacted_unseen(index: &Index, batch: &Batch) -> usize {
+    let (Some(log), Some((at, placed))) = (index.log(batch.key), batch.places.first()) else {
+        return 0;
+    };
+    let sent = index.sends(index.op(batch.op)).iter().filter(|sent| sent.key == batch.key);
+    let before = sent.clone().take_while(|sent| sent.value != *placed).count();
+    let Some(base) = u64::try_from(before).ok().and_then(|before| at.checked_sub(before)) else {
+        return 0;
+    };
+    let is_gone = |(at, sent): &(u64, &SentAt)| {
+        batch.places.iter().all(|(_, value)| *value != sent.value)
+            && log.values(*at).is_empty()
+            && index.is_superseded(batch.key, *at, sent.value)
+    };
+    (base..).zip(sent).filter(is_gone).count()
 }
 
 #[cfg(test)]
@@ -131,6 +150,20 @@ mod tests {
         assert!(none.found(check).is_empty());
         let all = tale.op(9, Ok, Operation::FinalRead(final_read("n1", X, &[(0, 1), (1, 2)])));
         assert!(all.found(check).is_empty());
+    }
+
+    #[test]
+    fn compaction_may_take_a_part_of_a_batch_that_nobody_has_seen() {
+        let leaving = |rows: &[(u64, u64)]| {
+            let mut tale = batch(HistoryBuilder::new(), Info, &[(X, none(), 1), (X, none(), 2)]);
+            tale.header.compacted = Some(10);
+            tale.op(9, Ok, Operation::FinalRead(final_read("n1", X, rows))).found(check)
+        };
+        assert!(leaving(&[(0, 1), (2, 12)]).is_empty());
+        assert!(leaving(&[(1, 2), (2, 11)]).is_empty());
+        assert_eq!(leaving(&[(0, 1), (2, 13)]).len(), 1, "no later record has its key");
+        assert_eq!(leaving(&[(0, 1), (1, 12)]).len(), 1, "another record is in its place");
+        assert_eq!(leaving(&[(0, 2), (1, 11)]).len(), 1, "there is no place before it");
     }
 
     #[test]
