@@ -107,6 +107,8 @@ impl Cluster {
         self.agenda = Agenda::default();
         let operation =
             operation.filter(|it| *it != Operation::BitFlip || self.engine == EngineKind::Segment);
+        let operation =
+            operation.filter(|it| *it != Operation::LostDisk || !self.has_an_only_copy(old));
         let Some(operation) = operation.filter(|_| new < CLIENTS) else { return nodes };
         let steps = match operation {
             Operation::LostDisk => {
@@ -128,6 +130,13 @@ impl Cluster {
         self.agenda =
             Agenda { operation: Some((operation, Instant::now() + after)), steps, gone: None };
         nodes
+    }
+
+    /// Whether a partition is on this node alone: a topic may outlive the round in which it was moved.
+    fn has_an_only_copy(&self, node: NodeId) -> bool {
+        self.brokers().any(|(_, broker)| {
+            broker.cluster().metadata().hosted_by(node).any(|(_, it)| it.replicas == [node])
+        })
     }
 
     /// Starts the node that has left in this round once more, with the disk that it had. It has to end by itself.
