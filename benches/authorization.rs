@@ -13,12 +13,12 @@
     reason = "a benchmark fails by panicking, and prints what it measures"
 )]
 
-use ottla::config::Config;
-use ottla::metadata::UserChange;
-use ottla::security::folder::ClusterFolder;
-use ottla::security::{Operation, Permission, ResourceKind, Rule, UserName};
-use ottla::server::Server;
 use raft::NodeId;
+use server::Server;
+use server::config::Config;
+use server::metadata::UserChange;
+use server::security::folder::ClusterFolder;
+use server::security::{Operation, Permission, ResourceKind, Rule, UserName};
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

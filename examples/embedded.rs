@@ -6,11 +6,11 @@
 #![allow(clippy::print_stdout, reason = "an example shows what it got")]
 
 use client::{PartitionId, TopicName};
-use ottla::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
-use ottla::config::{Config, KafkaListener};
-use ottla::server::Server;
 use protocol::batch::{Compression, Record, RecordBatch};
 use raft::Acks;
+use server::Server;
+use server::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
+use server::config::{Config, KafkaListener};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;

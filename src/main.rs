@@ -1,4 +1,4 @@
-//! The `ottla` command. All of it is compiled in the library, once; see `ottla::cli::main`.
+//! The `ottla` command. All of it is compiled in the library, once; see `ottla::main`.
 
 use std::process::ExitCode;
 
@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    ottla::cli::main()
+    ottla::main()
 }

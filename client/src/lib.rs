@@ -3,7 +3,7 @@
 //! ```
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let data = tempfile::tempdir()?;
-//! # let server = ottla::server::Server::start_alone(data.path()).await?;
+//! # let server = server::Server::start_alone(data.path()).await?;
 //! # let broker = server.http_address().to_string();
 //! use client::consumer::Begin;
 //! use client::{Client, Consumer, NewTopic, Producer, TopicName};

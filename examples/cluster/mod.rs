@@ -3,8 +3,8 @@
 #![allow(dead_code, reason = "each example uses a part of it")]
 
 use client::{Client, NewTopic, TopicName};
-use ottla::config::{Config, Founder, KafkaListener};
-use ottla::server::{Server, free_port};
+use server::config::{Config, Founder, KafkaListener};
+use server::{Server, free_port};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;

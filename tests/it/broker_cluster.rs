@@ -1,16 +1,16 @@
 //! Three brokers in one process: they form a cluster, and any of them does what it is asked.
 
 use crate::http_cluster::{Cluster, DEADLINE, eventually};
-use ottla::broker::{
-    Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce, Produced,
-};
-use ottla::config::{Config, Engine};
-use ottla::error::Error;
-use ottla::server::Server;
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{ErrorKind, PartitionId, TopicName};
 use raft::{Acks, Offset};
 use reqwest::{Method, StatusCode};
+use server::Server;
+use server::broker::{
+    Created, Durability, Fetch, FetchFrom, Fetched, Freshness, NewTopic, Produce, Produced,
+};
+use server::config::{Config, Engine};
+use server::error::Error;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

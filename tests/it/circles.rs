@@ -170,7 +170,9 @@ fn modules_do_not_use_each_other_in_circles() {
     assert!(ALLOWED.len() <= ALLOWED_MAX, "a circle is the exception");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut circles = BTreeSet::new();
-    for src in ["src", "protocol/src", "client/src", "raft/src", "storage/src", "jepsen/src"] {
+    for src in
+        ["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src", "jepsen/src"]
+    {
         for (folder, uses) in Crate::read(&root.join(src)).uses() {
             for module in uses.keys() {
                 let circle: Vec<String> = reached(&uses, module)

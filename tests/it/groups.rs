@@ -6,11 +6,11 @@ use crate::consumers::{
 };
 use crate::http_cluster::{Cluster, eventually};
 use futures::future::join_all;
-use ottla::broker::{
+use protocol::{ErrorKind, TopicPartition};
+use server::broker::{
     Broker, CommitOffsets, JoinGroup, NewOffset, OffsetReset, ResetOffsets, ResetTo, SeekTo,
 };
-use ottla::coordinator::{Committer, InstanceId, Subscription, TopicPattern};
-use protocol::{ErrorKind, TopicPartition};
+use server::coordinator::{Committer, InstanceId, Subscription, TopicPattern};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@ use crate::consumers::{
 };
 use crate::http_cluster::deaf::Ways;
 use crate::http_cluster::{Cluster, eventually, header};
-use ottla::broker::{Freshness, JoinGroup};
-use ottla::error::ErrorKind;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
+use server::broker::{Freshness, JoinGroup};
+use server::error::ErrorKind;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

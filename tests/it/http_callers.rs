@@ -3,10 +3,10 @@
 
 use crate::http_cluster::{Client, Cluster, DEADLINE, Interface, eventually, header};
 use crate::memory::bodies_bytes;
-use ottla::http::{Access, Limits};
 use protocol::ErrorKind;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use server::http::{Access, Limits};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -139,7 +139,7 @@ async fn a_page_of_another_origin_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_get_that_moves_a_consumer_is_known_to_do_so() {
-    let described = serde_json::to_value(ottla::http::description()).unwrap();
+    let described = serde_json::to_value(server::http::description()).unwrap();
     let reads_records = |path: &&String| {
         path.ends_with("/records") && (path.contains("/groups/") || path.contains("/consumers/"))
     };

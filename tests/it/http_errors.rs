@@ -1,11 +1,11 @@
 //! Every row of the table of errors is provoked over HTTP, and looks as the table says.
 
 use crate::http_cluster::{Client, Cluster, Interface, eventually};
-use ottla::http::Limits;
 use protocol::batch::{BatchBuilder, Compression};
 use protocol::{ErrorKind, WriteOutcome};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use server::http::Limits;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,7 +16,11 @@ const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// Rows that no request can provoke as long as we have no bug, and the test that provokes them.
 const PROVOKED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
-    (ErrorKind::Internal, "src/http/guard.rs", "a_handler_that_panics_is_answered_with_a_500"),
+    (
+        ErrorKind::Internal,
+        "server/src/http/guard.rs",
+        "a_handler_that_panics_is_answered_with_a_500",
+    ),
     (ErrorKind::Unauthenticated, "tests/it/secured.rs", "who_logs_in_may_do_what_the_rules_say"),
     (ErrorKind::NotAllowed, "tests/it/secured.rs", "who_logs_in_may_do_what_the_rules_say"),
 ];

@@ -2,9 +2,9 @@
 
 use crate::http_cluster::events::Events;
 use crate::http_cluster::{Client, Cluster, Interface, eventually, header};
-use ottla::http::Limits;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use server::http::Limits;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use crate::http_cluster::{Client, Cluster, Interface, eventually, header};
 use bytes::Bytes;
 use futures::StreamExt;
-use ottla::http::Limits;
 use protocol::batch::{BatchBuilder, Compression, Record, RecordBatch};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use server::http::Limits;
 use std::io::Write;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 fn description() -> Value {
-    serde_json::to_value(ottla::http::description()).unwrap()
+    serde_json::to_value(server::http::description()).unwrap()
 }
 
 /// Method, path, operation.
@@ -30,7 +30,7 @@ fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
 #[test]
 fn no_route_is_registered_past_the_description() {
     let mut files = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http"), &mut files);
+    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
     // What the console serves are pages, no interface.
     for file in files.iter().filter(|file| !file.components().any(|it| it.as_os_str() == "console"))
     {
@@ -45,7 +45,7 @@ fn no_route_is_registered_past_the_description() {
 #[test]
 fn every_handler_is_in_the_description() {
     let mut files = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http"), &mut files);
+    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
     let described: BTreeSet<String> = operations(&description())
         .into_iter()
         .map(|(method, path, _)| format!("{method} {path}"))

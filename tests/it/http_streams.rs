@@ -3,9 +3,9 @@
 
 use crate::http_cluster::events::{Block, EVENTS, Events};
 use crate::http_cluster::{Client, Cluster, Interface, eventually};
-use ottla::http::Limits;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use server::http::Limits;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;

@@ -1,9 +1,9 @@
 //! The memory of a node is explained: each part has a figure, a limit that it keeps, and a row in the documentation.
 
 use crate::http_cluster::{Client, Cluster, eventually};
-use ottla::config::Engine;
 use reqwest::{Method, StatusCode};
 use serde_json::json;
+use server::config::Engine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The values of a metric, by their part.

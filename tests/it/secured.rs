@@ -5,9 +5,6 @@ use axum::Json;
 use axum::routing::get;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ottla::security::Tls;
-use ottla::security::folder::ClusterFolder;
-use ottla::security::tls::Required;
 use parking_lot::Mutex;
 use raft::transport::{Hello, Lane, PeerTls, Probe};
 use raft::{ClusterSecret, NodeId};
@@ -16,6 +13,9 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use server::security::Tls;
+use server::security::folder::ClusterFolder;
+use server::security::tls::Required;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
@@ -475,7 +475,7 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
     greet(Some(stranger), 2).await.unwrap_err();
     greet(Some(Arc::new(Credulous(tls(&path, 2)))), 2).await.unwrap();
     // A user of this cluster is no node.
-    let user = ottla::security::UserName::new("eve").unwrap();
+    let user = server::security::UserName::new("eve").unwrap();
     let (certificate, key) = files.issue_user(&user).unwrap();
     std::fs::copy(certificate, path.join("node-2/node.crt")).unwrap();
     std::fs::copy(key, path.join("node-2/node.key")).unwrap();

@@ -3,13 +3,13 @@
 //! and what was acknowledged is there, also after a restart.
 
 use crate::http_cluster::{Cluster, DEADLINE, eventually};
-use ottla::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
-use ottla::metadata::Identity;
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{ErrorKind, PartitionId, TopicName};
 use raft::transport::{Hello, Lane, Probe};
 use raft::{Acks, ClusterSecret, GroupId, NodeId};
 use serde::Serialize;
+use server::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
+use server::metadata::Identity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

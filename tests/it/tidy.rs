@@ -4,14 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The floors inside `src/`, lowest first. A module may use its own floor and those below.
+/// The floors inside `server/src/`, lowest first. A module may use its own floor and those below.
 const FLOORS: &[(u32, &[&str])] = &[
     (2, &["config", "error", "tasks", "process", "callers", "stages"]),
     (3, &["partition", "retention", "producers", "compaction", "security"]),
     (4, &["metadata", "coordinator"]),
     (5, &["broker"]),
     (6, &["http", "kafka"]),
-    (7, &["cli", "server", "main"]),
+    (7, &["server"]),
 ];
 /// A file reads in one sitting; beyond this a noun is missing.
 const FILE_LINES_MAX: usize = 700;
@@ -70,6 +70,7 @@ fn sources(folders: &[&str]) -> Vec<Source> {
 fn every_source() -> Vec<Source> {
     sources(&[
         "src",
+        "server/src",
         "protocol/src",
         "raft/src",
         "raft/entropy/src",
@@ -98,8 +99,8 @@ fn assert_none(broken: &[String], rule: &str) {
 #[test]
 fn imports_point_down_never_up() {
     let mut broken = Vec::new();
-    for source in sources(&["src"]) {
-        let inside = source.path.strip_prefix("src").unwrap();
+    for source in sources(&["server/src"]) {
+        let inside = source.path.strip_prefix("server/src").unwrap();
         let first = inside.components().next().unwrap().as_os_str().to_str().unwrap();
         let module = first.strip_suffix(".rs").unwrap_or(first);
         if module == "lib" {
@@ -128,8 +129,9 @@ fn the_lower_crates_do_not_know_what_stands_on_them() {
     let forbidden: &[(&str, &[&str])] = &[
         ("protocol/src", &["openraft", "tokio", "axum", "reqwest", "storage::", "raft::"]),
         ("storage/src", &["openraft", "tokio", "axum", "raft::"]),
-        ("raft/src", &["axum", "sled::", "ottla::"]),
-        ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "ottla::"]),
+        ("raft/src", &["axum", "sled::", "server::"]),
+        ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "server::"]),
+        ("server/src", &["openraft::", "sled::"]),
         ("src", &["openraft::", "sled::"]),
     ];
     for (folder, words) in forbidden {
@@ -150,20 +152,22 @@ fn the_lower_crates_do_not_know_what_stands_on_them() {
 #[test]
 fn the_rest_proxy_dialects_do_not_import_the_native_one() {
     let mut broken = Vec::new();
-    for source in sources(&["src/http/rest2", "src/http/rest3", "src/http/records"]) {
+    for source in
+        sources(&["server/src/http/rest2", "server/src/http/rest3", "server/src/http/records"])
+    {
         for (line, text) in source.code() {
             if text.contains("native::") || text.contains("http::native") {
                 broken.push(format!("{}:{line}", source.path.display()));
             }
         }
     }
-    assert_none(&broken, "what dialects share belongs in src/http/records");
+    assert_none(&broken, "what dialects share belongs in server/src/http/records");
 }
 
 #[test]
 fn only_the_codec_speaks_bincode() {
     let broken: Vec<String> =
-        sources(&["src", "protocol/src", "client/src", "raft/src", "storage/src"])
+        sources(&["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src"])
             .iter()
             .filter(|source| source.path != Path::new("storage/src/codec.rs"))
             .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))
@@ -286,7 +290,8 @@ fn a_program_with_the_client_compiles_no_server() {
         .lines()
         .filter(|line| {
             let package = line.split(' ').next().unwrap_or_default();
-            let server = ["axum", "ottla", "openraft", "raft", "sled", "storage", "utoipa"];
+            let server =
+                ["axum", "ottla", "openraft", "raft", "server", "sled", "storage", "utoipa"];
             server.contains(&package)
         })
         .map(str::to_owned)

@@ -55,7 +55,7 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let data = tempfile::tempdir()?;
-/// # let server = ottla::server::Server::start_alone(data.path()).await?;
+/// # let server = server::Server::start_alone(data.path()).await?;
 /// # let address = server.http_address().to_string();
 /// # let client = client::Client::new(&[address.clone()], std::time::Duration::from_secs(10));
 /// # let new = client::NewTopic { partitions: Some(3), ..Default::default() };

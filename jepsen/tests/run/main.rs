@@ -56,7 +56,7 @@ fn main() -> ExitCode {
     // How the harness starts a node, and reads its disk; one word alone may be a filter of tests.
     let arguments: Vec<OsString> = std::env::args_os().skip(1).take(2).collect();
     if arguments == ["server", "--exit-with-parent"] || arguments == ["log", "dump"] {
-        return ottla::cli::main();
+        return ottla::main();
     }
     let found = found();
     let tests = tests![found,

@@ -1,11 +1,11 @@
 //! A node of the simulated cluster: the server that runs on a machine for a while.
 
 use futures::FutureExt;
-use ottla::config::{Config, Founder, KafkaListener};
-use ottla::security::folder::ClusterFolder;
-use ottla::server::{Endpoints, Failure, Server};
 use raft::NodeId;
 use raft::transport::Endpoint;
+use server::config::{Config, Founder, KafkaListener};
+use server::security::folder::ClusterFolder;
+use server::{Endpoints, Failure, Server};
 use simulation::{End, Life, Machine, StoreSizes, Wires, address_of};
 use std::fs;
 use std::io;

@@ -1,7 +1,7 @@
 //! What has to hold of the members of groups at any time, whatever the clients see.
 
-use ottla::broker::Broker;
 use raft::{GroupId, Member};
+use server::broker::Broker;
 use std::collections::BTreeSet;
 
 /// The members that groups have had.

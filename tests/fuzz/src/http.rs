@@ -3,7 +3,7 @@
 use crate::json::parsed;
 use crate::memory::Bound;
 use jiter::JsonValue;
-use ottla::fuzzing::http::{Body, ReadRecord, entries, heads, records};
+use server::fuzzing::http::{Body, ReadRecord, entries, heads, records};
 
 /// A byte can be an empty record; its struct is in a list that grows.
 const RECORDS: Bound = Bound { per_byte: 200, besides: 16 << 10 };

@@ -2,12 +2,12 @@
 
 use crate::memory::Bound;
 use jiter::JsonValue;
-use ottla::config::SettingsFile;
-use ottla::fuzzing::kafka::{read_bearer, read_plain};
-use ottla::security::scram::{Exchange, FirstMessage};
-use ottla::security::signed::{self, Expected, KeySet};
-use ottla::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use ring::signature::{Ed25519KeyPair, KeyPair};
+use server::config::SettingsFile;
+use server::fuzzing::kafka::{read_bearer, read_plain};
+use server::security::scram::{Exchange, FirstMessage};
+use server::security::signed::{self, Expected, KeySet};
+use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use std::path::Path;
 use std::sync::LazyLock;
 

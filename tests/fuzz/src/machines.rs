@@ -1,10 +1,10 @@
 //! State machines: commands that lie in logs, and checkpoints.
 
 use crate::memory::Bound;
-use ottla::coordinator::CoordinatorMachine;
-use ottla::metadata::{MetadataMachine, Software};
-use ottla::partition::{PartitionMachine, Replicated};
 use raft::{Index, Machine, Position, Term};
+use server::coordinator::CoordinatorMachine;
+use server::metadata::{MetadataMachine, Software};
+use server::partition::{PartitionMachine, Replicated};
 use storage::codec::VALUE_BYTES_MAX;
 
 /// A command costs its value, what it changes, and the answer; and the codec reserves what a text says that it has.

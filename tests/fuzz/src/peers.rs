@@ -69,7 +69,7 @@ impl Reader {
 /// A request or a reply of a call between brokers, behind the number of the call.
 pub fn calls(input: &[u8]) {
     let Some((number, body)) = input.split_first() else { return };
-    let calls = ottla::fuzzing::broker::CALLS;
+    let calls = server::fuzzing::broker::CALLS;
     let call = calls[usize::from(*number) / 2 % calls.len()];
     let read = if number % 2 == 0 { call.request } else { call.reply };
     reread(&call.kind, body, |bytes| read(Bytes::copy_from_slice(bytes)));

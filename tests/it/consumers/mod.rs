@@ -2,17 +2,17 @@
 #![allow(dead_code, unreachable_pub, reason = "each test file uses a part of it")]
 
 use super::http_cluster::{DEADLINE, eventually};
-use ottla::broker::{
-    Broker, CommitOffsets, Heartbeat, JoinGroup, NewOffset, NewTopic, OffsetReset, Poll, Polled,
-    Produce, Receipt,
-};
-use ottla::coordinator::{
-    Committer, Delivery, GroupName, MemberAssignment, MemberId, Subscription,
-};
-use ottla::error::Error;
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Acks;
+use server::broker::{
+    Broker, CommitOffsets, Heartbeat, JoinGroup, NewOffset, NewTopic, OffsetReset, Poll, Polled,
+    Produce, Receipt,
+};
+use server::coordinator::{
+    Committer, Delivery, GroupName, MemberAssignment, MemberId, Subscription,
+};
+use server::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

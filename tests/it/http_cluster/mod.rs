@@ -4,12 +4,12 @@
 pub mod deaf;
 pub mod events;
 
-use ottla::broker::Broker;
-use ottla::config::{Config, Founder, KafkaListener};
-use ottla::http::{Access, HttpOptions, Limits};
-use ottla::server::Server;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
+use server::Server;
+use server::broker::Broker;
+use server::config::{Config, Founder, KafkaListener};
+use server::http::{Access, HttpOptions, Limits};
 use std::net::SocketAddr;
 use std::path::Path;
 use tempfile::TempDir;
@@ -134,7 +134,7 @@ impl Interface {
         let mut serving = JoinSet::new();
         let (broker, stopping) = (broker.clone(), shutdown.clone());
         let options = HttpOptions { limits, access, ..HttpOptions::default() };
-        serving.spawn(ottla::http::serve(listener, broker, options, stopping));
+        serving.spawn(server::http::serve(listener, broker, options, stopping));
         Self { address, shutdown, serving }
     }
 

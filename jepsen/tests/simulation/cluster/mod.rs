@@ -10,15 +10,15 @@ use crate::member::{Member, Process, Topology};
 use crate::membership::Memberships;
 use crate::outside::{Outside, SECURITY};
 use operation::Agenda;
-use ottla::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
-use ottla::config::FEATURE_LEVEL;
-use ottla::security::folder::ClusterFolder;
 use protocol::{PartitionId, TopicName};
 use raft::NodeId;
 use raft::transport::Network;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use server::broker::{Broker, Created, MoveRequest, NewTopic, PartitionMove};
+use server::config::FEATURE_LEVEL;
+use server::security::folder::ClusterFolder;
 use simulation::{
     Breakage, Coverage, Due, End, Mending, PEER_PORT, Repair, Run, Schedule, Strike, Trace, Wires,
     links_of,

@@ -3,12 +3,12 @@
 
 use super::{CLIENTS, Cluster};
 use crate::member::Member;
-use ottla::broker::Broker;
-use ottla::error::Error;
-use ottla::metadata::{BrokerState, Image};
 use raft::NodeId;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use server::broker::Broker;
+use server::error::Error;
+use server::metadata::{BrokerState, Image};
 use simulation::End;
 use std::collections::VecDeque;
 use std::sync::Arc;

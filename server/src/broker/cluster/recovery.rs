@@ -1,0 +1,256 @@
+//! Groups that lost their majority for good: in each, the most complete replica continues alone, and others join it.
+//!
+//! What the lost brokers had acknowledged and no other one has is gone. So nothing here happens by itself: somebody names
+//! the brokers that are lost, sees what would be kept, and confirms it.
+
+use super::Cluster;
+use super::calls::{Change, GetEnds, ReplicaEnd};
+use super::room::PlacementCapacity;
+use crate::broker::routing::{NotServed, Serve, Target};
+use crate::error::{Error, ErrorKind};
+use crate::metadata::placement::{Candidate, successor};
+use crate::metadata::{Image, METADATA_GROUP, NewPlacement, Placement};
+use crate::tasks::blocking;
+use futures::future::join_all;
+use jiff::Timestamp;
+use protocol::api::{RecoveryView, SurvivorView};
+use raft::{Group, GroupId, NodeId};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a broker may take to say how far its replicas are.
+const ENDS_PATIENCE: Duration = Duration::from_secs(5);
+
+/// How far the replicas of a group are that still answer.
+type Ends = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
+
+/// The first offset of groups, and the one after their last committed record.
+pub(in crate::broker) type Spans = BTreeMap<GroupId, (u64, u64)>;
+
+/// What a recovery would do.
+pub struct Recovery {
+    survivors: Vec<NewPlacement>,
+    /// The same in words and numbers.
+    pub view: RecoveryView,
+}
+
+/// The audit file of recoveries, in the data directory.
+const RECOVERIES: &str = "recovered.jsonl";
+
+/// Appends a recovery that is about to be made to the audit file: the brokers that are given up, and what the survivors had.
+pub fn note_recovery(dir: &Path, lost: &[u64], had: &Value) -> io::Result<()> {
+    let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": had });
+    let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES))?;
+    writeln!(file, "{line}")?;
+    file.sync_all()
+}
+
+impl Cluster {
+    /// What would become of the groups that lost their majority, were these brokers gone for good; asks the others.
+    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
+        self.check_caught_up()?;
+        let image = self.image();
+        for broker in lost {
+            let is_removed = image.removed().any(|removed| removed == *broker);
+            let why = if self.is_alive(*broker) {
+                format!("broker {broker} answers: it is not lost")
+            } else if image.broker(*broker).is_none() && !is_removed {
+                format!("there is no broker {broker}")
+            } else {
+                continue;
+            };
+            return Err(Error::new(ErrorKind::PolicyViolation, why));
+        }
+        let gone = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
+        let partitions = image.topics().flat_map(|(_, topic)| &topic.partitions);
+        let all = partitions.chain(image.coordinators().map(|(_, placed)| placed));
+        let broken: Vec<&Placement> = all
+            .filter(|placed| {
+                let left = placed.replicas.iter().filter(|node| !gone(node)).count();
+                left <= placed.replicas.len() / 2
+            })
+            .collect();
+        let ends = self.ends(&image, broken.iter().map(|placed| placed.group).collect()).await;
+        Ok(plan(&image, &self.room(&image), lost, (&broken, &ends)))
+    }
+
+    /// Strikes the brokers out and has the survivors go on, as a plan of now says.
+    pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
+        let Recovery { survivors, view } = self.plan_recovery(lost).await?;
+        tracing::warn!(plan = ?view, "replicas go on without their majority, as was asked for");
+        let (dir, plan) = (self.plans.live.now().data.clone(), json!(view));
+        let ids: Vec<u64> = lost.iter().map(|node| node.0).collect();
+        // A full disk must not stand in the way of a recovery; the log has the plan too.
+        if let Ok(Err(error)) = blocking(move || note_recovery(&dir, &ids, &plan)).await {
+            tracing::error!("{RECOVERIES} cannot be written: {error}");
+        }
+        let change = Change::Recover { lost: lost.to_vec(), survivors };
+        self.change_and_settle(change, deadline).await?;
+        Ok(view)
+    }
+
+    async fn ends(&self, image: &Image, groups: Vec<GroupId>) -> Ends {
+        let deadline = Instant::now() + ENDS_PATIENCE;
+        let asked = image.brokers().map(|broker| broker.id).map(|broker| {
+            let question = GetEnds { groups: groups.clone() };
+            async move {
+                if broker == self.router.id() {
+                    return (broker, self.ends_here(&question.groups));
+                }
+                let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
+                (broker, answer.ok().and_then(Result::ok).unwrap_or_default())
+            }
+        });
+        let mut ends = Ends::new();
+        for (broker, of_broker) in join_all(asked).await {
+            for end in of_broker {
+                ends.entry(end.group).or_default().push((broker, end));
+            }
+        }
+        ends
+    }
+
+    /// The first offset and the one after the last committed record of each group: as its replica here knows them, else
+    /// as another broker does.
+    pub(in crate::broker) async fn spans(&self, groups: &BTreeSet<GroupId>) -> Spans {
+        let span = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
+        let here: Vec<GroupId> = groups.iter().copied().collect();
+        let mut spans: Spans = self.ends_here(&here).iter().map(span).collect();
+        let others =
+            here.into_iter().filter(|group| !spans.contains_key(group)).collect::<Vec<_>>();
+        if !others.is_empty() {
+            for (group, ends) in self.ends(&self.image(), others).await {
+                let start = ends.iter().map(|(_, end)| end.log_start).max().unwrap_or(0);
+                let high_watermark = ends.iter().map(|(_, end)| end.high_watermark).max();
+                spans.insert(group, (start, high_watermark.unwrap_or(0)));
+            }
+        }
+        spans
+    }
+
+    fn ends_here(&self, groups: &[GroupId]) -> Vec<ReplicaEnd> {
+        let open = groups.iter().filter_map(|group| self.router.node().group(*group));
+        open.map(|group| end_of(&group)).collect()
+    }
+}
+
+impl Serve<GetEnds> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: GetEnds,
+        _: Instant,
+    ) -> Result<Vec<ReplicaEnd>, NotServed> {
+        Ok(self.ends_here(&call.groups))
+    }
+}
+
+fn end_of(group: &Group) -> ReplicaEnd {
+    let (state, watermark) = (group.log().state(), group.watermark());
+    ReplicaEnd {
+        group: group.id(),
+        last: state.last.map_or((0, 0), |last| (last.term.get(), last.index.get())),
+        log_start: watermark.log_start.get(),
+        high_watermark: watermark.high_watermark.get(),
+        end: state.next_offset.get(),
+    }
+}
+
+fn plan(
+    image: &Image,
+    room: &PlacementCapacity,
+    lost: &[NodeId],
+    (broken, ends): (&[&Placement], &Ends),
+) -> Recovery {
+    let mut sites: Vec<Candidate> = room.sites(image, None);
+    let (mut survivors, mut views, mut nothing_left) = (Vec::new(), Vec::new(), Vec::new());
+    for placed in broken {
+        let name = image.name_of(placed.group);
+        let candidates = ends.get(&placed.group).into_iter().flatten();
+        let mut candidates = candidates.filter(|(node, _)| placed.replicas.contains(node));
+        // Of two logs the one with the later last entry has all that was committed, as far as any has (Raft, section 5.4.1).
+        let first = candidates.next();
+        let best = candidates.fold(first, |best, other| match best {
+            Some(best) if best.1.last >= other.1.last => Some(best),
+            Some(_) | None => Some(other),
+        });
+        let Some((survivor, end)) = best else {
+            nothing_left.push(name);
+            continue;
+        };
+        let mut replicas = vec![*survivor];
+        while replicas.len() < placed.replicas.len() {
+            let takes = |site: &Candidate| !lost.contains(&site.node) && room.takes(site);
+            let Some(next) = successor(&mut sites, &replicas, takes) else { break };
+            replicas.push(next);
+        }
+        if replicas.len().is_multiple_of(2) {
+            // Two replicas bear no more failures than one.
+            replicas.pop();
+        }
+        views.push(SurvivorView {
+            name,
+            had: placed.replicas.iter().map(|node| node.0).collect(),
+            survivor: survivor.0,
+            replicas: replicas.iter().map(|node| node.0).collect(),
+            log_start_offset: end.log_start,
+            high_watermark: end.high_watermark,
+            end_offset: end.end,
+        });
+        survivors.push(NewPlacement { group: placed.group, replicas });
+    }
+    let lost = lost.iter().map(|node| node.0).collect();
+    Recovery { survivors, view: RecoveryView { lost, survivors: views, nothing_left } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::Command;
+    use protocol::TopicName;
+    use uuid::Uuid;
+
+    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn end(group: u64, last: (u64, u64)) -> ReplicaEnd {
+        let group = GroupId::new(group);
+        ReplicaEnd { group, last, log_start: 0, high_watermark: 5, end: last.1 }
+    }
+
+    #[test]
+    fn the_replica_with_the_latest_entry_goes_on_and_others_join_it() {
+        let mut image = Image::with_brokers(5);
+        let command = Command::CreateTopic {
+            name: TopicName::new("t").unwrap(),
+            id: Uuid::nil(),
+            placed_at: image.revision(),
+            placement: vec![nodes(&[1, 2, 3, 4, 5]), nodes(&[1, 2, 3])],
+            settings: BTreeMap::new(),
+        };
+        image.apply(command).unwrap();
+        let topic = image.topics().next().unwrap().1;
+        let broken: Vec<&Placement> = topic.partitions.iter().collect();
+        let of_first = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
+        let ends = Ends::from([(GroupId::new(1), of_first)]);
+        let room = PlacementCapacity::of(&[4, 5]);
+        let Recovery { survivors, view } =
+            plan(&image, &room, &nodes(&[1, 2, 3]), (&broken, &ends));
+        assert_eq!(survivors, [NewPlacement { group: GroupId::new(1), replicas: nodes(&[5]) }]);
+        assert_eq!((view.survivors[0].survivor, view.survivors[0].end_offset), (5, 9));
+        assert_eq!(view.nothing_left, ["t-1"]);
+
+        image.apply(Command::Recover { lost: nodes(&[1, 2, 3]), survivors }).unwrap();
+        let placed = image.placed(GroupId::new(1)).unwrap();
+        assert_eq!(placed.replicas, nodes(&[5]));
+        assert!(image.takes_over(GroupId::new(1), NodeId(5)));
+        assert_eq!(Image::decode(&image.encode()).unwrap(), image);
+        assert!(image.check_not_removed(NodeId(1)).is_err());
+    }
+}

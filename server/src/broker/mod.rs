@@ -1,0 +1,121 @@
+//! The broker: one node's part of the cluster, and the one interface to all of it. Any node answers; what lives
+//! elsewhere is asked for there, one hop, never a loop.
+//!
+//! ```text
+//!   Broker ── wires the parts; each is made from those above it
+//!     ├── routing  ── who leads a group, and how to ask it; typed calls between brokers
+//!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
+//!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
+//!     ├── groups   ── consumer groups and their coordinators
+//!     ├── access   ── authentication and authorization
+//!     ├── monitor  ── events, traffic of topics, lag of consumer groups
+//!     └── upkeep   ── replicas follow the metadata, preferred leaders, retention
+//!
+//!   service ── what other brokers ask: to the part that knows the call
+//!   metrics, memory ── what this node counts, and what its memory is taken by
+//! ```
+
+mod access;
+mod cluster;
+#[cfg(fuzzing)]
+pub mod fuzzing;
+mod groups;
+mod memory;
+mod metrics;
+mod monitor;
+mod replicas;
+mod routing;
+mod service;
+mod start;
+mod upkeep;
+
+pub use crate::partition::{FetchFrom, Freshness, LogEnds};
+pub(crate) use access::is_private;
+pub use access::{
+    Access, AccessOptions, AuditOutcome, Identity, LoginPolicy, Meter, Proof, Requester, hashed,
+};
+pub use cluster::note_recovery;
+pub use cluster::{
+    Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,
+};
+pub(crate) use cluster::{connections_max, descriptors};
+pub use groups::{
+    AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
+    Delivered, GroupNow, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
+    PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
+};
+pub use metrics::Metrics;
+pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
+pub use replicas::{
+    Append, AppendResult, AppendTerms, AppendedHere, Durability, Fetch, Fetched, Idempotence,
+    NewRecord, PartitionHere, Produce, ProduceHere, Produced, ReadHere, ReadLimits, RecordResult,
+    Replicas,
+};
+pub use routing::{Leaders, NotServed, WantedLeader};
+pub use start::{BrokerLimits, BrokerOptions};
+
+use crate::tasks::Tasks;
+use routing::Router;
+use std::fmt;
+use std::sync::Arc;
+use upkeep::MemoryGauge;
+
+/// A broker; clones are the same broker.
+#[derive(Clone)]
+pub struct Broker {
+    parts: Arc<Parts>,
+}
+
+/// The parts of a broker.
+struct Parts {
+    router: Arc<Router>,
+    replicas: Arc<Replicas>,
+    cluster: Arc<Cluster>,
+    groups: Arc<ConsumerGroups>,
+    access: Access,
+    monitor: Arc<Monitor>,
+    /// The memory of the compaction that is under way.
+    compaction: MemoryGauge,
+    /// The most replicas that a broker is given.
+    replicas_max: usize,
+    tasks: Tasks,
+}
+
+impl Broker {
+    /// The partitions of the cluster: records in and out.
+    pub fn replicas(&self) -> &Replicas {
+        &self.parts.replicas
+    }
+
+    /// Topics, brokers and health.
+    pub fn cluster(&self) -> &Cluster {
+        &self.parts.cluster
+    }
+
+    /// The consumer groups of the cluster.
+    pub fn groups(&self) -> &ConsumerGroups {
+        &self.parts.groups
+    }
+
+    /// What this node has seen.
+    pub fn monitor(&self) -> &Monitor {
+        &self.parts.monitor
+    }
+
+    /// Who calls, and what he may do.
+    pub fn access(&self) -> &Access {
+        &self.parts.access
+    }
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Broker").field("id", &self.parts.router.id()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Parts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parts").field("id", &self.router.id()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,255 @@
+//! Traces of requests, for a receiver of OpenTelemetry: each request that is traced becomes a span, with one below it for each
+//! stage that it waited for, and one for each follower that stored its records. They are sent from a queue with a limit:
+//! whoever asks never waits for the receiver.
+
+mod otlp;
+
+use super::slow::RequestView;
+use crate::config::LiveConfig;
+use crate::security::tls::https_client;
+use crate::stages::{Part, Stages, Trace};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use raft::{FollowerObserver, GroupId, NodeId, StoredBy};
+use reqwest::{Client, header};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Requests, and writes of followers, whose spans wait to be sent; those of later ones are dropped.
+const QUEUE_MAX: usize = 1_024;
+/// Of those, how many are sent together.
+const TOGETHER_MAX: usize = 256;
+/// How long spans wait for others.
+const GATHER: Duration = Duration::from_secs(1);
+/// How long the receiver may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a node that stops goes on to send what is left.
+const LAST_PATIENCE: Duration = Duration::from_secs(3);
+/// Between two times that a receiver is told of that fails.
+const TELL_EVERY: Duration = Duration::from_mins(1);
+
+/// What there is to tell the receiver.
+#[derive(Debug)]
+enum Traced {
+    Request(Box<TracedRequest>),
+    Follower(TracedFollower),
+}
+
+/// A request that was answered.
+#[derive(Debug)]
+struct TracedRequest {
+    trace: Trace,
+    view: RequestView,
+    /// When it ended, in nanoseconds from 1970 on.
+    ended_ns: u64,
+    took: Duration,
+    parts: Vec<Part>,
+}
+
+/// A follower that has stored what a request wrote. That may have been answered long before.
+#[derive(Debug)]
+struct TracedFollower {
+    trace: u128,
+    /// The span of what its leader did.
+    parent: u64,
+    group: GroupId,
+    follower: NodeId,
+    /// When it ended, in nanoseconds from 1970 on.
+    ended_ns: u64,
+    took: Duration,
+}
+
+/// Has the spans of followers sent that store the records of a request.
+#[derive(Debug)]
+struct Followers {
+    trace: u128,
+    parent: u64,
+    queue: mpsc::Sender<Traced>,
+}
+
+impl FollowerObserver for Followers {
+    fn stored(&self, group: GroupId, stored: StoredBy) {
+        let StoredBy { follower, began, took } = stored;
+        let ended_ns = now_ns().saturating_sub(nanoseconds((began + took).elapsed()));
+        let Self { trace, parent, .. } = *self;
+        let traced = TracedFollower { trace, parent, group, follower, ended_ns, took };
+        // It is left out where the receiver is too slow for the requests themselves.
+        self.queue.try_send(Traced::Follower(traced)).ok();
+    }
+}
+
+/// Chooses the requests that are traced, and sends their spans.
+#[derive(Debug)]
+pub(super) struct Traces {
+    node: NodeId,
+    live: LiveConfig,
+    queue: mpsc::Sender<Traced>,
+    waiting: Mutex<Option<mpsc::Receiver<Traced>>>,
+    sent: AtomicU64,
+    dropped: AtomicU64,
+    /// Why the receiver took none, until that is told.
+    refused: Mutex<Option<String>>,
+}
+
+impl Traces {
+    pub(super) fn new(node: NodeId, live: LiveConfig) -> Self {
+        let (queue, waiting) = mpsc::channel(QUEUE_MAX);
+        Self {
+            node,
+            live,
+            queue,
+            waiting: Mutex::new(Some(waiting)),
+            sent: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+            refused: Mutex::default(),
+        }
+    }
+
+    /// The trace of a request that begins: the one that its caller names, or now and then a new one.
+    pub(super) fn begin(&self, named: Option<&str>) -> Option<Trace> {
+        let config = self.live.now();
+        config.trace_url.address()?;
+        let trace = named.and_then(Trace::parse).or_else(|| {
+            let every = config.trace_every;
+            (every > 0 && rand::random_range(0..every) == 0).then(Trace::new)
+        })?;
+        Some(if trace.is_sampled { self.with_followers(trace) } else { trace })
+    }
+
+    /// What this node does for another one that records a trace.
+    pub(super) fn part_of(&self, trace: u128) -> Trace {
+        self.with_followers(Trace::part_of(trace))
+    }
+
+    fn with_followers(&self, trace: Trace) -> Trace {
+        let queue = self.queue.clone();
+        let followers = Followers { trace: trace.id, parent: trace.span, queue };
+        Trace { followers: Some(Arc::new(followers)), ..trace }
+    }
+
+    /// Has the spans of a request sent that is answered.
+    pub(super) fn end(&self, stages: &Stages, describe: impl FnOnce() -> RequestView) {
+        let Some(trace) = stages.recorded() else { return };
+        let Ok(place) = self.queue.try_reserve() else {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        };
+        place.send(Traced::Request(Box::new(TracedRequest {
+            trace: trace.clone(),
+            view: describe(),
+            ended_ns: now_ns(),
+            took: stages.began().elapsed(),
+            parts: stages.parts(),
+        })));
+    }
+
+    /// Requests whose spans were sent, and those whose were dropped because the receiver is slow or gone.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.sent.load(Ordering::Relaxed), self.dropped.load(Ordering::Relaxed))
+    }
+
+    /// The text of an event, if the receiver takes no traces: once a minute at most.
+    pub(super) fn look(&self) -> Option<String> {
+        self.refused.lock().take()
+    }
+
+    /// Sends spans for as long as the broker runs, and then what is left of them.
+    pub(super) async fn send(
+        &self,
+        stopping: &CancellationToken,
+        name_of: impl Fn(GroupId) -> String,
+    ) {
+        let Some(waiting) = self.waiting.lock().take() else { return };
+        let too_late = async {
+            stopping.cancelled().await;
+            sleep(LAST_PATIENCE).await;
+        };
+        tokio::select! {
+            () = self.send_all(waiting, stopping, name_of) => {}
+            () = too_late => tracing::warn!("the last traces are not sent: their receiver is slow"),
+        }
+    }
+
+    async fn send_all(
+        &self,
+        mut waiting: mpsc::Receiver<Traced>,
+        stopping: &CancellationToken,
+        name_of: impl Fn(GroupId) -> String,
+    ) {
+        let (mut http, mut told) = (None, None::<Instant>);
+        while let Some(together) = gather(&mut waiting, stopping).await {
+            let to = self.live.now().trace_url.clone();
+            // It was turned off meanwhile.
+            let Some(address) = to.address() else { continue };
+            let requests = together.iter().filter(|traced| matches!(traced, Traced::Request(_)));
+            let count = u64::try_from(requests.count()).unwrap_or(u64::MAX);
+            let body = otlp::request(self.node, &together, &name_of);
+            // Made once there is something to send: reading the system's certificates takes a moment.
+            let http = http.get_or_insert_with(|| https_client(PATIENCE));
+            match post(http, address, body).await {
+                Ok(()) => self.sent.fetch_add(count, Ordering::Relaxed),
+                Err(why) => {
+                    if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+                        let text = format!("traces are not taken by {address}: {why}");
+                        tracing::warn!("{text}");
+                        *self.refused.lock() = Some(text);
+                        told = Some(Instant::now());
+                    }
+                    self.dropped.fetch_add(count, Ordering::Relaxed)
+                }
+            };
+        }
+    }
+}
+
+/// What is sent together next; nothing, once the node stops and all of it was sent.
+async fn gather(
+    waiting: &mut mpsc::Receiver<Traced>,
+    stopping: &CancellationToken,
+) -> Option<Vec<Traced>> {
+    let mut together = Vec::with_capacity(TOGETHER_MAX);
+    let gathering = async {
+        waiting.recv_many(&mut together, 1).await;
+        let others = async {
+            while together.len() < TOGETHER_MAX {
+                let room = TOGETHER_MAX - together.len();
+                waiting.recv_many(&mut together, room).await;
+            }
+        };
+        // Time out, or there are enough: both are reasons to send.
+        drop(timeout(GATHER, others).await);
+    };
+    stopping.run_until_cancelled(gathering).await;
+    while together.len() < TOGETHER_MAX
+        && let Ok(traced) = waiting.try_recv()
+    {
+        together.push(traced);
+    }
+    (!together.is_empty()).then_some(together)
+}
+
+async fn post(http: &Client, address: &str, body: Vec<u8>) -> Result<(), String> {
+    let url = format!("{}/v1/traces", address.trim_end_matches('/'));
+    let request = http.post(url).header(header::CONTENT_TYPE, "application/json").body(body);
+    let answer = request.send().await.and_then(reqwest::Response::error_for_status);
+    answer.map(drop).map_err(|error| {
+        let error = error.without_url();
+        let causes =
+            std::iter::successors(std::error::Error::source(&error), |error| error.source());
+        let mut why = causes.fold(error.to_string(), |why, cause| format!("{why}: {cause}"));
+        why.truncate(why.floor_char_boundary(200));
+        why
+    })
+}
+
+fn now_ns() -> u64 {
+    u64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(0)
+}
+
+fn nanoseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,281 @@
+//! `--compare FILE`: each figure of a result beside that of an earlier one, which `--format json` wrote.
+//!
+//! A report names its settings and its figures by their places in its JSON: `written.latency_ms.p99`. An element
+//! of a list is found by a member that names it: `runs[name].cost` is `runs[16 partitions].cost` in both results,
+//! wherever it stands; `[]` finds it by its position.
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Format, Output};
+use crate::size::digits;
+use crate::table::Table;
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt::Write as _;
+use std::path::Path;
+
+/// A report that can be compared with an earlier one of the same command.
+pub(super) trait Comparable: Serialize {
+    /// What both must have in common, or else it is told: the load and the nodes.
+    const SETTINGS: &'static [&'static str];
+    /// The numbers that are compared.
+    const FIGURES: &'static [&'static str];
+
+    /// The report as text.
+    fn shown(&self) -> String;
+}
+
+/// Where a command writes its result, and the earlier one beside which it stands.
+pub(super) struct Results<'a> {
+    pub(super) output: &'a mut Output,
+    pub(super) earlier: Option<Earlier>,
+}
+
+/// A result of an earlier run.
+#[derive(Debug)]
+pub(super) struct Earlier {
+    file: String,
+    report: Value,
+}
+
+/// What is different since then.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Changes {
+    file: String,
+    /// Of the program that made the earlier result.
+    version: Value,
+    different_settings: Vec<Setting>,
+    figures: Vec<Figure>,
+}
+
+/// A setting that was another one.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Setting {
+    name: String,
+    before: Value,
+    after: Value,
+}
+
+/// A number then and now; one of them is missing if only the other result has it.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Figure {
+    name: String,
+    before: Option<f64>,
+    after: Option<f64>,
+    /// Now as a multiple of before.
+    ratio: Option<f64>,
+}
+
+/// A report with what is different in it.
+#[derive(Serialize)]
+struct Compared<'a, T> {
+    #[serde(flatten)]
+    report: &'a T,
+    compared: &'a Changes,
+}
+
+impl Results<'_> {
+    /// Writes a report, and how it differs from the earlier one if there is one.
+    pub(super) fn tell<T: Comparable>(&mut self, report: &T) -> Result<(), Failure> {
+        let Some(earlier) = &self.earlier else {
+            return Ok(self.output.result(report, T::shown)?);
+        };
+        let compared = &earlier.changes(report);
+        match self.output.format() {
+            Format::Json => self.output.json(&Compared { report, compared })?,
+            Format::Text => {
+                self.output.line(format!("{}\n\n{}", report.shown(), compared.shown()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Earlier {
+    /// Reads the result of an earlier run of the same command.
+    pub(super) fn read(path: &Path, bench: &str) -> Result<Self, Failure> {
+        let text = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
+        let file = path.display().to_string();
+        let refuse = |why: String| {
+            let how = format!("write one with `ottla bench {bench} … --format json > FILE`");
+            Err(Failure::new(Exit::Usage, format!("--compare {file}: {why}")).hint(how))
+        };
+        let report: Value = match serde_json::from_slice(&text) {
+            Ok(report) => report,
+            Err(error) => return refuse(format!("it is not one JSON value: {error}")),
+        };
+        match report.get("bench").and_then(Value::as_str) {
+            Some(other) if other == bench => Ok(Self { file, report }),
+            Some(other) => refuse(format!("it is a result of `bench {other}`, not of `{bench}`")),
+            None => refuse("it is no result of `bench`".to_owned()),
+        }
+    }
+
+    /// Refuses to compare one run with several.
+    pub(super) fn check_runs(&self, is_series: bool) -> Result<(), Failure> {
+        if self.report.get("runs").is_some() == is_series {
+            return Ok(());
+        }
+        let (there, here) =
+            if is_series { ("one run", "several") } else { ("several runs", "one") };
+        let why = format!("--compare {}: it holds {there}, and this is {here}", self.file);
+        Err(Failure::new(Exit::Usage, why).hint("both need the same --partitions and --rate"))
+    }
+
+    fn changes<T: Comparable>(&self, report: &T) -> Changes {
+        let now = serde_json::to_value(report).expect("a report is plain data");
+        let settings = both(&self.report, &now, T::SETTINGS).into_iter();
+        let settings = settings.filter(|(_, before, after)| before != after);
+        let number = |value: &Value| value.as_f64();
+        let figures =
+            both(&self.report, &now, T::FIGURES).into_iter().map(|(name, before, after)| {
+                let (before, after) = (number(&before), number(&after));
+                let ratio = before.zip(after).filter(|(before, _)| *before > 0.0);
+                Figure { name, before, after, ratio: ratio.map(|(before, after)| after / before) }
+            });
+        Changes {
+            file: self.file.clone(),
+            version: self.report.get("version").cloned().unwrap_or_default(),
+            different_settings: settings
+                .map(|(name, before, after)| Setting { name, before, after })
+                .collect(),
+            figures: figures.filter(|it| it.before.is_some() || it.after.is_some()).collect(),
+        }
+    }
+}
+
+impl Changes {
+    fn shown(&self) -> String {
+        let version = self.version.as_str().unwrap_or("of an unknown version");
+        let mut text = format!("Compared with {} (ottla {version}):\n", self.file);
+        for Setting { name, before, after } in &self.different_settings {
+            writeln!(text, "  not the same: {name} was {before}, and is {after}")
+                .expect("a string takes everything");
+        }
+        let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), digits);
+        let mut table = Table::new(["FIGURE", "BEFORE", "AFTER", "RATIO"]).numbers([1, 2, 3]);
+        for Figure { name, before, after, ratio } in &self.figures {
+            let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+            table.row([name.clone(), shown(*before), shown(*after), ratio]);
+        }
+        format!("{text}\n{}", table.lines())
+    }
+}
+
+/// What stands at these places of two results; nothing is there where only one of them has the place.
+fn both(before: &Value, after: &Value, places: &[&str]) -> Vec<(String, Value, Value)> {
+    let mut found: Vec<(String, Value, Value)> = Vec::new();
+    for place in places {
+        let (mut then, now) = (at(before, place), at(after, place));
+        for (name, after) in now {
+            let same = then.iter().position(|(other, _)| *other == name);
+            let before = same.map(|same| then.swap_remove(same).1).unwrap_or_default();
+            found.push((name, before, after));
+        }
+        then.sort_by(|one, other| one.0.cmp(&other.0));
+        found.extend(then.into_iter().map(|(name, before)| (name, before, Value::Null)));
+    }
+    found
+}
+
+/// The values at a place, each with its name.
+fn at(value: &Value, place: &str) -> Vec<(String, Value)> {
+    let (first, rest) = place.split_once('.').map_or((place, None), |(a, b)| (a, Some(b)));
+    let (member, key) = first.split_once('[').map_or((first, None), |(a, b)| (a, Some(b)));
+    let Some(value) = value.get(member) else { return Vec::new() };
+    let elements: Vec<(String, &Value)> = match key.map(|key| key.trim_end_matches(']')) {
+        None => vec![(member.to_owned(), value)],
+        Some(key) => {
+            let list = value.as_array().into_iter().flatten().enumerate();
+            let name = |(position, element): (usize, &Value)| match element.get(key) {
+                Some(Value::String(name)) => name.clone(),
+                Some(name) => name.to_string(),
+                None => position.to_string(),
+            };
+            list.map(|it| (format!("{member}[{}]", name(it)), it.1)).collect()
+        }
+    };
+    let Some(rest) = rest else {
+        return elements.into_iter().map(|(name, value)| (name, value.clone())).collect();
+    };
+    let inside = elements.into_iter().flat_map(|(name, value)| {
+        at(value, rest).into_iter().map(move |(inner, value)| (format!("{name}.{inner}"), value))
+    });
+    inside.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[derive(Serialize)]
+    struct Sample(Value);
+
+    impl Comparable for Sample {
+        const SETTINGS: &'static [&'static str] = &["load.partitions", "engine"];
+        const FIGURES: &'static [&'static str] = &["runs[name].rate", "gone[].cpu", "memory[]"];
+
+        fn shown(&self) -> String {
+            String::new()
+        }
+    }
+
+    fn earlier(report: Value) -> Earlier {
+        Earlier { file: "old.json".to_owned(), report }
+    }
+
+    #[test]
+    fn figures_are_matched_by_name_and_settings_that_differ_are_told() {
+        let before = earlier(json!({
+            "version": "0.1.0", "engine": "segment", "load": {"partitions": 4}, "memory": [10, 0],
+            "runs": [{"name": "b", "rate": 50}, {"name": "a", "rate": 200.0}],
+        }));
+        let now = Sample(json!({
+            "engine": "segment", "load": {"partitions": 16}, "memory": [15, 7],
+            "runs": [{"name": "a", "rate": 100.0}, {"name": "c", "rate": 1}, {"name": "d", "rate": null}],
+        }));
+        let changes = before.changes(&now);
+        let settings = &changes.different_settings;
+        assert_eq!(settings.len(), 1, "{settings:?}");
+        assert_eq!(
+            (settings[0].name.as_str(), &settings[0].before),
+            ("load.partitions", &json!(4))
+        );
+        let figure =
+            |name: &str, before, after, ratio| Figure { name: name.into(), before, after, ratio };
+        assert_eq!(
+            changes.figures,
+            [
+                figure("runs[a].rate", Some(200.0), Some(100.0), Some(0.5)),
+                figure("runs[c].rate", None, Some(1.0), None),
+                figure("runs[b].rate", Some(50.0), None, None),
+                figure("memory[0]", Some(10.0), Some(15.0), Some(1.5)),
+                figure("memory[1]", Some(0.0), Some(7.0), None),
+            ]
+        );
+        let shown = changes.shown();
+        assert!(shown.contains("not the same: load.partitions was 4, and is 16"), "{shown}");
+        assert!(shown.contains("runs[a].rate     200    100   0.50"), "{shown}");
+    }
+
+    #[test]
+    fn what_is_no_result_of_the_same_command_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, told) in [
+            ("", "not one JSON value"),
+            ("{}", "no result of `bench`"),
+            (r#"{"bench":"idle"}"#, "a result of `bench idle`, not of `produce`"),
+        ] {
+            std::fs::write(file.path(), text).unwrap();
+            let failure = Earlier::read(file.path(), "produce").unwrap_err();
+            assert!(failure.message.contains(told), "{}", failure.message);
+            assert_eq!(failure.exit, Exit::Usage);
+        }
+        let missing = Earlier::read(Path::new("/nowhere/at/all"), "produce").unwrap_err();
+        assert_eq!(missing.exit, Exit::NotFound);
+        let series = earlier(json!({"bench": "produce", "runs": []}));
+        assert!(series.check_runs(true).is_ok());
+        assert!(series.check_runs(false).unwrap_err().message.contains("several runs"));
+    }
+}

@@ -1,0 +1,44 @@
+//! The records of a run in one direction.
+
+use super::meter::{Meter, Tick};
+use super::recorder::Latency;
+use crate::size::rounded;
+use serde::Serialize;
+use std::time::Duration;
+
+/// Records in one direction within the window.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Flow {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+    pub(super) requests: u64,
+    pub(super) refused_requests: u64,
+    /// What producers waited for the comparison to come after them (`--keep`), all together.
+    pub(super) held_back_seconds: f64,
+    pub(super) records_per_second: f64,
+    pub(super) megabytes_per_second: f64,
+    pub(super) latency_ms: Option<Latency>,
+    /// Percent of all, and the ms that they took at most.
+    pub(super) percentiles: Vec<(f64, f64)>,
+    pub(super) timeline: Vec<Tick>,
+}
+
+impl Flow {
+    /// What a meter counted.
+    pub(super) fn of(meter: Meter, window: Duration) -> Self {
+        let Meter { total, ticks, .. } = meter;
+        let seconds = window.as_secs_f64();
+        Self {
+            records: total.records,
+            bytes: total.bytes,
+            requests: total.requests,
+            refused_requests: total.refused,
+            held_back_seconds: total.held_back.as_secs_f64(),
+            records_per_second: rounded(total.records) / seconds,
+            megabytes_per_second: rounded(total.bytes) / 1e6 / seconds,
+            latency_ms: total.latency(),
+            percentiles: total.percentiles(),
+            timeline: ticks,
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! One producer: one request under way, the next one when it is due.
+//!
+//! | answer | then |
+//! |---|---|
+//! | 200, 202 | acknowledged |
+//! | 207, outcome `unknown`, none, or the connection broke | unknown; goes on with the next records |
+//! | retriable, `not_appended` | the same request again, soon; its time goes on |
+//! | anything else | the run ends: it cannot succeed |
+
+use super::connection::{Answer, Connection};
+use super::kafka;
+use super::ledger::Ledger;
+use super::options::Path;
+use super::recorder::Recorder;
+use super::request::{Request, Writer};
+use super::schedule::{Pace, Schedule};
+use super::target::Target;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use client::ErrorBody;
+use protocol::kafka::ErrorCode;
+use protocol::kafka::produce::PartitionProduceResponse;
+use server::error::WriteOutcome;
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Before a producer that was turned away comes again.
+const TURNED_AWAY: Duration = Duration::from_millis(5);
+/// Before another broker is asked when one is gone.
+const NEXT_BROKER: Duration = Duration::from_millis(10);
+/// Before a producer that is too far ahead of the comparison looks again.
+const FAR_AHEAD: Duration = Duration::from_millis(20);
+/// The broker gives up so much earlier than we do, so that it is the one who says what happened.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// How far it goes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Goal {
+    /// No request begins after the schedule's end.
+    Time,
+    /// So many requests.
+    Requests(u64),
+}
+
+/// What it works with.
+#[derive(Debug)]
+pub(super) struct Producer {
+    /// The number of the producer, from 0.
+    pub(super) number: u32,
+    pub(super) target: Arc<Target>,
+    pub(super) path: Path,
+    pub(super) writer: Writer,
+    pub(super) pace: Pace,
+    pub(super) schedule: Schedule,
+    pub(super) goal: Goal,
+    /// It waits while more than this was acknowledged and not yet compared.
+    pub(super) ahead_bytes_max: Option<u64>,
+    /// The partitions it writes to, in turn.
+    pub(super) partitions: Vec<u32>,
+    pub(super) ledger: Arc<Ledger>,
+    pub(super) recorder: Arc<Recorder>,
+}
+
+/// What became of a request.
+pub(super) enum RequestOutcome {
+    /// It is done.
+    Acknowledged,
+    /// Whether the records were appended is not known.
+    Unknown,
+    /// It certainly is not, and may be sent again.
+    Refused,
+}
+
+impl Producer {
+    /// Sends until its goal; gives how many records were due and not sent.
+    pub(super) async fn run(mut self) -> Result<u64, Failure> {
+        let mut connections = HashMap::new();
+        let mut sent = 0;
+        let turns = self.partitions.clone();
+        let mut records = 0;
+        for partition in turns.into_iter().cycle() {
+            self.wait_for_comparison().await;
+            let due = match self.pace.due(sent) {
+                Some(after) => self.schedule.began + after,
+                None => Instant::now(),
+            };
+            let is_over = match self.goal {
+                Goal::Time => due.max(Instant::now()) >= self.schedule.until,
+                Goal::Requests(requests) => sent >= requests,
+            };
+            if is_over {
+                break;
+            }
+            // A timer takes up to a millisecond even if it is due.
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            let request = self.writer.request(partition, self.schedule.us(due));
+            records = request.tally.records;
+            self.send(&request, partition, due, &mut connections).await?;
+            sent += 1;
+        }
+        let due = self
+            .pace
+            .due_within(self.schedule.until.saturating_duration_since(self.schedule.began));
+        Ok(due.saturating_sub(sent) * records)
+    }
+
+    async fn wait_for_comparison(&self) {
+        let Some(most) = self.ahead_bytes_max else { return };
+        while self.ledger.ahead_bytes() > most && Instant::now() < self.schedule.until {
+            self.recorder.held_back(FAR_AHEAD);
+            sleep(FAR_AHEAD).await;
+        }
+    }
+
+    async fn send(
+        &self,
+        request: &Request,
+        partition: u32,
+        due: Instant,
+        connections: &mut HashMap<String, Connection>,
+    ) -> Result<(), Failure> {
+        let deadline = Instant::now() + self.target.client.timeout();
+        let mut turn = usize::try_from(self.number).unwrap_or_default();
+        let addresses = self.target.addresses(self.path);
+        let mut broker = match self.path {
+            Path::Raw | Path::Kafka => addresses.leader(partition),
+            Path::Json | Path::Ndjson | Path::Single | Path::Keyless => addresses.broker(turn),
+        };
+        while Instant::now() < deadline {
+            let kept = connections.remove(broker);
+            let opened = async { self.target.connect(broker, self.path).await.ok() };
+            let Some(connection) = (match kept {
+                Some(kept) => Some(kept),
+                None => opened.await,
+            }) else {
+                turn += 1;
+                broker = addresses.broker(turn);
+                sleep(NEXT_BROKER).await;
+                continue;
+            };
+            let left = deadline.saturating_duration_since(Instant::now()) + SLACK;
+            let answer = timeout(left, self.exchange(connection, &request.bytes)).await;
+            let fate = match answer {
+                Ok(Ok((fate, connection))) => {
+                    connections.extend(connection.map(|kept| (broker.to_owned(), kept)));
+                    fate.map_err(|why| refused(broker, &why))?
+                }
+                Ok(Err(_)) | Err(_) => RequestOutcome::Unknown,
+            };
+            match fate {
+                RequestOutcome::Acknowledged => {
+                    self.ledger.acknowledged(request.tally, &request.numbers);
+                    let tally = request.tally;
+                    self.recorder.request(due.elapsed(), tally.records, tally.bytes);
+                    return Ok(());
+                }
+                RequestOutcome::Unknown => return self.ledger.unknown(&request.numbers),
+                RequestOutcome::Refused => {
+                    self.recorder.refusal();
+                    sleep(TURNED_AWAY).await;
+                    if self.path == Path::Kafka {
+                        // Another broker leads, and this one passes nothing on.
+                        turn += 1;
+                        broker = addresses.broker(turn);
+                    }
+                }
+            }
+        }
+        let seconds = self.target.client.timeout().as_secs();
+        let why = format!("producer {}: no broker took a request for {seconds} s", self.number);
+        Err(Failure::new(Exit::Unavailable, why))
+    }
+
+    /// Sends a request; gives what became of it, or why it cannot succeed, and the connection if it can be used again.
+    async fn exchange(
+        &self,
+        connection: Connection,
+        request: &[u8],
+    ) -> io::Result<(Result<RequestOutcome, String>, Option<Connection>)> {
+        if self.path == Path::Kafka {
+            let (answer, connection) = kafka::send(connection, request).await?;
+            return Ok((judge_partition(&answer), Some(connection)));
+        }
+        let (answer, connection) = connection.exchange(request).await?;
+        Ok((judge(&answer), connection))
+    }
+
+    /// What a broker is told to take at most for a request.
+    pub(super) fn broker_timeout(patience: Duration) -> Duration {
+        patience.min(Duration::from_mins(2)).max(SLACK)
+    }
+}
+
+/// By the table above; the error of what cannot succeed.
+pub(super) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
+    match answer.status {
+        200 | 202 => return Ok(RequestOutcome::Acknowledged),
+        207 => return Ok(RequestOutcome::Unknown),
+        _ => {}
+    }
+    let status = answer.status;
+    let error: ErrorBody = serde_json::from_slice(&answer.body).map_err(|error| {
+        let start: String = String::from_utf8_lossy(&answer.body).chars().take(80).collect();
+        format!("HTTP {status}: {error}: {start:?}")
+    })?;
+    match (error.outcome, error.retriable) {
+        (Some(WriteOutcome::Unknown), _) => Ok(RequestOutcome::Unknown),
+        (_, true) => Ok(RequestOutcome::Refused),
+        (_, false) => Err(format!("HTTP {status}: {}", error.message)),
+    }
+}
+
+/// The same of an answer by Kafka's protocol.
+fn judge_partition(answer: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
+    match ErrorCode(answer.error_code) {
+        ErrorCode::NONE => Ok(RequestOutcome::Acknowledged),
+        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => {
+            Ok(RequestOutcome::Unknown)
+        }
+        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS => {
+            Ok(RequestOutcome::Refused)
+        }
+        error => {
+            let message = answer.error_message.as_deref().unwrap_or_default();
+            Err(format!("{}: {message}", error.name().unwrap_or("an unknown error")))
+        }
+    }
+}
+
+fn refused(broker: &str, why: &str) -> Failure {
+    Failure::new(Exit::Failed, format!("{broker}: {why}"))
+}

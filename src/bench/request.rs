@@ -1,0 +1,137 @@
+//! One request to write records, as bytes: its head and its body in one piece.
+
+use super::kafka;
+use super::options::{Load, Path};
+use super::record::{RecordWriter, Tally};
+use super::target::Target;
+use crate::clock;
+use bytes::Bytes;
+use protocol::TopicName;
+use protocol::batch::BatchBuilder;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A record of a batch takes a few bytes beside its value.
+const FRAME_BYTES: usize = 16;
+
+/// The media type of record batches that the client made.
+pub(super) const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
+
+/// A request, and what it holds.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) bytes: Bytes,
+    pub(super) tally: Tally,
+    /// The numbers of its records.
+    pub(super) numbers: Range<u64>,
+}
+
+/// Makes the requests of one producer.
+#[derive(Debug)]
+pub(super) struct Writer {
+    load: Arc<Load>,
+    topic: TopicName,
+    query: String,
+    /// The line of each request that says who makes it.
+    login: String,
+    /// The broker gives up within this time.
+    timeout: Duration,
+    pen: RecordWriter,
+    value: Vec<u8>,
+}
+
+impl Writer {
+    /// A producer's. The broker is told to give up within `timeout`.
+    pub(super) fn new(
+        load: Arc<Load>,
+        target: &Target,
+        pen: RecordWriter,
+        timeout: Duration,
+    ) -> Self {
+        let acks = load.acks.as_str();
+        let query = format!("acks={acks}&timeout_ms={}", timeout.as_millis());
+        let (topic, login) = (target.topic.clone(), target.login.header());
+        Self { load, topic, query, login, timeout, pen, value: Vec::new() }
+    }
+
+    /// The next one: to this partition if the path goes to one.
+    pub(super) fn request(&mut self, partition: u32, due_us: u64) -> Request {
+        let first = self.pen.next();
+        let (media, body, tally) = match self.load.path {
+            Path::Raw => self.batch(due_us),
+            Path::Kafka => {
+                let (_, batch, tally) = self.batch(due_us);
+                let terms = (self.load.acks, self.timeout);
+                let bytes = kafka::produce(&self.topic, partition, batch, terms);
+                return Request { bytes, tally, numbers: first..self.pen.next() };
+            }
+            Path::Json | Path::Single | Path::Keyless => self.json(due_us),
+            Path::Ndjson => self.lines(due_us),
+        };
+        let topic = &self.topic;
+        let target = match self.load.path {
+            Path::Raw | Path::Kafka | Path::Single => {
+                format!("/v1/topics/{topic}/partitions/{partition}/records")
+            }
+            Path::Json | Path::Keyless | Path::Ndjson => format!("/v1/topics/{topic}/records"),
+        };
+        let bytes = post(&format!("{target}?{}", self.query), media, &body, &self.login);
+        Request { bytes, tally, numbers: first..self.pen.next() }
+    }
+
+    fn batch(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+        let (mut tally, now) = (Tally::default(), clock::now_ms());
+        let records = self.load.records_per_request;
+        let room = records * (self.load.record_bytes + FRAME_BYTES);
+        let mut batch = BatchBuilder::with_capacity(room);
+        for _ in 0..records {
+            self.value.clear();
+            tally += self.pen.write(due_us, &mut self.value);
+            batch.push(now, None, Some(&self.value), std::iter::empty());
+        }
+        let batch = batch.finish(self.load.compression).into_bytes();
+        (BATCHES, batch, tally)
+    }
+
+    fn json(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+        let (mut tally, mut text) = (Tally::default(), self.room());
+        text.extend_from_slice(br#"{"records":["#);
+        for at in 0..self.load.records_per_request {
+            text.extend_from_slice(if at == 0 { br#"{"value":""# } else { br#",{"value":""# });
+            tally += self.pen.write(due_us, &mut text);
+            text.extend_from_slice(br#""}"#);
+        }
+        text.extend_from_slice(b"]}");
+        ("application/json", text.into(), tally)
+    }
+
+    fn lines(&mut self, due_us: u64) -> (&'static str, Bytes, Tally) {
+        let (mut tally, mut text) = (Tally::default(), self.room());
+        for _ in 0..self.load.records_per_request {
+            text.extend_from_slice(br#"{"value":""#);
+            tally += self.pen.write(due_us, &mut text);
+            text.extend_from_slice(b"\"}\n");
+        }
+        ("application/x-ndjson", text.into(), tally)
+    }
+
+    fn room(&self) -> Vec<u8> {
+        let records = self.load.records_per_request;
+        Vec::with_capacity(records * (self.load.record_bytes + FRAME_BYTES) + FRAME_BYTES)
+    }
+}
+
+/// A whole request of HTTP/1.1 without a body, ready to be written.
+pub(super) fn get(target: &str, media: &str, login: &str) -> Bytes {
+    format!("GET {target} HTTP/1.1\r\nhost: localhost\r\naccept: {media}\r\n{login}\r\n").into()
+}
+
+/// A whole request of HTTP/1.1, ready to be written.
+pub(super) fn post(target: &str, media: &str, body: &[u8], login: &str) -> Bytes {
+    let head = format!(
+        "POST {target} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {media}\r\ncontent-length: {}\r\n{login}\r\n",
+        body.len()
+    );
+    [head.as_bytes(), body].concat().into()
+}

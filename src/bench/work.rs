@@ -1,0 +1,208 @@
+//! `ottla bench work`: what one request makes three nodes do. It is counted, not timed, so that a machine that is busy
+//! with other things hardly changes it: if a count doubles, the program is the cause.
+//!
+//! Requests of each case are sent in a fixed number. What the nodes do by themselves meanwhile (heartbeats, timers) is
+//! measured before, while nobody asks for anything, and taken off.
+
+use super::compare::Comparable;
+use super::counts::{FLUSHES, FRAMES, counters};
+use super::ledger::Ledger;
+use super::nodes::Nodes;
+use super::options::{Load, Path};
+use super::producer::Goal;
+use super::schedule::Schedule;
+use super::target::{self, Target};
+use super::workers::Workers;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::size::rounded;
+use crate::table::Table;
+use client::Client;
+use serde::Serialize;
+use server::process;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long nodes are watched that nobody asks for anything.
+const IDLE: Duration = Duration::from_secs(3);
+/// Of each case, not counted: connections are opened, and files begun.
+const REQUESTS_BEFORE: u64 = 20;
+/// Records of 100 bytes that a batch of 64 KiB holds.
+const BATCH_RECORDS: usize = 655;
+
+/// The whole result.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct WorkReport {
+    bench: &'static str,
+    version: &'static str,
+    engine: String,
+    /// Of each request.
+    cases: Vec<Case>,
+}
+
+/// One way to send records.
+#[derive(Debug, Clone, Serialize)]
+struct Case {
+    name: &'static str,
+    #[serde(skip)]
+    load: Load,
+    /// Of all producers together.
+    requests: u64,
+    /// Whether it goes to a broker that does not lead the partition.
+    #[serde(skip)]
+    is_forwarded: bool,
+    #[serde(flatten)]
+    work: Work,
+}
+
+/// Of all nodes together: as they count it so far, or what one request adds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+struct Work {
+    /// Times that a log was flushed.
+    flushes: f64,
+    /// Frames that nodes sent to each other.
+    frames: f64,
+    /// Bytes that were written to disks, in whole pages.
+    disk_bytes: f64,
+    /// Calls of the kernel to read and to write, but for `recv` and `send`.
+    reads: f64,
+    writes: f64,
+    /// Times that a thread stopped to wait.
+    waits: f64,
+}
+
+/// Sends the requests of each case to one partition, and counts.
+pub(super) async fn run(
+    nodes: &Nodes,
+    client: &Client,
+    output: &Output,
+) -> Result<WorkReport, Failure> {
+    let topic = target::name();
+    target::make(client, &topic, &Load::one_record()).await?;
+    let leader = Target::open(client, topic).await?;
+    let mut other = leader.clone();
+    other.http.brokers.retain(|broker| *broker != leader.http.leader(0));
+    let mut cases = cases();
+    for case in &mut cases {
+        output.note(format!("{}: {} requests", case.name, case.requests));
+        let target = Arc::new(if case.is_forwarded { other.clone() } else { leader.clone() });
+        send(case, REQUESTS_BEFORE, &target).await?;
+        let (idle, began) = (Work::so_far(&leader, nodes).await?, Instant::now());
+        sleep(IDLE).await;
+        let (before, watched) = (Work::so_far(&leader, nodes).await?, began.elapsed());
+        let began = Instant::now();
+        send(case, case.requests / u64::from(case.load.producers), &target).await?;
+        let (after, took) = (Work::so_far(&leader, nodes).await?, began.elapsed());
+        let meanwhile = took.as_secs_f64() / watched.as_secs_f64();
+        let by_itself = before.with(idle, |before, idle| (before - idle) * meanwhile);
+        let all = after.with(before, |after, before| after - before);
+        let requests = rounded(case.requests);
+        case.work = all.with(by_itself, |all, by_itself| ((all - by_itself) / requests).max(0.0));
+    }
+    let engine = nodes.engine().to_owned();
+    Ok(WorkReport { bench: "work", version: env!("CARGO_PKG_VERSION"), engine, cases })
+}
+
+fn cases() -> Vec<Case> {
+    let case = |name, requests, load| Case {
+        name,
+        load,
+        requests,
+        is_forwarded: false,
+        work: Work::default(),
+    };
+    let alone = Load::one_record();
+    let batch = Load { records_per_request: BATCH_RECORDS, ..alone.clone() };
+    let callers = Load { producers: 64, ..alone.clone() };
+    let single = Load { path: Path::Single, ..alone.clone() };
+    vec![
+        case("a record alone", 400, alone),
+        Case { is_forwarded: true, ..case("a record alone, by another broker", 400, single) },
+        case("a batch of 64 KiB alone", 200, batch),
+        case("a record of 64 callers", 6400, callers),
+    ]
+}
+
+/// Sends so many requests by each producer.
+async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
+    let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::now());
+    let ledger: Arc<Ledger> = Arc::default();
+    workers.produce((0, Goal::Requests(requests), None), &ledger, &Arc::default());
+    workers.ended().await?;
+    let (_, unknown) = ledger.close();
+    match unknown.requests() {
+        0 => Ok(()),
+        lost => {
+            let why =
+                format!("{}: {lost} requests have no outcome: they cannot be counted", case.name);
+            Err(Failure::new(Exit::Unavailable, why))
+        }
+    }
+}
+
+impl Work {
+    async fn so_far(target: &Target, nodes: &Nodes) -> Result<Self, Failure> {
+        let counted = counters(target, [FLUSHES, FRAMES]).await;
+        let [flushes, frames] = counted.ok_or_else(|| {
+            Failure::new(Exit::Unavailable, "not every node tells its metrics".to_owned())
+        })?;
+        let pids = nodes.pids();
+        let sum = |of: fn(u32) -> u64| rounded(pids.iter().map(|&pid| of(pid)).sum());
+        Ok(Self {
+            flushes: rounded(flushes),
+            frames: rounded(frames),
+            disk_bytes: sum(process::written_bytes),
+            reads: sum(process::reads),
+            writes: sum(process::writes),
+            waits: sum(process::waits),
+        })
+    }
+
+    fn with(self, other: Self, each: impl Fn(f64, f64) -> f64) -> Self {
+        Self {
+            flushes: each(self.flushes, other.flushes),
+            frames: each(self.frames, other.frames),
+            disk_bytes: each(self.disk_bytes, other.disk_bytes),
+            reads: each(self.reads, other.reads),
+            writes: each(self.writes, other.writes),
+            waits: each(self.waits, other.waits),
+        }
+    }
+}
+
+impl Comparable for WorkReport {
+    const SETTINGS: &'static [&'static str] = &["engine"];
+    const FIGURES: &'static [&'static str] = &[
+        "cases[name].flushes",
+        "cases[name].frames",
+        "cases[name].disk_bytes",
+        "cases[name].reads",
+        "cases[name].writes",
+        "cases[name].waits",
+    ];
+
+    fn shown(&self) -> String {
+        let titles = ["REQUEST", "FLUSHES", "FRAMES", "DISK BYTES", "READS", "WRITES", "WAITS"];
+        let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
+        for Case { name, work, .. } in &self.cases {
+            table.row([
+                (*name).to_owned(),
+                format!("{:.2}", work.flushes),
+                format!("{:.2}", work.frames),
+                format!("{:.0}", work.disk_bytes),
+                format!("{:.1}", work.reads),
+                format!("{:.1}", work.writes),
+                format!("{:.1}", work.waits),
+            ]);
+        }
+        format!(
+            "work: what one request makes 3 nodes of its own do, all together, engine={}\n\n{}\n\n\
+             Frames are those between nodes; reads and writes are calls of the kernel, but for recv and send; a wait\n\
+             is a thread that stopped until something came.",
+            self.engine,
+            table.lines(),
+        )
+    }
+}

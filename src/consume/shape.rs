@@ -1,0 +1,157 @@
+//! How a record is printed for people: `%` and `\` escapes as `rpk` and `kcat` have them.
+
+use super::clock;
+use crate::escapes;
+use crate::record::Printed;
+use std::io::Write as _;
+use std::str::FromStr;
+
+/// A format that was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Shape(Vec<Piece>);
+
+/// The value, and the end of the line.
+impl Default for Shape {
+    fn default() -> Self {
+        Self(vec![Piece::Value, Piece::Char('\n')])
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Piece {
+    Char(char),
+    Topic,
+    Partition,
+    Offset,
+    Key,
+    KeyBytes,
+    Value,
+    ValueBytes,
+    TimestampMs,
+    Time,
+    Headers,
+    HeaderCount,
+}
+
+impl FromStr for Shape {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut pieces = Vec::new();
+        let mut chars = text.chars();
+        while let Some(char) = chars.next() {
+            pieces.push(match char {
+                '%' => escape(chars.next())?,
+                '\\' => Piece::Char(escapes::letter(chars.next())?),
+                other => Piece::Char(other),
+            });
+        }
+        Ok(Self(pieces))
+    }
+}
+
+fn escape(letter: Option<char>) -> Result<Piece, String> {
+    Ok(match letter {
+        Some('%') => Piece::Char('%'),
+        Some('t') => Piece::Topic,
+        Some('p') => Piece::Partition,
+        Some('o') => Piece::Offset,
+        Some('k') => Piece::Key,
+        Some('K') => Piece::KeyBytes,
+        Some('v') => Piece::Value,
+        Some('V') => Piece::ValueBytes,
+        Some('T') => Piece::TimestampMs,
+        Some('d') => Piece::Time,
+        Some('h') => Piece::Headers,
+        Some('H') => Piece::HeaderCount,
+        Some(other) => return Err(format!("unknown escape %{other}")),
+        None => return Err("a % stands at the end".to_owned()),
+    })
+}
+
+impl Shape {
+    /// Appends a record to `to`. A key or value that is not there is printed as nothing.
+    pub(super) fn write(&self, to: &mut Vec<u8>, record: &impl Printed) {
+        for piece in &self.0 {
+            let written = match *piece {
+                Piece::Char(char) => write!(to, "{char}"),
+                Piece::Topic => write!(to, "{}", record.topic()),
+                Piece::Partition => write!(to, "{}", record.partition()),
+                Piece::Offset => write!(to, "{}", record.offset()),
+                Piece::Key => to.write_all(record.key().unwrap_or_default()),
+                Piece::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
+                Piece::Value => to.write_all(record.value().unwrap_or_default()),
+                Piece::ValueBytes => write!(to, "{}", record.value().unwrap_or_default().len()),
+                Piece::TimestampMs => write!(to, "{}", record.timestamp()),
+                Piece::Time => write!(to, "{}", clock::shown(record.timestamp())),
+                Piece::Headers => to.write_all(&headers(record)),
+                Piece::HeaderCount => write!(to, "{}", record.headers().count()),
+            };
+            written.expect("a Vec takes every byte");
+        }
+    }
+}
+
+/// Headers as `name=value,name=value`.
+fn headers(record: &impl Printed) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (name, value) in record.headers() {
+        if !bytes.is_empty() {
+            bytes.push(b',');
+        }
+        bytes.extend_from_slice(name.as_bytes());
+        bytes.push(b'=');
+        bytes.extend_from_slice(value.unwrap_or_default());
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::InBatch;
+    use protocol::batch::{BatchBuilder, Compression, RecordRef};
+    use protocol::{PartitionId, TopicName};
+
+    /// Runs `check` with a record of key `key`, `value` and one header.
+    fn with_record<T>(value: Option<&[u8]>, check: impl FnOnce(&RecordRef<'_>) -> T) -> T {
+        let mut builder = BatchBuilder::new();
+        let header: &[u8] = b"web";
+        builder.push(1_700_000_000_123, Some(b"key"), value, [("source", Some(header))]);
+        let records = builder.finish(Compression::None).decode(0).unwrap();
+        check(&records.iter().next().unwrap().unwrap())
+    }
+
+    fn printed(shape: &str, value: Option<&[u8]>) -> String {
+        let (shape, topic) = (shape.parse::<Shape>().unwrap(), TopicName::new("t").unwrap());
+        let mut bytes = Vec::new();
+        with_record(value, |record| {
+            shape.write(&mut bytes, &InBatch { topic: &topic, partition: PartitionId(4), record });
+        });
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn every_escape_prints_its_part() {
+        for (shape, expected) in [
+            ("%v\\n", "value\n"),
+            ("%t/%p/%o", "t/4/0"),
+            ("%k=%v", "key=value"),
+            ("%K %V %H", "3 5 1"),
+            ("%h", "source=web"),
+            ("%T", "1700000000123"),
+            ("%d", "2023-11-14T22:13:20.123Z"),
+            ("100%%\\t\\\\", "100%\t\\"),
+        ] {
+            assert_eq!(printed(shape, Some(b"value")), expected, "{shape}");
+        }
+        assert_eq!(printed("[%v]", None), "[]");
+    }
+
+    #[test]
+    fn wrong_escapes_are_named() {
+        for (shape, why) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
+            assert!(shape.parse::<Shape>().unwrap_err().contains(why), "{shape}");
+        }
+    }
+}

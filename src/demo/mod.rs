@@ -1,0 +1,421 @@
+//! `ottla demo`: a whole cluster on this machine, as child processes of this one.
+//!
+//! ```text
+//!   plan    where each node listens; kept in the data directory, so that a restart finds the same
+//!   child   one node: started, watched, stopped
+//!   temporary  some nodes whose data is removed with them, for `ottla tour` and `ottla bench`
+//! ```
+//!
+//! Each child holds the other end of a pipe to this process and ends when that closes: no child
+//! outlives the demo, however it dies.
+
+mod child;
+mod plan;
+mod temporary;
+
+pub(super) use child::Child;
+pub(super) use plan::{NodePlan, Plan, Ports};
+pub(super) use temporary::{Access, Nodes, NodesWanted};
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::output::{Format, Output};
+use super::security::exports;
+use super::table::Table;
+use super::{interrupt, program, span};
+use child::Stopped;
+use clap::Args;
+use client::{Client, Security};
+use futures::stream::{FuturesUnordered, StreamExt};
+use raft::NodeId;
+use serde::Serialize;
+use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, interval};
+use uuid::Uuid;
+
+/// Where a demo keeps its data, if nobody says.
+pub(super) const DATA: &str = "ottla-demo";
+/// Between two questions for the cluster's health.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long a node may take to say how it is; a slow machine needs its time.
+const LOOK_PATIENCE: Duration = Duration::from_secs(10);
+/// A node that has not stopped by then is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Flags of `ottla demo`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Nodes listen on 127.0.0.1: HTTP on 8080, 9080, 10080 and so on, Kafka's protocol on 9092, 10092, 11092
+and so on, peers on 7001, 8001, 9001 and so on.
+Ctrl-C stops all of them; started again on the same directory the cluster goes on with what it has.
+
+Examples:
+  ottla demo --open
+  ottla demo --any-port --data /tmp/cluster
+  ottla demo -n 5 --format json")]
+pub(super) struct DemoArgs {
+    /// How many nodes [default: 3, or what the data directory has]
+    #[arg(long, short, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: Option<u16>,
+    /// Where the nodes keep their data and their logs
+    #[arg(long, value_name = "DIR", default_value = DATA)]
+    data: PathBuf,
+    /// Take free ports instead of the usual ones
+    #[arg(long)]
+    any_port: bool,
+    #[command(flatten)]
+    closed: Closed,
+    #[command(flatten)]
+    shown: Shown,
+    /// Storage engine of the nodes: segment or sled [default: segment]
+    #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
+    engine: Option<String>,
+    /// How long the cluster may take to become healthy
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = span::parse)]
+    ready_within: Duration,
+}
+
+/// Its own struct, as each switch has one.
+#[derive(Debug, Args)]
+struct Closed {
+    /// Close the cluster to strangers: encrypted connections, and a user who logs in
+    #[arg(long)]
+    secure: bool,
+}
+
+/// Its own struct, as each switch has one.
+#[derive(Debug, Args)]
+struct Shown {
+    /// Open the console in a browser
+    #[arg(long)]
+    open: bool,
+}
+
+/// Starts the cluster, tells where it is, and stops it at Ctrl-C.
+pub(super) async fn run(
+    args: DemoArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let ports = if args.any_port { Ports::Any } else { Ports::Usual };
+    let plan = Plan::load_or_make(&args.data, args.nodes, ports)?;
+    if args.closed.secure {
+        close(&plan, &args.data)?;
+    }
+    let client = &client_of(&plan, &args.data, client.timeout())?;
+    let mut stop = std::pin::pin!(asked_to_stop());
+    let mut children = start(&plan, &args)?;
+    let result = tokio::select! {
+        result = serve(&plan, &args, &mut children, client, output) => result,
+        () = &mut stop => Ok(Exit::Done),
+    };
+    output.note("stopping");
+    stop_all(children, &args.data, output).await;
+    result
+}
+
+/// Makes the files of a closed cluster, unless they are there.
+fn close(plan: &Plan, data: &Path) -> Result<(), Failure> {
+    let path = plan::security(data);
+    if path.exists() {
+        return Ok(());
+    }
+    if plan::directory(data, 1).exists() {
+        let message = format!("the cluster in {} is open", data.display());
+        return Err(Failure::new(Exit::Conflict, message)
+            .hint("begin another one with --data DIR; docs/security.md closes a running one"));
+    }
+    let failed = |error: std::io::Error| Failure::new(Exit::Failed, error.to_string());
+    let folder = ClusterFolder::make(&path, Uuid::new_v4()).map_err(failed)?;
+    for node in &plan.nodes {
+        folder.issue_node(NodeId(node.id), &[]).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// A client of the nodes, which logs in as their administrator if they are closed.
+fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Failure> {
+    let brokers: Vec<String> = plan.nodes.iter().map(|node| node.http.clone()).collect();
+    let path = plan::security(data);
+    if !path.exists() {
+        return Ok(Client::new(&brokers, timeout));
+    }
+    let read = |name| std::fs::read(path.join(name)).map_err(|error| Failure::file(&path, &error));
+    let user = String::from_utf8(read(ADMIN_PASSWORD)?).unwrap_or_default();
+    let security = Security {
+        authority: Some(read(AUTHORITY)?),
+        user: Security::user_of(&user),
+        certificate: None,
+    };
+    Ok(Client::secured(&brokers, timeout, &security)?)
+}
+
+/// Ctrl-C, or what a supervisor sends.
+pub(super) async fn asked_to_stop() {
+    let Ok(mut terminate) = signal(SignalKind::terminate()) else {
+        return interrupt().await;
+    };
+    tokio::select! {
+        () = interrupt() => {}
+        _ = terminate.recv() => {}
+    }
+}
+
+fn start(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
+    let engine = args.engine.as_deref();
+    plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine)).collect()
+}
+
+/// Waits until all nodes are healthy, tells it, and then of each node that dies, until none is left.
+async fn serve(
+    plan: &Plan,
+    args: &DemoArgs,
+    children: &mut [Child],
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let data = &args.data;
+    let pids: Vec<Option<u32>> = children.iter().map(Child::pid).collect();
+    let ready = ready(plan, children, data, args.ready_within, client);
+    output.waiting("starting the cluster", ready).await?;
+    tell(plan, data, &pids, output)?;
+    output.flush()?;
+    if args.shown.open {
+        open_console(plan, data, output);
+    }
+    let mut deaths: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
+    while let Some(stopped) = deaths.next().await {
+        output.note(stopped.failure(data).message);
+    }
+    Err(Failure::new(Exit::Failed, "all nodes have died"))
+}
+
+/// The address of the first node's console.
+fn console(plan: &Plan, data: &Path) -> String {
+    let scheme = if plan::security(data).exists() { "https" } else { "http" };
+    let first = plan.nodes.first().map_or("", |node| node.http.as_str());
+    format!("{scheme}://{first}/")
+}
+
+/// Has the system open the console; without a browser the address has to do.
+fn open_console(plan: &Plan, data: &Path, output: &Output) {
+    let address = console(plan, data);
+    let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let mut command = Command::new(opener);
+    command.arg(&address).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    if let Err(error) = command.spawn() {
+        output.note(format!("{opener}: {error}; open {address} in a browser"));
+    }
+}
+
+/// Waits until the cluster is healthy; the death of a node ends that.
+async fn ready(
+    plan: &Plan,
+    children: &mut [Child],
+    data: &Path,
+    within: Duration,
+    client: &Client,
+) -> Result<(), Failure> {
+    let mut deaths: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
+    tokio::select! {
+        ready = healthy(plan, within, client) => ready,
+        Some(stopped) = deaths.next() => Err(stopped.failure(data)),
+    }
+}
+
+/// Asks every node in turn until each one says that the cluster is healthy.
+pub(super) async fn healthy(plan: &Plan, within: Duration, client: &Client) -> Result<(), Failure> {
+    let deadline = Instant::now() + within;
+    let mut every = interval(LOOK_EVERY);
+    for node in &plan.nodes {
+        let at = client.to(std::slice::from_ref(&node.http), LOOK_PATIENCE);
+        loop {
+            every.tick().await;
+            let reason = match not_ready(&at, plan.nodes.len()).await {
+                Ok(None) => break,
+                Ok(Some(reason)) => reason,
+                Err(failure) => failure.message,
+            };
+            if Instant::now() >= deadline {
+                let (id, seconds) = (node.id, within.as_secs());
+                let message = format!("not healthy within {seconds} s: node {id}: {reason}");
+                return Err(Failure::new(Exit::Unhealthy, message));
+            }
+        }
+    }
+    client.learn(plan.nodes.iter().map(|node| node.http.clone()));
+    Ok(())
+}
+
+/// Why the cluster is not ready as a node sees it. One that knows of itself alone may be healthy.
+async fn not_ready(node: &Client, nodes: usize) -> Result<Option<String>, Failure> {
+    let health = node.health().await?;
+    if !health.healthy {
+        return Ok(Some(health.reasons.join("; ")));
+    }
+    let brokers = node.cluster().await?.brokers;
+    // New partitions are placed on brokers that answer.
+    let answering = brokers.iter().filter(|broker| broker.alive).count();
+    Ok((answering < nodes).then(|| format!("{answering} of {nodes} nodes have joined and answer")))
+}
+
+/// A node, for programs.
+#[derive(Serialize)]
+struct Node<'a> {
+    #[serde(flatten)]
+    plan: &'a NodePlan,
+    pid: Option<u32>,
+    log: PathBuf,
+}
+
+fn tell(
+    plan: &Plan,
+    data: &Path,
+    pids: &[Option<u32>],
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let nodes: Vec<Node<'_>> = plan
+        .nodes
+        .iter()
+        .zip(pids)
+        .map(|(plan, &pid)| Node { plan, pid, log: plan::log(data, plan.id) })
+        .collect();
+    if output.format() == Format::Json {
+        output.json(&serde_json::json!({ "data": data, "nodes": nodes }))?;
+        return Ok(());
+    }
+    let security = plan::security(data);
+    let is_closed = security.exists();
+    let scheme = if is_closed { "https" } else { "http" };
+    let mut table = Table::new(["NODE", "HTTP", "KAFKA", "PEERS", "PID", "LOG"]).numbers([0, 4]);
+    for node in &nodes {
+        table.row([
+            node.plan.id.to_string(),
+            format!("{scheme}://{}", node.plan.http),
+            node.plan.kafka.clone(),
+            node.plan.peer.clone(),
+            node.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
+            node.log.display().to_string(),
+        ]);
+    }
+    let next = if is_closed { closed_next(plan, &security) } else { what_next(plan, pids) };
+    output.line(format!("{}\n\nConsole: {}\n\n{next}", table.lines(), console(plan, data)))?;
+    Ok(())
+}
+
+/// Lines to copy into another terminal.
+fn what_next(plan: &Plan, pids: &[Option<u32>]) -> String {
+    let ottla = program::name();
+    let first = plan.nodes.first().map_or("127.0.0.1:8080", |node| node.http.as_str());
+    let kafka = plan.nodes.first().map_or("127.0.0.1:9092", |node| node.kafka.as_str());
+    let export = match first {
+        "127.0.0.1:8080" => String::new(),
+        other => format!("  export OTTLA_SERVER={other}\n"),
+    };
+    let kill = match (pids.len(), pids.last().copied().flatten()) {
+        (0 | 1, _) | (_, None) => String::new(),
+        (_, Some(last)) => {
+            format!("  kill -9 {last}   # a node dies; go on producing and consuming\n\n")
+        }
+    };
+    format!(
+        "\
+The cluster is healthy. In another terminal:
+
+{export}  {ottla} topic create greetings -p 6
+  echo 'hello' | {ottla} produce greetings -k me
+  {ottla} consume greetings -f '%p/%o %k: %v\\n'
+
+  curl http://{first}/v1/cluster/health
+  curl http://{first}/v1/topics/greetings/records \\
+    -H 'Content-Type: application/json' -d '{{\"records\":[{{\"key\":\"me\",\"value\":\"hi\"}}]}}'
+
+  kcat -b {kafka} -C -t greetings -e   # any Kafka client
+
+{kill}Ctrl-C stops the cluster; its data stays."
+    )
+}
+
+/// The same for a cluster that is closed to strangers.
+fn closed_next(plan: &Plan, security: &Path) -> String {
+    let ottla = program::name();
+    let first = plan.nodes.first();
+    let (http, kafka) = first.map_or(("", ""), |node| (node.http.as_str(), node.kafka.as_str()));
+    let ca = security.join(AUTHORITY);
+    let (ca, password) = (ca.display(), security.join(ADMIN_PASSWORD));
+    let password = password.display();
+    format!(
+        "\
+The cluster is healthy, and lets nobody in who does not log in. In another terminal:
+
+{}
+  {ottla} topic create greetings -p 6
+  echo 'hello' | {ottla} produce greetings -k me
+  {ottla} user create alice
+  {ottla} acl allow alice read --topic greetings
+
+  curl --cacert {ca} -u \"$(cat {password})\" https://{http}/v1/cluster/health
+  kcat -b {kafka} -X security.protocol=SASL_SSL -X ssl.ca.location={ca} -X sasl.mechanism=SCRAM-SHA-512 \\
+    -X sasl.username=admin -X sasl.password=\"$(cut -d: -f2 {password})\" -C -t greetings -e
+
+Ctrl-C stops the cluster; its data stays.",
+        exports(security, &format!("https://{http}")),
+    )
+}
+
+/// Asks all at once, waits, and kills what is left after the deadline or a second Ctrl-C.
+async fn stop_all(mut children: Vec<Child>, data: &Path, output: &Output) {
+    // Of those that died before it was told when they did.
+    children.retain(|child| child.pid().is_some());
+    for child in &mut children {
+        child.ask_to_stop();
+    }
+    let deadline = tokio::time::sleep(STOP_TIMEOUT);
+    let mut stopping: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
+    let all = async {
+        while let Some(stopped) = stopping.next().await {
+            if let Stopped { how: child::How::Badly(_), .. } = stopped {
+                output.note(stopped.failure(data).message);
+            }
+        }
+    };
+    let in_time = tokio::select! {
+        () = all => true,
+        () = deadline => false,
+        () = interrupt() => false,
+    };
+    drop(stopping);
+    if in_time {
+        return;
+    }
+    for child in &mut children {
+        child.kill().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_only_node_is_not_to_be_killed() {
+        let node = |id| NodePlan {
+            id,
+            http: format!("127.0.0.1:{id}"),
+            peer: String::new(),
+            kafka: String::new(),
+        };
+        let next = |pids: &[Option<u32>]| {
+            let nodes = (1..).take(pids.len()).map(node).collect();
+            what_next(&Plan { nodes }, pids)
+        };
+        assert!(!next(&[Some(7)]).contains("kill"));
+        assert!(next(&[Some(7), Some(8), Some(9)]).contains("kill -9 9 "));
+    }
+}

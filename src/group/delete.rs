@@ -1,0 +1,41 @@
+//! `ottla group delete`.
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use client::Client;
+use server::coordinator::GroupName;
+
+/// Flags of `ottla group delete`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DeleteArgs {
+    /// The groups to delete
+    #[arg(required = true, value_parser = super::name)]
+    names: Vec<GroupName>,
+    /// Do not ask; without a terminal nothing is asked
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// Deletes one after the other; the first that fails ends it.
+pub(super) async fn run(
+    args: DeleteArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let names: Vec<&str> = args.names.iter().map(GroupName::as_str).collect();
+    let question = format!("Delete {} with all that was committed?", names.join(", "));
+    output.confirm(args.yes, &question).await?;
+    let mut deleted = Vec::new();
+    for name in &args.names {
+        match client.delete_group(name.as_str()).await {
+            Ok(()) => deleted.push(name.as_str()),
+            Err(error) => {
+                output.deleted(&deleted)?;
+                return Err(super::unless_unknown(client, name, error).await);
+            }
+        }
+    }
+    output.deleted(&deleted)?;
+    Ok(Exit::Done)
+}

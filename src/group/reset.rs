@@ -1,0 +1,144 @@
+//! `ottla group reset`: shows what it would do, and does it only with `--execute`.
+
+use super::or_none;
+use crate::clock;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Format, Output};
+use crate::position::Position;
+use crate::table::Table;
+use crate::topic;
+use client::{Client, Reset, ResetTo};
+use protocol::TopicName;
+use protocol::api::ResetRow;
+use server::coordinator::GroupName;
+
+/// Flags of `ottla group reset`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ottla group reset billing --to earliest            shows what it would do
+  ottla group reset billing --to earliest --execute  does it
+  ottla group reset billing --to @-1h -t orders      to the first record of the last hour
+  ottla group reset billing --to -100                to the last hundred records of each partition
+  ottla group reset billing --by -100                a hundred records back from where it is")]
+pub(crate) struct ResetArgs {
+    /// The group; it must have no members
+    #[arg(value_parser = super::name)]
+    name: GroupName,
+    /// Where to: earliest, latest, N (this offset), -N (the last N of each partition),
+    /// @TIME (a date, RFC 3339, ms since 1970, or -1h)
+    #[arg(long, value_name = "WHERE", required_unless_present = "by", conflicts_with = "by")]
+    #[arg(allow_hyphen_values = true)]
+    to: Option<Position>,
+    /// So many records on; back, if it is negative
+    #[arg(long, value_name = "COUNT", allow_hyphen_values = true)]
+    by: Option<i64>,
+    /// Only in this topic; again for another. Without: everywhere that something is committed
+    #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::name)]
+    topics: Vec<TopicName>,
+    /// Do it, instead of only showing it
+    #[arg(long)]
+    execute: bool,
+}
+
+impl From<Position> for ResetTo {
+    fn from(position: Position) -> Self {
+        match position {
+            Position::Earliest => Self::Earliest,
+            Position::Latest => Self::Latest,
+            Position::At(offset) => Self::Offset(offset),
+            Position::Last(records) => Self::Last(records),
+            Position::Since(ms) => Self::Timestamp(ms),
+            Position::Ago(ms) => Self::Timestamp(clock::now_ms().saturating_sub(ms)),
+        }
+    }
+}
+
+/// Shows what a reset does, and does it if asked to.
+pub(super) async fn run(
+    args: ResetArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let ResetArgs { name, to, by, topics, execute } = args;
+    let to = match (to, by) {
+        (Some(to), _) => to.into(),
+        (None, Some(by)) => ResetTo::Shift(by),
+        (None, None) => return Err(Failure::new(Exit::Usage, "--to or --by says where to")),
+    };
+    let topics = topics.iter().map(ToString::to_string).collect();
+    let reset = Reset { to, topics, dry_run: !execute };
+    let reset = client.reset_group(name.as_str(), &reset);
+    let offsets = output.waiting("looking at the partitions", reset).await?;
+    if offsets.is_empty() {
+        let message = format!("group {name} has committed nothing, so there is nothing to reset");
+        return Err(Failure::new(Exit::NotFound, message).hint(
+            "--topic TOPIC puts it somewhere in that topic; `ottla group list` lists groups",
+        ));
+    }
+    match output.format() {
+        Format::Json => {
+            output.json(&serde_json::json!({ "dry_run": !execute, "offsets": offsets }))?;
+        }
+        Format::Text if execute => output.done(&offsets, |offsets| told(offsets))?,
+        Format::Text => output.line(told(&offsets))?,
+    }
+    output.flush()?;
+    for row in &offsets {
+        if let Some(asked) = cut(to, row) {
+            let ResetRow { topic, partition, to, .. } = row;
+            output.note(format!(
+                "{topic} partition {partition} has no offset {asked}: {to} is the nearest there is"
+            ));
+        }
+    }
+    if !execute {
+        output.note("nothing was changed: --execute does it");
+    }
+    Ok(Exit::Done)
+}
+
+fn told(rows: &[ResetRow]) -> String {
+    let mut table = Table::new(["TOPIC", "PARTITION", "FROM", "TO"]).numbers([1, 2, 3]);
+    for row in rows {
+        table.row([
+            row.topic.clone(),
+            row.partition.to_string(),
+            or_none(row.from),
+            row.to.to_string(),
+        ]);
+    }
+    table.lines()
+}
+
+/// Where a partition was to go, if the log does not reach there.
+fn cut(to: ResetTo, row: &ResetRow) -> Option<i128> {
+    let asked = match to {
+        ResetTo::Offset(offset) => i128::from(offset),
+        ResetTo::Shift(by) => i128::from(row.from?) + i128::from(by),
+        ResetTo::Earliest | ResetTo::Latest | ResetTo::Timestamp(_) | ResetTo::Last(_) => {
+            return None;
+        }
+    };
+    (asked != i128::from(row.to)).then_some(asked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_that_the_log_does_not_have_is_told() {
+        let row = |from, to| ResetRow { topic: "t".to_owned(), partition: 0, from, to };
+        for (to, row, asked) in [
+            (ResetTo::Offset(4), row(Some(2), 4), None),
+            (ResetTo::Offset(99), row(Some(2), 4), Some(99)),
+            (ResetTo::Shift(-2), row(Some(2), 0), None),
+            (ResetTo::Shift(-3), row(Some(2), 0), Some(-1)),
+            (ResetTo::Latest, row(None, 4), None),
+        ] {
+            assert_eq!(cut(to, &row), asked, "{row:?}");
+        }
+    }
+}

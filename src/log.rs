@@ -1,0 +1,175 @@
+//! `ottla log dump`: the logs in a node's data directory, as far as its disk has them.
+//!
+//! The directory is copied first and the copy is opened, so that nothing in it changes, whether its node runs or not. What
+//! is shown is what the node would find after a power cut now.
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::offline::{DataArgs, each_entry, image};
+use super::output::{Format, Output};
+use super::record::{InBatch, Object};
+use super::size::Size;
+use super::table::Table;
+use clap::{Args, Subcommand};
+use protocol::batch::RecordBatch;
+use protocol::{PartitionId, TopicName};
+use serde::Serialize;
+use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::metadata::Image;
+use std::io;
+use storage::{EntryKind, Index, Log, Store};
+
+/// What to say of the logs on a disk.
+#[derive(Debug, Subcommand)]
+pub(super) enum LogCommand {
+    /// Show the logs in a node's data directory, which is not touched
+    Dump(DumpArgs),
+}
+
+/// Flags of `ottla log dump`.
+#[derive(Debug, Args)]
+pub(super) struct DumpArgs {
+    #[command(flatten)]
+    data: DataArgs,
+    /// This partition only, such as orders-3
+    #[arg(long, value_name = "TOPIC-PARTITION")]
+    log: Option<String>,
+    /// Print the records of each log too: a line of JSON each, as `ottla consume --format json` does
+    #[arg(long)]
+    records: bool,
+}
+
+/// What is known of one log.
+#[derive(Debug, Serialize)]
+struct LogView {
+    /// Its name: `orders-3`, `coordinator 0`, `the metadata`.
+    log: String,
+    /// The Raft group.
+    group: u64,
+    /// The first offset that is there.
+    log_start: u64,
+    /// The first offset that is not committed, as far as this disk knows.
+    high_watermark: u64,
+    /// The offset after the last record.
+    end: u64,
+    size_bytes: u64,
+    /// The first offset of each term.
+    terms: Vec<TermView>,
+}
+
+#[derive(Debug, Serialize)]
+struct TermView {
+    term: u64,
+    offset: u64,
+}
+
+/// Runs `ottla log`.
+pub(super) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Failure> {
+    let LogCommand::Dump(args) = command;
+    let (copy, store) = args.data.open_copy(output)?;
+    let image = image(&store).unwrap_or_else(|error| {
+        output.note(format!("the metadata cannot be read, so logs have numbers only: {error}"));
+        Image::default()
+    });
+    let shown = show(&store, &image, &args, output);
+    // The copy goes in any case; what is left of it then is no news.
+    drop((store.close(), copy.close()));
+    shown
+}
+
+/// Prints the logs that were asked for. One that cannot be read is named at the end.
+fn show(
+    store: &Store,
+    image: &Image,
+    args: &DumpArgs,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut table = Table::new(["LOG", "START", "COMMITTED", "END", "SIZE"]).numbers([1, 2, 3, 4]);
+    let (mut found, mut broken) = (false, None::<Failure>);
+    for group in store.groups()? {
+        let name = image.name_of(group);
+        if args.log.as_ref().is_some_and(|wanted| *wanted != name) {
+            continue;
+        }
+        found = true;
+        let read = store.log(group).and_then(|log| Ok((view(&name, &log)?, log)));
+        let (view, log) = match read {
+            Ok(read) => read,
+            Err(error) => {
+                let failure = Failure::new(Exit::Failed, format!("{name}: {error}"));
+                broken = Some(match broken {
+                    Some(broken) => broken.and(failure),
+                    None => failure,
+                });
+                continue;
+            }
+        };
+        if output.format() == Format::Json {
+            output.json(&view)?;
+        } else if !args.records {
+            let offsets = [view.log_start, view.high_watermark, view.end].map(|at| at.to_string());
+            let [start, committed, end] = offsets;
+            table.row([view.log, start, committed, end, Size(view.size_bytes).to_string()]);
+        }
+        if args.records {
+            let place = image.group(group).map(|(topic, partition, ..)| (topic.clone(), partition));
+            records(&log, place.as_ref(), output)?;
+        }
+    }
+    if let (false, Some(log)) = (found, &args.log) {
+        let message = format!("{}: there is no log of {log}", args.data.dir.display());
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    if output.format() == Format::Text && !args.records {
+        output.line(table.lines())?;
+    }
+    broken.map_or(Ok(Exit::Done), Err)
+}
+
+fn view(name: &str, log: &Log) -> io::Result<LogView> {
+    let state = log.state();
+    let mut first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
+    let mut terms = Vec::new();
+    for (term, last) in log.terms() {
+        let offset = match first.get().checked_sub(1) {
+            None => 0,
+            Some(before) => log.next_offset_after(Index::new(before))?.get(),
+        };
+        terms.push(TermView { term: term.get(), offset });
+        first = last.next();
+    }
+    Ok(LogView {
+        log: name.to_owned(),
+        group: log.group().get(),
+        log_start: state.purged.map_or(0, |purged| purged.next_offset.get()),
+        high_watermark: match log.committed()? {
+            Some(position) => log.next_offset_after(position.index)?.get(),
+            None => 0,
+        },
+        end: state.next_offset.get(),
+        size_bytes: log.disk_bytes()?,
+        terms,
+    })
+}
+
+/// Prints the records of a partition's log. Of a deleted topic the name is not known.
+fn records(
+    log: &Log,
+    place: Option<&(TopicName, PartitionId)>,
+    output: &mut Output,
+) -> io::Result<()> {
+    let unknown = (TopicName::new("deleted").map_err(io::Error::other)?, PartitionId(0));
+    let (topic, partition) = place.unwrap_or(&unknown);
+    each_entry(log, None, |kind, payload| {
+        if kind != EntryKind::Data || protocol::batch::is_empty(&payload) {
+            return Ok(());
+        }
+        let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+        let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
+        for record in &records {
+            let record = record.map_err(io::Error::other)?;
+            output.json(&Object(&InBatch { topic, partition: *partition, record: &record }))?;
+        }
+        Ok(())
+    })
+}

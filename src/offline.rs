@@ -1,0 +1,193 @@
+//! The data directory of a node, for commands that look into it without the node.
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::output::Output;
+use clap::Args;
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+use server::config::Engine;
+use server::metadata::{Command, Image, METADATA_GROUP};
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use storage::disk::RealDisk;
+use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
+use tempfile::TempDir;
+
+/// The catalogue of the logs in a data directory.
+const STATE: &str = "state";
+/// How often a directory whose node runs is copied at most.
+const COPIES_MAX: u32 = 5;
+/// Payload bytes that are read at once.
+const READ_BYTES: usize = 4 << 20;
+
+/// A data directory.
+#[derive(Debug, Args)]
+pub(super) struct DataArgs {
+    /// The data directory of a node
+    #[arg(long = "data", value_name = "PATH")]
+    pub(super) dir: PathBuf,
+    /// The engine that wrote it
+    #[arg(long, value_enum, default_value = "segment")]
+    engine: Engine,
+}
+
+impl DataArgs {
+    /// Copies the directory and opens the copy. A node that runs may remove a file while it is copied; then all is copied
+    /// anew.
+    pub(super) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
+        self.check()?;
+        let failed = |error: io::Error| Failure::file(&self.dir, &error);
+        let bar = output.spinner("copying the data");
+        let mut copies = 1;
+        loop {
+            let copy = tempfile::tempdir()?;
+            // The catalogue of the logs first: whatever it names is there, or was.
+            copy_dir(&self.dir.join(STATE), &copy.path().join(STATE)).map_err(failed)?;
+            copy_dir(&self.dir, copy.path()).map_err(failed)?;
+            let opened = self.store(copy.path());
+            match opened {
+                Err(_) if copies < COPIES_MAX => copies += 1,
+                opened => {
+                    bar.finish_and_clear();
+                    return Ok((copy, opened.map_err(failed)?));
+                }
+            }
+        }
+    }
+
+    /// Opens the directory itself, while its node does not run.
+    pub(super) fn open(&self) -> Result<Store, Failure> {
+        self.check()?;
+        self.store(&self.dir).map_err(|error| {
+            let failure = Failure::file(&self.dir, &error);
+            if error.kind() == io::ErrorKind::ResourceBusy {
+                return failure.hint("stop the node first");
+            }
+            failure
+        })
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.dir.join(STATE).is_dir() {
+            return Ok(());
+        }
+        let message = format!("{}: there is no data of a node", self.dir.display());
+        Err(Failure::new(Exit::NotFound, message))
+    }
+
+    fn store(&self, dir: &Path) -> io::Result<Store> {
+        Store::open(StoreOptions {
+            dir: dir.to_owned(),
+            engine: match self.engine {
+                Engine::Segment => EngineKind::Segment,
+                Engine::Sled => EngineKind::Sled,
+            },
+            disk: Arc::new(RealDisk),
+            segment_bytes: 64 << 20,
+            tail_cache_bytes: READ_BYTES,
+        })
+    }
+}
+
+/// Gives each entry of a log after that index: its kind and its payload, stamped with its offsets.
+pub(super) fn each_entry(
+    log: &Log,
+    after: Option<Index>,
+    mut take: impl FnMut(EntryKind, bytes::Bytes) -> io::Result<()>,
+) -> io::Result<()> {
+    let state = log.state();
+    let Some(last) = state.last else { return Ok(()) };
+    let kept = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
+    let mut next = after.map_or(kept, |after| kept.max(after.next()));
+    while next <= last.index {
+        let entries = log.entries(next..last.index.next(), READ_BYTES)?;
+        let Some(end) = entries.last() else { break };
+        next = end.header.position.index.next();
+        for entry in entries {
+            take(entry.header.kind, entry.payload)?;
+        }
+    }
+    Ok(())
+}
+
+/// The metadata as far as this disk has it; it names the logs.
+pub(super) fn image(store: &Store) -> io::Result<Image> {
+    let log = store.log(METADATA_GROUP)?;
+    let (mut image, mut applied) = (Image::default(), None);
+    if let Some((at, checkpoint)) = log.checkpoints()?.last() {
+        image = Image::decode(&raft::machine_state(checkpoint)?)?;
+        applied = Some(at.index);
+    }
+    each_entry(&log, applied, |kind, payload| {
+        if kind == EntryKind::Command {
+            // A command that was refused changes nothing here either.
+            image.apply(storage::codec::decode::<Command>(&payload)?).ok();
+        }
+        Ok(())
+    })?;
+    Ok(image)
+}
+
+/// Copies a directory without the holes of its files: segments take their space in advance.
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            copy_dir(&path, &copy)?;
+        } else if !copy.exists() {
+            match copy_file(&path, &copy) {
+                // A node that runs removes files meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                copied => copied?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    let (mut from, mut to) = (File::open(from)?, File::create(to)?);
+    let len = from.metadata()?.len();
+    to.set_len(len)?;
+    let mut at = 0;
+    while at < len {
+        let data = match seek(&from, SeekFrom::Data(at)) {
+            Ok(data) => data,
+            // Only a hole follows.
+            Err(Errno::NXIO) => break,
+            Err(error) => return Err(error.into()),
+        };
+        let hole = seek(&from, SeekFrom::Hole(data))?;
+        from.seek(io::SeekFrom::Start(data))?;
+        to.seek(io::SeekFrom::Start(data))?;
+        io::copy(&mut (&mut from).take(hole - data), &mut to)?;
+        at = hole;
+    }
+    to.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_has_the_same_bytes_and_holes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let mut file = File::create(&from).unwrap();
+        file.write_all(b"head").unwrap();
+        file.seek(io::SeekFrom::Start(40 << 20)).unwrap();
+        file.write_all(b"tail").unwrap();
+        file.set_len(64 << 20).unwrap();
+        copy_file(&from, &to).unwrap();
+        assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap());
+        let blocks =
+            |path: &Path| std::os::unix::fs::MetadataExt::blocks(&fs::metadata(path).unwrap());
+        assert!(blocks(&to) < 1 << 12, "{} blocks", blocks(&to));
+    }
+}

@@ -1,0 +1,172 @@
+//! `ottla security`: the certificates and the first administrator of a cluster that is closed to strangers.
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::output::Output;
+use super::program;
+use clap::{Args, Subcommand};
+use raft::NodeId;
+use serde::Serialize;
+use server::security::UserName;
+use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use uuid::Uuid;
+
+/// What to make.
+#[derive(Debug, Subcommand)]
+pub(super) enum SecurityCommand {
+    /// Make all that the nodes of a cluster need: certificates and the first administrator
+    Init(InitArgs),
+    /// Make a certificate for one more node, or a new one for a node or a user
+    Issue(IssueArgs),
+    /// Have the certificate of a node or a user count no more
+    Revoke(IssueArgs),
+}
+
+/// A node and the names under which it is reached.
+#[derive(Debug, Clone)]
+struct NodeNames {
+    id: NodeId,
+    hosts: Vec<String>,
+}
+
+impl FromStr for NodeNames {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (id, hosts) = text.split_once('=').unwrap_or((text, ""));
+        let id = id.parse().ok().filter(|id| (1..=NodeId::MAX.0).contains(id));
+        let id = id.ok_or_else(|| format!("{text:?} is not ID=HOST, as in 1=a.example"))?;
+        let hosts = hosts.split('+').filter(|host| !host.is_empty()).map(str::to_owned);
+        Ok(Self { id: NodeId(id), hosts: hosts.collect() })
+    }
+}
+
+/// Flags of `ottla security init`.
+#[derive(Debug, Args)]
+pub(super) struct InitArgs {
+    /// Where the files go
+    #[arg(default_value = "ottla-security")]
+    folder: PathBuf,
+    /// A node and the host names or addresses under which it is reached, joined by +; repeatable
+    #[arg(long = "node", value_name = "ID=HOST", required = true)]
+    nodes: Vec<NodeNames>,
+    /// The id of a cluster that runs already, as `ottla cluster info` tells it
+    #[arg(long, value_name = "ID")]
+    cluster: Option<Uuid>,
+}
+
+/// Flags of `ottla security issue`.
+#[derive(Debug, Args)]
+pub(super) struct IssueArgs {
+    /// Where the files of the cluster are
+    #[arg(default_value = "ottla-security")]
+    folder: PathBuf,
+    #[command(flatten)]
+    whom: Whom,
+}
+
+/// Whose certificate it is to be.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Whom {
+    /// A node and the host names or addresses under which it is reached, joined by +
+    #[arg(long, value_name = "ID=HOST")]
+    node: Option<NodeNames>,
+    /// The user that the certificate is for
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+}
+
+/// What was made.
+#[derive(Debug, Serialize)]
+struct Made {
+    folder: PathBuf,
+    cluster: Uuid,
+    nodes: Vec<PathBuf>,
+}
+
+/// Runs one of them.
+pub(super) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit, Failure> {
+    match command {
+        SecurityCommand::Init(args) => {
+            let cluster = args.cluster.unwrap_or_else(Uuid::new_v4);
+            let folder = ClusterFolder::make(&args.folder, cluster).map_err(failed)?;
+            let issue = |node: &NodeNames| folder.issue_node(node.id, &node.hosts);
+            let nodes: Result<Vec<PathBuf>, _> = args.nodes.iter().map(issue).collect();
+            let made = Made { cluster, nodes: nodes.map_err(failed)?, folder: args.folder };
+            output.result(&made, next)?;
+        }
+        SecurityCommand::Revoke(IssueArgs { folder, whom }) => {
+            let folder = ClusterFolder::open(&folder).map_err(failed)?;
+            let list = match (whom.node, whom.user) {
+                (Some(node), _) => folder.revoke_node(node.id),
+                (None, user) => folder.revoke_user(&named(&user.unwrap_or_default())?),
+            };
+            let list = list.map_err(failed)?;
+            output.result(&list, |list| {
+                let list = list.display();
+                format!("{list}: put it into the folder of every node; they take it by themselves")
+            })?;
+        }
+        SecurityCommand::Issue(IssueArgs { folder, whom }) => {
+            let folder = ClusterFolder::open(&folder).map_err(failed)?;
+            let made = match (whom.node, whom.user) {
+                (Some(node), _) => vec![folder.issue_node(node.id, &node.hosts).map_err(failed)?],
+                (None, Some(user)) => {
+                    let (certificate, key) = folder.issue_user(&named(&user)?).map_err(failed)?;
+                    vec![certificate, key]
+                }
+                (None, None) => Vec::new(),
+            };
+            let lines = |made: &Vec<PathBuf>| {
+                made.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("\n")
+            };
+            output.result(&made, lines)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn named(user: &str) -> Result<UserName, Failure> {
+    UserName::new(user).map_err(|error| Failure::new(Exit::Usage, error.message))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]
+fn failed(error: std::io::Error) -> Failure {
+    let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
+    Failure::new(if exists { Exit::Conflict } else { Exit::Failed }, error.to_string())
+}
+
+fn next(made: &Made) -> String {
+    let ottla = program::name();
+    let nodes: Vec<String> =
+        made.nodes.iter().map(|node| format!("  {}", node.display())).collect();
+    let first = made.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
+    format!(
+        "\
+made the files of {} nodes; each node needs its own folder, and nothing else:
+{}
+
+  {ottla} server --secure {first} --node-id … --http …    # on each node
+{}
+  {ottla} cluster info
+
+Keep {} off the nodes: it makes certificates.",
+        made.nodes.len(),
+        nodes.join("\n"),
+        exports(&made.folder, "https://HOST:8080"),
+        made.folder.join("ca.key").display(),
+    )
+}
+
+/// What a shell needs so that every command speaks to a closed cluster as its administrator.
+pub(super) fn exports(folder: &Path, server: &str) -> String {
+    let (ca, password) = (folder.join(AUTHORITY), folder.join(ADMIN_PASSWORD));
+    format!(
+        "  export OTTLA_SERVER={server} OTTLA_CA={} OTTLA_CREDENTIALS={}",
+        ca.display(),
+        password.display()
+    )
+}

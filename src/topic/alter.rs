@@ -1,0 +1,141 @@
+//! `ottla topic alter`.
+
+use super::setting::Setting;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::moves::{DryRun, Sure, await_moves, confirm_fewer, show_plan};
+use crate::output::Output;
+use crate::size::counted;
+use crate::table::Table;
+use client::{Client, MovePlan};
+use protocol::TopicName;
+use protocol::api::TopicView;
+use std::collections::BTreeMap;
+
+/// Flags of `ottla topic alter`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub(crate) struct AlterArgs {
+    /// The topic to change
+    #[arg(value_parser = super::name)]
+    name: TopicName,
+    /// Give a setting a value; may be given several times
+    #[arg(
+        long,
+        short = 'c',
+        visible_alias = "config",
+        value_name = "NAME=VALUE",
+        group = "changes"
+    )]
+    set: Vec<Setting>,
+    /// Return a setting to its default; may be given several times
+    #[arg(long, value_name = "NAME", group = "changes")]
+    delete: Vec<String>,
+    /// Give each partition so many replicas: 1, 3 or 5
+    #[arg(long, value_name = "N", group = "changes")]
+    replication_factor: Option<u32>,
+    /// Wait until the replicas are there, however long that takes
+    #[arg(long, short, requires = "replication_factor")]
+    wait: bool,
+    #[command(flatten)]
+    plan: DryRun,
+    #[command(flatten)]
+    sure: Sure,
+}
+
+/// Makes all changes at once, and shows the settings changed.
+pub(super) async fn run(
+    args: AlterArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let AlterArgs { name, set, delete, replication_factor, wait, plan, sure } = args;
+    let mut changes: BTreeMap<String, Option<String>> =
+        set.into_iter().map(|setting| (setting.name, Some(setting.value))).collect();
+    for setting in delete {
+        if changes.insert(setting.clone(), None).is_some() {
+            let message = format!("{setting} is both set and deleted");
+            return Err(Failure::new(Exit::Usage, message));
+        }
+    }
+    if plan.dry_run && (replication_factor.is_none() || !changes.is_empty()) {
+        let message = "--dry-run shows what --replication-factor would move, and nothing else";
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    if let Some(factor) = replication_factor {
+        let topic = Some(name.to_string());
+        let moves = MovePlan { topic, replication_factor, ..MovePlan::default() };
+        if plan.dry_run {
+            show_plan(moves, client, output).await?;
+            return Ok(Exit::Done);
+        }
+        confirm_fewer(&moves, sure, client, output).await?;
+        let topic = replicate(&name, (factor, wait), client, output).await?;
+        if changes.is_empty() {
+            output.done(&topic, |topic| replicas(topic, factor))?;
+            return Ok(Exit::Done);
+        }
+        output.note(replicas(&topic, factor));
+    }
+    let mut settings = match client.alter(&name, &changes).await {
+        Ok(settings) => settings,
+        Err(error) => return Err(super::unless_unknown(client, &name, error).await),
+    };
+    settings.retain(|setting| changes.contains_key(&setting.name));
+    output.done(&settings, |settings| {
+        let mut table = Table::new(["SETTING", "VALUE", "DEFAULT"]);
+        for setting in settings {
+            table.row([setting.name.clone(), setting.value.clone(), setting.default.clone()]);
+        }
+        table.lines()
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Gives each partition so many replicas; the topic as it is then.
+async fn replicate(
+    name: &TopicName,
+    (factor, wait): (u32, bool),
+    client: &Client,
+    output: &Output,
+) -> Result<TopicView, Failure> {
+    if let Err(error) = client.set_replication_factor(name, factor).await {
+        return Err(super::unless_unknown(client, name, error).await);
+    }
+    if wait {
+        await_moves(client, output, |moving| moving.topic.as_deref() == Some(name.as_str()))
+            .await?;
+    }
+    Ok(client.describe(name).await?)
+}
+
+/// How many replicas a topic has, and is to have: they come and go after the answer.
+fn replicas(topic: &TopicView, wanted: u32) -> String {
+    let (name, wanted_of_each) = (&topic.name, counted(wanted, "replica"));
+    if topic.replication_factor == wanted {
+        return format!("{name} has {wanted_of_each} of each partition");
+    }
+    let now = topic.replication_factor;
+    format!(
+        "{name} gets {wanted_of_each} of each partition, and has {now} now; `partition moves` shows what moves"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_replicas_that_was_asked_for_is_told_before_they_are_there() {
+        let topic = |replication_factor| TopicView {
+            name: "t".to_owned(),
+            id: uuid::Uuid::nil(),
+            replication_factor,
+            partitions: Vec::new(),
+            config: Vec::new(),
+        };
+        assert_eq!(replicas(&topic(1), 1), "t has 1 replica of each partition");
+        let told = replicas(&topic(3), 1);
+        assert!(told.starts_with("t gets 1 replica of each partition, and has 3 now"), "{told}");
+    }
+}

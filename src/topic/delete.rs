@@ -1,0 +1,41 @@
+//! `ottla topic delete`.
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use client::Client;
+use protocol::TopicName;
+
+/// Flags of `ottla topic delete`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DeleteArgs {
+    /// The topics to delete
+    #[arg(required = true, value_parser = super::name)]
+    names: Vec<TopicName>,
+    /// Do not ask; without a terminal nothing is asked
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// Deletes one after the other; the first that fails ends it.
+pub(super) async fn run(
+    args: DeleteArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let names: Vec<&str> = args.names.iter().map(TopicName::as_str).collect();
+    let question = format!("Delete {} with all records?", names.join(", "));
+    output.confirm(args.yes, &question).await?;
+    let mut deleted = Vec::new();
+    for name in &args.names {
+        match output.waiting("deleting", client.delete(name)).await {
+            Ok(()) => deleted.push(name.as_str()),
+            Err(error) => {
+                output.deleted(&deleted)?;
+                return Err(super::unless_unknown(client, name, error).await);
+            }
+        }
+    }
+    output.deleted(&deleted)?;
+    Ok(Exit::Done)
+}

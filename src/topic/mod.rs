@@ -1,0 +1,87 @@
+//! `ottla topic`: one file per verb, one `match` over them.
+
+mod add_partitions;
+mod alter;
+mod create;
+mod delete;
+mod describe;
+mod leaders;
+mod list;
+mod setting;
+mod trim;
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::output::Output;
+use clap::Subcommand;
+use client::{Client, Error};
+use protocol::TopicName;
+use protocol::api::TopicView;
+use server::config::nearest;
+
+/// What to do with topics.
+#[derive(Debug, Subcommand)]
+pub(super) enum TopicCommand {
+    /// Create a topic
+    Create(create::CreateArgs),
+    /// List all topics
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a topic's partitions, replicas, offsets and settings
+    Describe(describe::DescribeArgs),
+    /// Set or reset settings of a topic
+    Alter(alter::AlterArgs),
+    /// Delete topics and all their records
+    #[command(visible_alias = "rm")]
+    Delete(delete::DeleteArgs),
+    /// Give a topic more partitions
+    AddPartitions(add_partitions::AddPartitionsArgs),
+    /// Remove the records of a partition before an offset
+    Trim(trim::TrimArgs),
+}
+
+/// Runs one of them.
+pub(super) async fn run(
+    command: TopicCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        TopicCommand::Create(args) => create::run(args, client, output).await,
+        TopicCommand::List => list::run(client, output).await,
+        TopicCommand::Describe(args) => describe::run(args, client, output).await,
+        TopicCommand::Alter(args) => alter::run(args, client, output).await,
+        TopicCommand::Delete(args) => delete::run(args, client, output).await,
+        TopicCommand::AddPartitions(args) => add_partitions::run(args, client, output).await,
+        TopicCommand::Trim(args) => trim::run(args, client, output).await,
+    }
+}
+
+/// A topic's name on the command line.
+pub(super) fn name(text: &str) -> Result<TopicName, String> {
+    TopicName::new(text).map_err(|error| error.message)
+}
+
+/// All of a topic; says which one may have been meant if it is not there, and how to make it.
+pub(super) async fn found(client: &Client, name: &TopicName) -> Result<TopicView, Failure> {
+    match client.describe(name).await {
+        Ok(topic) => Ok(topic),
+        Err(error) => Err(unless_unknown(client, name, error).await),
+    }
+}
+
+/// The failure of a call about a topic, with the topic that may have been meant if there is none of that name.
+async fn unless_unknown(client: &Client, name: &TopicName, error: Error) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit != Exit::NotFound {
+        return failure;
+    }
+    // Without the list there is the other half of the hint.
+    let topics = client.topics().await.unwrap_or_default();
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    let create = format!("create it with `ottla topic create {name}`");
+    failure.hint(match nearest(name.as_str(), names) {
+        Some(near) => format!("did you mean {near}? If not, {create}"),
+        None => create,
+    })
+}

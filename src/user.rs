@@ -1,0 +1,332 @@
+//! `ottla user` and `ottla acl`: who can log in, and what is allowed to whom.
+
+use super::exit::Exit;
+use super::failure::Failure;
+use super::output::Output;
+use super::table::Table;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use clap::{Args, Subcommand, ValueEnum};
+use client::{AccessDecision, AccessRule, Client, UserWanted};
+use protocol::api::UserView;
+use server::security::rule::CLUSTER;
+use server::security::{Operation, ResourceKind};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// What to do with users.
+#[derive(Debug, Subcommand)]
+pub(super) enum UserCommand {
+    /// List the users
+    #[command(visible_alias = "ls")]
+    List,
+    /// Make a user; without a file his password is made, and shown once
+    Create(SetArgs),
+    /// Give a user another password, or another part
+    Alter(SetArgs),
+    /// Remove a user
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// The user to remove
+        name: String,
+    },
+}
+
+/// Flags of `ottla user create` and `alter`.
+#[derive(Debug, Args)]
+pub(super) struct SetArgs {
+    /// The name that the user logs in with
+    name: String,
+    /// File with his password, or - for standard input
+    #[arg(long, value_name = "PATH")]
+    password_file: Option<PathBuf>,
+    /// Whether he may do everything
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    admin: Option<bool>,
+    /// All his roles, joined by commas, or nothing for none: `ottla acl allow role:NAME …` says what they may do
+    #[arg(long, value_name = "NAMES", num_args = 0..=1, default_missing_value = "")]
+    roles: Option<String>,
+}
+
+impl SetArgs {
+    /// What it asks for, with a password that was made or read.
+    fn wanted(&self, password: Option<String>) -> UserWanted {
+        let split = |roles: &String| {
+            roles.split(',').filter(|role| !role.is_empty()).map(str::to_owned).collect()
+        };
+        UserWanted { password, admin: self.admin, roles: self.roles.as_ref().map(split) }
+    }
+}
+
+/// What to do with access rules.
+#[derive(Debug, Subcommand)]
+pub(super) enum AclCommand {
+    /// List the rules
+    #[command(visible_alias = "ls")]
+    List,
+    /// Allow something to a user
+    Allow(RuleArgs),
+    /// Forbid something to a user, whatever else allows it
+    Deny(RuleArgs),
+    /// Remove a rule: give the words that made it
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Whether it allows or forbids
+        permission: Permission,
+        #[command(flatten)]
+        rule: RuleArgs,
+    },
+    /// Say whether a user may do something, and which rules decide that
+    Check(CheckArgs),
+}
+
+/// Whether a rule allows.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(super) enum Permission {
+    /// The rule allows the operation
+    Allow,
+    /// The rule denies the operation
+    Deny,
+}
+
+/// A rule, in words.
+#[derive(Debug, Args)]
+pub(super) struct RuleArgs {
+    /// The name of the user, role:NAME for all who have that role, or * for all
+    user: String,
+    /// What he does
+    operation: Operation,
+    #[command(flatten)]
+    what: What,
+    /// Where he calls from: an address, or a network such as 10.1.0.0/16
+    #[arg(long, default_value = "*")]
+    host: String,
+}
+
+/// What something is done to.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct What {
+    /// A topic; * for all, and orders-* for those that begin so
+    #[arg(long)]
+    topic: Option<String>,
+    /// A consumer group, named in the same way
+    #[arg(long)]
+    group: Option<String>,
+    /// The cluster as a whole
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// Flags of `ottla acl check`.
+#[derive(Debug, Args)]
+pub(super) struct CheckArgs {
+    /// The name of the user
+    user: String,
+    /// What he would do
+    operation: Operation,
+    #[command(flatten)]
+    what: What,
+}
+
+impl What {
+    /// The kind, the name, and whether that is only how names begin.
+    fn named(&self) -> (ResourceKind, String, bool) {
+        let (kind, name) = match (&self.topic, &self.group) {
+            (Some(topic), _) => (ResourceKind::Topic, topic),
+            (None, Some(group)) => (ResourceKind::Group, group),
+            (None, None) => return (ResourceKind::Cluster, CLUSTER.to_owned(), false),
+        };
+        match name.strip_suffix('*').filter(|start| !start.is_empty()) {
+            Some(start) => (kind, start.to_owned(), true),
+            None => (kind, name.clone(), false),
+        }
+    }
+}
+
+/// How a value is written in JSON.
+fn word(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+impl RuleArgs {
+    fn rule(&self, permission: Permission) -> AccessRule {
+        let (kind, name, is_prefix) = self.what.named();
+        AccessRule {
+            principal: match self.user.strip_prefix("role:") {
+                Some(role) => format!("Role:{role}"),
+                None => format!("User:{}", self.user),
+            },
+            host: self.host.clone(),
+            permission: word(&permission),
+            operation: word(&self.operation),
+            resource: word(&kind),
+            name,
+            is_prefix,
+        }
+    }
+}
+
+/// Runs `ottla user`.
+pub(super) async fn users(
+    command: UserCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        UserCommand::List => output.result(&client.users().await?, |users| user_table(users))?,
+        UserCommand::Create(args) => create(args, client, output).await?,
+        UserCommand::Alter(args) => {
+            let wanted = args.wanted(args.password_file.as_deref().map(read_password).transpose()?);
+            if wanted == UserWanted::default() {
+                let message =
+                    "nothing to change: --password-file, --admin=BOOL or --roles is needed";
+                return Err(Failure::new(Exit::Usage, message));
+            }
+            let name = args.name;
+            client.set_user(&name, &wanted).await?;
+            output.done(&serde_json::json!({ "user": name }), |_| {
+                format!("user {name} is changed")
+            })?;
+        }
+        UserCommand::Delete { name } => {
+            client.remove_user(&name).await?;
+            output.deleted(&[&format!("user {name}")])?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    let name = args.name.clone();
+    if client.users().await?.iter().any(|user| user.name == name) {
+        let failure = Failure::new(Exit::Conflict, format!("user {name} exists"));
+        return Err(failure.hint("ottla user alter changes him"));
+    }
+    let given = args.password_file.as_deref().map(read_password).transpose()?;
+    let made = given.is_none().then(|| BASE64.encode(rand::random::<[u8; 24]>()));
+    let wanted = args.wanted(given.or_else(|| made.clone()));
+    client.set_user(&name, &wanted).await?;
+    match made {
+        // The only time that it is there to be read.
+        Some(password) => {
+            let row = serde_json::json!({ "user": name, "password": password });
+            output.result(&row, |_| format!("{name}:{password}"))?;
+        }
+        None => {
+            output
+                .done(&serde_json::json!({ "user": name }), |_| format!("user {name} is made"))?;
+        }
+    }
+    Ok(())
+}
+
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let mut text = String::new();
+    if path == Path::new("-") {
+        std::io::stdin().read_to_string(&mut text)?;
+    } else {
+        text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
+    }
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Runs `ottla acl`.
+pub(super) async fn rules(
+    command: AclCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        AclCommand::List => {
+            output.result(&client.access_rules().await?, |rules| rule_table(rules))?;
+        }
+        AclCommand::Allow(args) => add(&args.rule(Permission::Allow), client, output).await?,
+        AclCommand::Deny(args) => add(&args.rule(Permission::Deny), client, output).await?,
+        AclCommand::Remove { permission, rule } => {
+            let rule = rule.rule(permission);
+            if !client.access_rules().await?.contains(&rule) {
+                let failure = Failure::new(Exit::NotFound, "there is no such rule");
+                return Err(failure.hint("ottla acl list shows those that there are"));
+            }
+            client.change_access_rules(&[], std::slice::from_ref(&rule)).await?;
+            output.deleted(&[&sentence(&rule)])?;
+        }
+        AclCommand::Check(CheckArgs { user, operation, what }) => {
+            let (kind, name, _) = what.named();
+            let resource = (&*word(&kind), &*name);
+            let decision = client.check_access(&user, &word(&operation), resource).await?;
+            output.result(&decision, why)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    client.change_access_rules(std::slice::from_ref(rule), &[]).await?;
+    let names = client.users().await?;
+    match rule.principal.split_once(':') {
+        Some(("User", user)) if user != "*" && !names.iter().any(|it| it.name == user) => {
+            let hint = format!("ottla user create {user}");
+            output.note(format!("there is no user {user} with a password yet: {hint}"));
+        }
+        Some(("Role", name)) if !names.iter().any(|it| it.roles.iter().any(|its| its == name)) => {
+            let hint = format!("ottla user alter NAME --roles {name}");
+            output.note(format!("nobody has the role {name} yet: {hint}"));
+        }
+        _ => {}
+    }
+    if rule.is_prefix && rule.name.ends_with(char::is_alphanumeric) {
+        let name = &rule.name;
+        output.note(format!("it holds for {name}x too: end the name with a dash or a dot"));
+    }
+    output.done(rule, sentence)?;
+    Ok(())
+}
+
+fn sentence(rule: &AccessRule) -> String {
+    let AccessRule { principal, host, permission, operation, resource, name, is_prefix } = rule;
+    let star = if *is_prefix { "*" } else { "" };
+    let from = if host == "*" { String::new() } else { format!(" from {host}") };
+    format!("{permission} {principal} {operation} on {resource} {name}{star}{from}")
+}
+
+fn why(decision: &AccessDecision) -> String {
+    let word = if decision.allowed { "allowed" } else { "denied" };
+    if decision.by == "administrator" {
+        return format!("{word}: he may do everything");
+    }
+    if decision.rules.is_empty() {
+        return format!("{word}: no rule allows it");
+    }
+    let rules: Vec<String> = decision.rules.iter().map(sentence).collect();
+    format!("{word} by\n  {}", rules.join("\n  "))
+}
+
+fn user_table(users: &[UserView]) -> String {
+    let mut table = Table::new(["USER", "ADMIN", "PASSWORD", "ROLES", "TOKENS"]);
+    for user in users {
+        let yes = |is: bool| if is { "yes" } else { "-" }.to_owned();
+        let roles = if user.roles.is_empty() { "-".to_owned() } else { user.roles.join(",") };
+        let has_password = yes(!user.mechanisms.is_empty());
+        let tokens = user.tokens.len().to_string();
+        table.row([user.name.clone(), yes(user.admin), has_password, roles, tokens]);
+    }
+    table.lines()
+}
+
+fn rule_table(rules: &[AccessRule]) -> String {
+    let mut table = Table::new(["PRINCIPAL", "HOST", "", "OPERATION", "RESOURCE", "NAME"]);
+    for rule in rules {
+        let star = if rule.is_prefix { "*" } else { "" };
+        table.row([
+            rule.principal.clone(),
+            rule.host.clone(),
+            rule.permission.clone(),
+            rule.operation.clone(),
+            rule.resource.clone(),
+            format!("{}{star}", rule.name),
+        ]);
+    }
+    table.lines()
+}
