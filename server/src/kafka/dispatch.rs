@@ -11,7 +11,10 @@ use super::{
 };
 use crate::callers::{Share, timed};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
+use std::future::ready;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -51,25 +54,27 @@ pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Close
     Err(Closed::Unserved { key: header.key, version: header.version })
 }
 
+/// The work of answering a request; it gives the body of the response.
+type Handling<'a> = BoxFuture<'a, Result<Vec<Bytes>, Closed>>;
+
 /// Answers requests by functions of the client, the version and the request. The time that they take counts in the client's
-/// quota, but for those whose answers cannot tell it to wait.
-macro_rules! answer {
-    ($client:ident, $header:ident, $body:ident;
+/// quota, but for those whose answers cannot tell it to wait. Each has a future of its own: one for all takes long to compile.
+macro_rules! handlers {
+    ($client:ident, $key:ident, $version:ident, $body:ident;
         uncounted { $($other:ident => $answer_other:path,)* } $($api:ident => $answer:path,)*) => {
-        match $header.key {
-            $( api::$other::Request::KEY => {
-                let request = api::$other::Request::decode($body, $header.version)?;
-                let response = Box::pin($answer_other($client, $header.version, request)).await;
-                encode(&response, $header.version, $header.version >= api::$other::Request::FLEXIBLE)
-            } )*
-            $( api::$api::Request::KEY => {
-                let request = api::$api::Request::decode($body, $header.version)?;
-                let answer = Box::pin($answer($client, $header.version, request));
-                let (mut response, busy) = timed(answer).await;
+        match $key {
+            $( api::$other::Request::KEY => Box::pin(async move {
+                let request = api::$other::Request::decode($body, $version)?;
+                let response = $answer_other($client, $version, request).await;
+                Ok(encode(&response, $version, $version >= api::$other::Request::FLEXIBLE))
+            }), )*
+            $( api::$api::Request::KEY => Box::pin(async move {
+                let request = api::$api::Request::decode($body, $version)?;
+                let (mut response, busy) = timed(pin!($answer($client, $version, request))).await;
                 response.throttle_time_ms = response.throttle_time_ms.max($client.charge_time(busy));
-                encode(&response, $header.version, $header.version >= api::$api::Request::FLEXIBLE)
-            } )*
-            key => return Err(Closed::Unserved { key, version: $header.version }),
+                Ok(encode(&response, $version, $version >= api::$api::Request::FLEXIBLE))
+            }), )*
+            key => Box::pin(ready(Err(Closed::Unserved { key, version: $version }))),
         }
     };
 }
@@ -104,53 +109,7 @@ async fn respond(
             None => return Ok(Answer::default()),
         },
         api::api_versions::Request::KEY => versions::versions(client, &header, body)?,
-        _ => answer! { client, header, body;
-            uncounted {
-                sasl_handshake => sasl::handshake,
-                sasl_authenticate => sasl::authenticate,
-                describe_quorum => cluster::quorum,
-            }
-            fetch => fetch::fetch,
-            list_offsets => offsets::list_offsets,
-            offset_for_leader_epoch => offsets::epoch_ends,
-            delete_records => offsets::delete_records,
-            init_producer_id => produce::new_producer,
-            describe_producers => produce::describe_producers,
-            metadata => metadata::metadata,
-            describe_topic_partitions => metadata::describe_partitions,
-            describe_cluster => cluster::describe,
-            describe_log_dirs => cluster::log_dirs,
-            describe_acls => acls::list,
-            create_acls => acls::create,
-            delete_acls => acls::delete,
-            describe_user_scram_credentials => acls::describe_users,
-            alter_user_scram_credentials => acls::alter_users,
-            describe_client_quotas => quotas::list,
-            alter_client_quotas => quotas::change,
-            elect_leaders => cluster::elect_leaders,
-            alter_partition_reassignments => reassignments::alter,
-            list_partition_reassignments => reassignments::list,
-            unregister_broker => reassignments::unregister,
-            create_topics => topics::create,
-            delete_topics => topics::delete,
-            create_partitions => topics::create_partitions,
-            describe_configs => configs::describe,
-            alter_configs => configs::alter,
-            incremental_alter_configs => configs::alter_incrementally,
-            find_coordinator => groups::find_coordinator,
-            join_group => groups::members::join,
-            sync_group => groups::members::sync,
-            heartbeat => groups::members::heartbeat,
-            leave_group => groups::members::leave,
-            offset_commit => groups::offsets::commit,
-            offset_fetch => groups::offsets::fetch,
-            offset_delete => groups::offsets::delete,
-            describe_groups => groups::describe::describe,
-            list_groups => groups::describe::list,
-            delete_groups => groups::describe::delete,
-            consumer_group_heartbeat => groups::assigned::heartbeat,
-            consumer_group_describe => groups::describe::describe_consumer,
-        },
+        key => handle(client, key, header.version, body).await?,
     };
     if header.key == api::sasl_authenticate::Request::KEY {
         client.audit_login();
@@ -160,6 +119,57 @@ async fn respond(
     client.state.metrics.answered(name, received, sent, began.elapsed());
     let share = budgeted(client, sent).await?;
     Ok(Answer { bytes: framed, share: Some(share), request: None })
+}
+
+/// Begins to answer any request but a produce and that for versions.
+fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> {
+    handlers! { client, key, version, body;
+        uncounted {
+            sasl_handshake => sasl::handshake,
+            sasl_authenticate => sasl::authenticate,
+            describe_quorum => cluster::quorum,
+        }
+        fetch => fetch::fetch,
+        list_offsets => offsets::list_offsets,
+        offset_for_leader_epoch => offsets::epoch_ends,
+        delete_records => offsets::delete_records,
+        init_producer_id => produce::new_producer,
+        describe_producers => produce::describe_producers,
+        metadata => metadata::metadata,
+        describe_topic_partitions => metadata::describe_partitions,
+        describe_cluster => cluster::describe,
+        describe_log_dirs => cluster::log_dirs,
+        describe_acls => acls::list,
+        create_acls => acls::create,
+        delete_acls => acls::delete,
+        describe_user_scram_credentials => acls::describe_users,
+        alter_user_scram_credentials => acls::alter_users,
+        describe_client_quotas => quotas::list,
+        alter_client_quotas => quotas::change,
+        elect_leaders => cluster::elect_leaders,
+        alter_partition_reassignments => reassignments::alter,
+        list_partition_reassignments => reassignments::list,
+        unregister_broker => reassignments::unregister,
+        create_topics => topics::create,
+        delete_topics => topics::delete,
+        create_partitions => topics::create_partitions,
+        describe_configs => configs::describe,
+        alter_configs => configs::alter,
+        incremental_alter_configs => configs::alter_incrementally,
+        find_coordinator => groups::find_coordinator,
+        join_group => groups::members::join,
+        sync_group => groups::members::sync,
+        heartbeat => groups::members::heartbeat,
+        leave_group => groups::members::leave,
+        offset_commit => groups::offsets::commit,
+        offset_fetch => groups::offsets::fetch,
+        offset_delete => groups::offsets::delete,
+        describe_groups => groups::describe::describe,
+        list_groups => groups::describe::list,
+        delete_groups => groups::describe::delete,
+        consumer_group_heartbeat => groups::assigned::heartbeat,
+        consumer_group_describe => groups::describe::describe_consumer,
+    }
 }
 
 /// Answers a produce, if its client waits for that.
