@@ -71,15 +71,18 @@ impl RecordWriter {
         let rest = self.record_bytes - HEAD_DIGITS;
         to.extend_from_slice(self.filler.get(skip..skip + rest).unwrap_or_default());
         self.next += 1;
-        Tally::of(to.get(begin..).unwrap_or_default())
+        Tally::of_number(self.next - 1, to.get(begin..).unwrap_or_default())
     }
 }
 
 impl Tally {
     /// Of one record.
     pub(super) fn of(value: &[u8]) -> Self {
+        Self::of_number(number(value).unwrap_or(u64::MAX), value)
+    }
+
+    fn of_number(number: u64, value: &[u8]) -> Self {
         let bytes = u64::try_from(value.len()).unwrap_or(u64::MAX);
-        let number = number(value).unwrap_or(u64::MAX);
         let hash = mixed(number ^ mixed(u64::from(crc32c::crc32c(value)) ^ (bytes << 32)));
         Self { records: 1, bytes, hash }
     }
@@ -122,12 +125,17 @@ fn read(digits: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
+/// Appends the last `count` hexadecimal digits of a number.
 fn digits(number: u64, count: usize, to: &mut Vec<u8>) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for at in (0..count).rev() {
-        let nibble = usize::try_from(number >> (4 * at) & 0xf).unwrap_or_default();
-        to.extend(DIGITS.get(nibble));
+    let mut text = [0; NUMBER_DIGITS];
+    for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(number.to_be_bytes()) {
+        *pair = [digit(byte >> 4), digit(byte & 0xf)];
     }
+    to.extend_from_slice(text.split_at(NUMBER_DIGITS - count).1);
+}
+
+fn digit(nibble: u8) -> u8 {
+    if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 }
 }
 
 /// Spreads a number over all bits (the finalizer of `SplitMix64`).
