@@ -8,6 +8,7 @@
 //!     ├── operation ── lost disks, brokers that come and go, upgrades
 //!     ├── drill ─── promises that histories do not show
 //!     ├── outside ─ how clients and attackers reach the nodes
+//!     ├── sasl ──── clients that log in with a password
 //!     ├── membership ── what holds of the members of groups at any time
 //!     ├── round ─── a topic, clients, faults, and the history that is judged
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
@@ -32,6 +33,7 @@ mod member;
 mod membership;
 mod outside;
 mod round;
+mod sasl;
 
 use cluster::Cluster;
 use faults::State;

@@ -1,8 +1,10 @@
 //! A node of the simulated cluster: the server that runs on a machine for a while.
 
 use futures::FutureExt;
-use raft::NodeId;
 use raft::transport::Endpoint;
+use raft::{NodeId, Timing};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use server::config::{Config, Founder, KafkaListener};
 use server::security::folder::ClusterFolder;
 use server::{Endpoints, Failure, Server};
@@ -10,6 +12,7 @@ use simulation::{End, Life, Machine, StoreSizes, Wires, address_of};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use storage::EngineKind;
 use tokio::time::timeout;
@@ -18,13 +21,15 @@ use tokio_util::task::TaskTracker;
 /// Where nodes serve HTTP.
 const HTTP_PORT: u16 = 8080;
 /// Where they serve Kafka's protocol.
-const KAFKA_PORT: u16 = 9092;
+pub const KAFKA_PORT: u16 = 9092;
 /// The smallest segments, so that logs have many, and most of what is behind is read from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
 /// How long a process that is dead may take to end behind the scenes.
 const AFTERLIFE: Duration = Duration::from_mins(1);
 /// How long a node that its cluster does not take may need to see that.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a second lasts on the fastest machine and on the slowest, in hundredths: a leader's lease allows for a sixth.
+const SECONDS: RangeInclusive<u32> = 93..=107;
 /// The secret of an open cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
@@ -40,6 +45,8 @@ pub struct Member {
     pub process: Option<Process>,
     /// The feature level of the version that is installed.
     pub level: u32,
+    /// How long a second of its clock lasts, in hundredths. Only the timeouts of Raft go by that clock.
+    second: u32,
 }
 
 /// What the settings of each node say of the others.
@@ -77,6 +84,7 @@ fn config(member: &Member, topology: &Topology) -> Config {
         )
     };
     let hosts = [http_of(machine.id).ip().to_string()];
+    let (timing, by_its_clock) = (Timing::default(), |time: Duration| time * member.second / 100);
     Config {
         node_id: machine.id.0,
         data: machine.dir(),
@@ -86,6 +94,9 @@ fn config(member: &Member, topology: &Topology) -> Config {
         initial,
         join,
         feature_level: member.level,
+        heartbeat: by_its_clock(timing.heartbeat),
+        election_min: by_its_clock(timing.election_min),
+        election_max: by_its_clock(timing.election_max),
         // Most faults are over before, and some are not.
         repair_after: Duration::from_secs(10),
         // Each process has a new certificate.
@@ -104,7 +115,8 @@ fn config(member: &Member, topology: &Topology) -> Config {
 
 impl Member {
     pub fn new(id: NodeId, engine: EngineKind, seed: u64, level: u32) -> Self {
-        Self { machine: Machine::new(id, engine, seed), process: None, level }
+        let second = StdRng::seed_from_u64(seed).random_range(SECONDS);
+        Self { machine: Machine::new(id, engine, seed), process: None, level, second }
     }
 
     /// Starts a process.

@@ -1,6 +1,7 @@
 //! The cluster as it is reached from the clients' machine: with TLS and logins, if it is closed.
 
 use crate::member::{SECRET, http_of};
+use crate::sasl::LoggedIn;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,9 +13,10 @@ use raft::{ClusterSecret, NodeId};
 use reqwest::{Body, Method, Response, StatusCode};
 use serde_json::Value;
 use server::security::UserName;
-use server::security::folder::{AUTHORITY, ClusterFolder};
+use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
 use server::security::tls::provider;
 use simulation::{Place, address_of};
+use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -31,7 +33,7 @@ pub const SECURITY: &str = "security";
 /// The ways from the clients' machine to the nodes.
 pub struct Outside {
     place: Arc<Place>,
-    /// Shows the administrator's certificate.
+    /// Shows the administrator's certificate, or logs in with his password.
     pub as_admin: Arc<dyn Network>,
     /// Shows no certificate.
     as_anybody: Arc<dyn Network>,
@@ -60,6 +62,13 @@ impl Outside {
             }
         });
         Self { place, as_admin, as_anybody, connections: TaskTracker::new() }
+    }
+
+    /// The same for clients of a closed cluster that log in at Kafka's port.
+    pub fn with_sasl(self) -> Self {
+        let login = fs::read_to_string(Path::new(SECURITY).join(ADMIN_PASSWORD)).unwrap();
+        let logged_in = LoggedIn::new(self.as_admin, Arc::clone(&self.as_anybody), login.trim());
+        Self { as_admin: Arc::new(logged_in), ..self }
     }
 
     /// Sends a request on a connection of its own. Nothing is broken meanwhile, so it is answered.

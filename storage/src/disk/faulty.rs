@@ -24,7 +24,7 @@ mod names;
 use super::{Disk, DiskFile, FileSystemSize};
 use crate::planted;
 use file_state::{FileState, SECTOR_BYTES};
-use machine::{Machine, Power};
+use machine::{Machine, Power, Syncs};
 use names::{FileId, NameChange, Node};
 use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, IoSlice};
@@ -97,6 +97,11 @@ impl FaultyDisk {
     /// The next `count` syncs of any sort fail with `EIO`.
     pub fn fail_syncs(&self, count: u32) {
         self.lock().failing_syncs = count;
+    }
+
+    /// Until the next process begins, syncs succeed and do nothing, as on a disk that lies about its write cache.
+    pub fn ignore_syncs(&self) {
+        self.lock().syncs = Syncs::Ignored;
     }
 
     /// Each sync of a file takes so much longer, as on a disk that is too busy.
@@ -242,6 +247,9 @@ impl Disk for FaultyDisk {
         let mut machine = self.on()?;
         machine.check_dir(dir)?;
         machine.counts.dir += 1;
+        if machine.syncs == Syncs::Ignored {
+            return Ok(());
+        }
         machine.fail_this_sync()?;
         let last = machine.pending.iter().rposition(|change| change.touches(dir));
         let count = last.map_or(0, |last| last + 1);
@@ -252,6 +260,9 @@ impl Disk for FaultyDisk {
     fn sync_filesystem(&self, _dir: &Path) -> io::Result<()> {
         let mut machine = self.on()?;
         machine.counts.filesystem += 1;
+        if machine.syncs == Syncs::Ignored {
+            return Ok(());
+        }
         let failed = machine.fail_this_sync();
         for file in machine.files.values_mut() {
             file.sync(failed.is_ok());
@@ -319,6 +330,9 @@ impl DiskFile for FaultyFile {
         let failed = {
             let mut machine = self.disk.on()?;
             machine.counts.data += 1;
+            if machine.syncs == Syncs::Ignored {
+                return Ok(());
+            }
             machine.fail_this_sync()
         };
         self.with(|file| file.sync(failed.is_ok()))?;
@@ -479,6 +493,19 @@ mod tests {
         assert_eq!(content(&disk), b"lost", "the page cache still has them");
         assert_eq!(content(&disk.power_cut()), [0; 4]);
         assert_eq!(disk.counts().data, 3);
+    }
+
+    #[test]
+    fn a_disk_that_ignores_syncs_loses_what_was_synced() {
+        let is_kept = |seed| {
+            let (disk, file) = disk_with_file(seed);
+            disk.ignore_syncs();
+            write(&*file, 0, b"here").unwrap();
+            file.sync_data().unwrap();
+            disk.sync_filesystem(Path::new("/data")).unwrap();
+            content(&disk.power_cut()) == b"here"
+        };
+        assert!(!(0..50).all(is_kept));
     }
 
     #[test]

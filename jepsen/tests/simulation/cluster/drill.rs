@@ -50,9 +50,11 @@ enum Drill {
     Rot,
     /// A record that was damaged on a follower's disk, where nobody reads, is found.
     Scrub,
+    /// Records that a disk had only pretended to flush, and lost with its power, come back from the other replicas.
+    LyingDisk,
 }
 
-const DRILLS: [(Drill, &str); 8] = [
+const DRILLS: [(Drill, &str); 9] = [
     (Drill::Attack, "attack"),
     (Drill::Copy, "copy"),
     (Drill::Rest, "rest"),
@@ -61,13 +63,15 @@ const DRILLS: [(Drill, &str); 8] = [
     (Drill::Descriptors, "descriptors"),
     (Drill::Rot, "rot"),
     (Drill::Scrub, "scrub"),
+    (Drill::LyingDisk, "lying-disk"),
 ];
 
 impl Cluster {
     /// Tries one promise, with a topic of that name.
     pub async fn drill(&mut self, topic: &TopicName) {
         let (drill, name) = *DRILLS.choose(&mut self.chance).unwrap();
-        let needs_segments = matches!(drill, Drill::Descriptors | Drill::Rot | Drill::Scrub);
+        let needs_segments =
+            matches!(drill, Drill::Descriptors | Drill::Rot | Drill::Scrub | Drill::LyingDisk);
         if needs_segments && self.engine != EngineKind::Segment {
             return;
         }
@@ -85,6 +89,7 @@ impl Cluster {
             Drill::Descriptors => self.run_out_of_descriptors(node, topic).await,
             Drill::Rot => self.rot(node, topic).await,
             Drill::Scrub => self.scrub(node, topic).await,
+            Drill::LyingDisk => self.lose_what_was_flushed(node, topic).await,
         }
         self.settle().await;
         self.delete_topic(topic).await;
@@ -230,10 +235,37 @@ impl Cluster {
 
     async fn rot(&mut self, node: NodeId, topic: &TopicName) {
         self.damage(node, topic, 0).await;
+        self.read_whole(node, topic, 0).await;
+    }
+
+    /// The others have everything when the power fails: otherwise the liar may have been half of a record's majority.
+    async fn lose_what_was_flushed(&mut self, node: NodeId, topic: &TopicName) {
+        let liar = *self.placement(node, topic).1.choose(&mut self.chance).unwrap();
+        let (before, after) = (self.chance.random_range(0..4), self.chance.random_range(1..8));
+        self.produce(node, topic, before).await.unwrap();
+        self.members[&liar].machine.disk.ignore_syncs();
+        self.produce(node, topic, after).await.unwrap();
+        sleep(NOTICED).await;
+        self.end(liar, End::PowerCut);
+        self.settle().await;
+        self.produce(node, topic, 1).await.unwrap();
+        sleep(NOTICED).await;
+        let (group, replicas) = self.placement(node, topic);
+        for (replica, process) in self.processes().filter(|(it, _)| replicas.contains(it)) {
+            let end = process.life.store.log(group).unwrap().state().next_offset;
+            assert_eq!(end.get(), u64::from(before + after + 1), "the end on node {replica}");
+        }
+        for offset in 0..before + after {
+            self.read_whole(node, topic, offset.into()).await;
+        }
+    }
+
+    /// Reads one of the large records through a node.
+    async fn read_whole(&self, node: NodeId, topic: &TopicName, offset: u64) {
         let fetch = Fetch {
             topic: topic.clone(),
             partition: FIRST,
-            from: FetchFrom::Offset(0),
+            from: FetchFrom::Offset(offset),
             bytes_max: 1,
             bytes_min: 0,
             wait: Duration::ZERO,

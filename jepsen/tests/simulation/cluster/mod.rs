@@ -69,19 +69,20 @@ impl Cluster {
     pub fn new(seed: u64, nodes: Vec<NodeId>, run: &Run) -> Self {
         let (trace, engine, schedule) =
             (Arc::clone(&run.trace), run.engine, Schedule::new(run, &nodes));
-        // One seed in three has TLS and logins.
+        // One seed in three has TLS and logins, and every second of those has SASL.
         let close = || ClusterFolder::make(SECURITY.as_ref(), Uuid::new_v4()).unwrap();
         let security = (run.seed % 3 == 1).then(close);
         let mut chance = StdRng::seed_from_u64(seed);
         let machines: Vec<NodeId> = (1..=CLIENTS.0).map(NodeId).collect();
         let wires = Wires::new(chance.random(), &machines, Arc::clone(&trace));
         wires.join(CLIENTS, &CancellationToken::new());
+        let outside = Outside::new(wires.listen(CLIENTS, 0), security.as_ref());
         let member =
             |id: &NodeId| (*id, Member::new(*id, engine, seed ^ (id.0 << 48), FEATURE_LEVEL));
         Self {
             trace,
             members: nodes.iter().map(member).collect(),
-            outside: Outside::new(wires.listen(CLIENTS, 0), security.as_ref()),
+            outside: if run.seed % 6 == 1 { outside.with_sasl() } else { outside },
             topology: Topology { founders: nodes.clone(), nodes, peer_port: PEER_PORT, security },
             agenda: Agenda::default(),
             memberships: Memberships::default(),

@@ -17,6 +17,13 @@ pub(super) enum Power {
     Off,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Syncs {
+    #[default]
+    Done,
+    Ignored,
+}
+
 #[derive(Default)]
 pub(super) struct Machine {
     pub(super) seed: u64,
@@ -29,6 +36,7 @@ pub(super) struct Machine {
     pub(super) pending: Vec<NameChange>,
     pub(super) files: HashMap<FileId, FileState>,
     pub(super) next_id: FileId,
+    pub(super) syncs: Syncs,
     pub(super) failing_syncs: u32,
     pub(super) sync_delay: Duration,
     pub(super) space: Option<u64>,

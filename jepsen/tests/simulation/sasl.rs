@@ -1,0 +1,138 @@
+//! Clients that show no certificate at Kafka's port, and log in by SASL with the administrator's password.
+
+use crate::member::KAFKA_PORT;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use protocol::kafka::{
+    Request, RequestHeader, encode, find_api, sasl_authenticate, sasl_handshake,
+};
+use raft::transport::{Network, Stream};
+use ring::{digest, hmac, pbkdf2};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use uuid::Uuid;
+
+/// The version of both requests; it has no tagged fields.
+const VERSION: i16 = 1;
+
+/// A network whose connections to Kafka's port have logged in, each by a mechanism that chance picks.
+#[derive(Debug)]
+pub struct LoggedIn {
+    /// For all other ports.
+    as_admin: Arc<dyn Network>,
+    as_anybody: Arc<dyn Network>,
+    name: String,
+    password: String,
+    /// Salted passwords by their salt, as real clients keep them.
+    salted: Mutex<BTreeMap<String, Vec<u8>>>,
+}
+
+/// A mechanism of SCRAM, by its hash function.
+struct Scram(&'static str, hmac::Algorithm, pbkdf2::Algorithm);
+
+impl LoggedIn {
+    /// Takes the login as `name:password`.
+    pub fn new(as_admin: Arc<dyn Network>, as_anybody: Arc<dyn Network>, login: &str) -> Self {
+        let (name, password) = login.split_once(':').unwrap();
+        let (name, password) = (name.to_owned(), password.to_owned());
+        Self { as_admin, as_anybody, name, password, salted: Mutex::default() }
+    }
+
+    /// Logs in by `PLAIN` (RFC 4616).
+    async fn plain(&self, stream: &mut dyn Stream) -> io::Result<()> {
+        begin(stream, "PLAIN").await?;
+        authenticate(stream, format!("\0{}\0{}", self.name, self.password)).await.map(drop)
+    }
+
+    /// Logs in by SCRAM (RFC 5802, section 3).
+    async fn scram(&self, stream: &mut dyn Stream, scram: Scram) -> io::Result<()> {
+        let Scram(mechanism, hash, derivation) = scram;
+        begin(stream, mechanism).await?;
+        let first = format!("n={},r={}", self.name, Uuid::new_v4());
+        let challenge = authenticate(stream, format!("n,,{first}")).await?;
+        let field = |name| challenge.split(',').find_map(|it| it.strip_prefix(name)).unwrap();
+        let salt_password = || {
+            let mut salted = vec![0; hash.digest_algorithm().output_len()];
+            let (salt, rounds) = (BASE64_STANDARD.decode(field("s=")).unwrap(), field("i="));
+            let password = self.password.as_bytes();
+            pbkdf2::derive(derivation, rounds.parse().unwrap(), &salt, password, &mut salted);
+            salted
+        };
+        let salted =
+            self.salted.lock().entry(field("s=").into()).or_insert_with(salt_password).clone();
+
+        let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hash, key), text.as_bytes());
+        let last = format!("c=biws,r={}", field("r="));
+        let all = format!("{first},{challenge},{last}");
+        let client_key = sign(&salted, "Client Key");
+        let signature =
+            sign(digest::digest(hash.digest_algorithm(), client_key.as_ref()).as_ref(), &all);
+        let proof: Vec<u8> =
+            client_key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        let answer =
+            authenticate(stream, format!("{last},p={}", BASE64_STANDARD.encode(proof))).await?;
+        let expected = BASE64_STANDARD.encode(sign(sign(&salted, "Server Key").as_ref(), &all));
+        assert_eq!(answer, format!("v={expected}"), "the node does not know the password");
+        Ok(())
+    }
+}
+
+impl Network for LoggedIn {
+    fn local_addr(&self) -> SocketAddr {
+        self.as_admin.local_addr()
+    }
+
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        if address.parse::<SocketAddr>().unwrap().port() != KAFKA_PORT {
+            return self.as_admin.dial(address);
+        }
+        Box::pin(async move {
+            let mut stream = self.as_anybody.dial(address).await?;
+            let scram = match rand::random_range(0..3) {
+                0 => Some(Scram("SCRAM-SHA-256", hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256)),
+                1 => Some(Scram("SCRAM-SHA-512", hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512)),
+                _ => None,
+            };
+            match scram {
+                Some(scram) => self.scram(&mut *stream, scram).await?,
+                None => self.plain(&mut *stream).await?,
+            }
+            Ok(stream)
+        })
+    }
+
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
+        self.as_admin.accept()
+    }
+}
+
+async fn begin(stream: &mut dyn Stream, mechanism: &str) -> io::Result<()> {
+    let answer = ask(stream, &sasl_handshake::Request { mechanism: mechanism.to_owned() }).await?;
+    assert_eq!(answer.error_code, 0, "{mechanism} is not among {:?}", answer.mechanisms);
+    Ok(())
+}
+
+/// Sends a message of a login, and returns the answer. A node may close the connection, but must never refuse the right password:
+/// Kafka's clients give up for good at that.
+async fn authenticate(stream: &mut dyn Stream, message: String) -> io::Result<String> {
+    let answer = ask(stream, &sasl_authenticate::Request { auth_bytes: message.into() }).await?;
+    assert_eq!(answer.error_code, 0, "the right password is refused: {:?}", answer.error_message);
+    Ok(String::from_utf8(answer.auth_bytes.into()).unwrap())
+}
+
+async fn ask<R: Request>(stream: &mut dyn Stream, request: &R) -> io::Result<R::Response> {
+    let header =
+        RequestHeader { key: R::KEY, version: VERSION, correlation_id: 0, client_id: None };
+    let frame = header.encode(find_api(R::KEY).unwrap(), encode(request, VERSION, false));
+    stream.write_all(&frame.concat()).await?;
+    stream.flush().await?;
+    let mut answer = vec![0; stream.read_u32().await? as usize];
+    stream.read_exact(&mut answer).await?;
+    // It begins with the number of the request.
+    Ok(R::decode_response(Bytes::from(answer).slice(4..), VERSION).unwrap())
+}
