@@ -30,7 +30,8 @@ LOADS = {
 }
 # Bytes a second that each tenant may write at each broker.
 SHARE = 1_000_000
-MODEST = "--path json --batch 10 --partitions 3 --producers 8 --rate 500"
+# 500 requests a second: of many fewer, the p99 of a run is its slowest request.
+MODEST = "--path json --batch 10 --partitions 3 --producers 8 --rate 5000"
 NEIGHBOUR = "--path json --batch 1000 --partitions 3 --producers 16 --duration 10m"
 # Records a second that fill the shares of three brokers: one of 100 bytes has 113 in a request.
 WHOLE_SHARE = 3 * SHARE // 113
@@ -74,11 +75,12 @@ def change(reports, against, *path):
 
 
 def cost(*names):
-    print("records/s, CPU s a million of brokers and of the client, records/s against open")
-    rate = "written", "records_per_second"
+    print("records/s, CPU s a million of brokers and of the client; against open: records/s, CPU of brokers")
+    rate, brokers = ("written", "records_per_second"), ("cost", "broker_cpu_seconds_per_million")
     for name in names or LOADS:
         each = list(by_turns(lambda: bench(f"--demo {LOADS[name]}"), lambda: bench(f"--demo --secure {LOADS[name]}")))
-        for kind, reports, against in zip(["open", "closed"], each, ["", change(each[1], each[0], *rate)]):
+        changes = ", ".join(change(each[1], each[0], *figure) for figure in [rate, brokers])
+        for kind, reports, against in zip(["open", "closed"], each, ["", changes]):
             cpu = [median(reports, "cost", f"{who}_cpu_seconds_per_million") for who in ["broker", "client"]]
             print(f"{name:8}{kind:8}{median(reports, *rate):10,.0f} {cpu[0]:8.2f} {cpu[1]:8.2f}  {against}", flush=True)
 
