@@ -362,14 +362,18 @@ fn name_of_u64(id: u64) -> String {
     format!("n{id}")
 }
 
-/// Where the certificates of a cluster are: beside the logs of its nodes.
+/// Where the certificates of a cluster are: beside the logs of its nodes, under a name that no real cluster's have.
 pub(crate) fn security_folder(site: &Site) -> PathBuf {
-    site.log.with_file_name("security")
+    site.log.with_file_name("jepsen-certificates")
 }
 
 /// Has the product make the certificates of its nodes, and its first administrator.
 fn close(product: &Product, nodes: &[Node]) -> io::Result<Security> {
     let folder = nodes.first().map(|node| security_folder(&node.site)).unwrap_or_default();
+    // Those of an earlier run in this directory, whose other files are replaced too.
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
     let mut command = std::process::Command::new(&product.binary);
     command.args(["--quiet", "security", "init"]).arg(&folder);
     for Node { site, .. } in nodes {
