@@ -1,6 +1,5 @@
 //! How somebody says who he is: passwords, signed tokens, certificates; and the settings of a node.
 
-use crate::json::parsed;
 use crate::memory::Bound;
 use jiter::JsonValue;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -68,9 +67,7 @@ pub fn tokens(input: &[u8]) {
     let expected = Expected { issuer: text("i"), audience: text("a"), user_claim: text("sub") };
     let read = MESSAGE.hold(token.len(), || signed::check(&token, keys, &expected, NOW));
     let Ok(signed) = read else { return };
-    assert!(signed.until >= NOW - 30);
-    let Some(claims) = parsed(claims) else { return };
-    let Ok(JsonValue::Object(claims)) = claims else {
+    let Ok(JsonValue::Object(claims)) = JsonValue::parse(claims, false) else {
         panic!("claims were taken that are no object");
     };
     // The last of a name counts.
@@ -79,6 +76,7 @@ pub fn tokens(input: &[u8]) {
         _ => None,
     };
     assert_eq!((claim("iss"), claim("sub")), (Some("i"), Some(signed.user.as_str())));
+    assert!(signed.until >= NOW - 30);
 }
 
 /// A certificate, as a peer or a user shows it.
