@@ -83,6 +83,35 @@ impl BatchBuilder {
         }
     }
 
+    /// Adds the records of a batch, with their timestamps; keys, values and headers stay the same bytes.
+    ///
+    /// # Panics
+    /// Unless [`RecordBatch::is_mergeable`] holds and its records were checked.
+    pub fn merge(&mut self, batch: &RecordBatch) {
+        assert!(batch.is_mergeable(), "its header says more than its records do");
+        self.buffer.reserve(Self::merged_bytes_max(batch));
+        for record in &batch.decode(0).expect("nothing is inflated") {
+            let record = record.expect("its records were checked");
+            let timestamp_delta = self.timestamp_delta(record.timestamp);
+            self.count(record.timestamp);
+            let offset_delta = self.header.last_offset_delta;
+            let deltas = varint::long_bytes(timestamp_delta) + varint::int_bytes(offset_delta);
+            let to = &mut self.buffer;
+            varint::write_int(to, length(size_of::<i8>() + deltas + record.fields.len()));
+            to.push(0); // attributes
+            varint::write_long(to, timestamp_delta);
+            varint::write_int(to, offset_delta);
+            to.extend_from_slice(record.fields);
+        }
+    }
+
+    /// The most that [`BatchBuilder::merge`] adds for a batch: the deltas of a record may grow, and with them its length.
+    pub fn merged_bytes_max(batch: &RecordBatch) -> usize {
+        const GROWTH_MAX: usize = varint::LONG_BYTES_MAX + varint::INT_BYTES_MAX;
+        let records = usize::try_from(batch.record_count()).unwrap_or(usize::MAX);
+        records.saturating_mul(GROWTH_MAX).saturating_add(batch.bytes().len() - HEADER_BYTES)
+    }
+
     /// Bytes of the batch as it stands, header included, before compression.
     pub fn len_bytes(&self) -> usize {
         self.buffer.len()

@@ -43,6 +43,8 @@ pub struct RecordRef<'a> {
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
+    /// Its key, value and headers as they are written: all of it that does not depend on its place in a batch.
+    pub(super) fields: &'a [u8],
     /// Headers that were walked once: reading them again cannot fail.
     headers: &'a [u8],
     header_count: i32,
@@ -59,6 +61,7 @@ impl<'a> RecordRef<'a> {
         body.split_off_first().ok_or("is empty")?;
         let timestamp = varint::read_long(body).ok_or("timestamp delta is no varint")?;
         let offset = varint::read_int(body).ok_or("offset delta is no varint")?;
+        let fields = *body;
         let key = read_optional(body, "key")?;
         let value = read_optional(body, "value")?;
         let header_count = varint::read_int(body).ok_or("header count is no varint")?;
@@ -72,7 +75,8 @@ impl<'a> RecordRef<'a> {
         if !body.is_empty() {
             return Err(format!("{} bytes after its end", body.len()));
         }
-        Ok(Self { offset: i64::from(offset), timestamp, key, value, headers, header_count, block })
+        let offset = i64::from(offset);
+        Ok(Self { offset, timestamp, key, value, fields, headers, header_count, block })
     }
 
     /// The same with what its deltas come to.

@@ -246,6 +246,13 @@ impl RecordBatch {
         self.header.compression().expect("checked when it was made")
     }
 
+    /// Whether its records mean the same in any other batch: it has no codec, no producer, no time of a log, and no holes.
+    pub fn is_mergeable(&self) -> bool {
+        self.header.attributes == 0
+            && self.producer_id() == -1
+            && self.span() == self.record_count()
+    }
+
     /// The idempotent producer's id, -1 for none.
     pub fn producer_id(&self) -> i64 {
         self.header.producer_id

@@ -4,7 +4,7 @@
 
 /// The most bytes that an `i32` takes.
 pub(super) const INT_BYTES_MAX: usize = 5;
-const LONG_BYTES_MAX: usize = 10;
+pub(super) const LONG_BYTES_MAX: usize = 10;
 
 /// Takes an `i32` off the front; `None`, and `from` untouched, if there is none.
 #[inline]

@@ -12,7 +12,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use protocol::batch::{Compression, HEADER_BYTES, Record, RecordBatch, RecordHeader};
+use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES, Record, RecordBatch, RecordHeader};
 
 const INFLATED_BYTES_MAX: usize = 1 << 16;
 const RECORDS_MAX: usize = 12;
@@ -128,6 +128,30 @@ proptest! {
         let batch = RecordBatch::check(built.bytes().clone()).unwrap();
         prop_assert_eq!(&batch, &built);
         prop_assert_eq!(batch.records(INFLATED_BYTES_MAX).unwrap(), records);
+    }
+
+    #[test]
+    fn merged_batches_are_the_batch_of_all_their_records(each in vec(records(), 1..20)) {
+        let mut merged = BatchBuilder::new();
+        for records in &each {
+            let batch = RecordBatch::build(records, Compression::None);
+            let bytes_max = merged.len_bytes() + BatchBuilder::merged_bytes_max(&batch);
+            merged.merge(&batch);
+            prop_assert!(merged.len_bytes() <= bytes_max);
+        }
+        let all = RecordBatch::build(&each.concat(), Compression::None);
+        prop_assert_eq!(merged.finish(Compression::None), all);
+    }
+
+    #[test]
+    fn a_batch_whose_header_adds_to_its_records_is_not_mergeable(records in records()) {
+        let plain = RecordBatch::build(&records, Compression::None);
+        prop_assert!(plain.is_mergeable());
+        let compacted = plain.retain(0, |record| record.offset > 0).unwrap().unwrap();
+        let (stamped, numbered) = (plain.clone().with_log_append_time(1), plain.with_producer(7, 0, 0));
+        for batch in [compacted, stamped, numbered, RecordBatch::build(&records, Compression::Lz4)] {
+            prop_assert!(!batch.is_mergeable(), "{:?}", batch);
+        }
     }
 
     #[test]
