@@ -27,7 +27,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Written answers that a reset of the connection takes back: HTTP/2 has many at once, and no request
@@ -162,7 +162,8 @@ fn poll_write_by(
     }
 }
 
-/// Reads as soon as something is there.
+/// Reads as soon as something is there. A read that leaves room has emptied the socket, so the next one waits for more without
+/// asking the kernel first; tokio's own `poll_read` does the same, but needs the stream for itself.
 fn poll_read_by(
     stream: &TcpStream,
     cx: &mut Context<'_>,
@@ -170,9 +171,16 @@ fn poll_read_by(
 ) -> Poll<io::Result<()>> {
     loop {
         ready!(stream.poll_read_ready(cx))?;
-        match stream.try_read_buf(to) {
+        let room = to.remaining();
+        let read = stream.try_io(Interest::READABLE, || match stream.try_read_buf(to)? {
+            // This error is how tokio is told that the socket is empty.
+            count if count > 0 && count < room => Err(io::ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
+        });
+        match read {
+            _ if to.remaining() < room => return Poll::Ready(Ok(())),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            read => return Poll::Ready(read.map(drop)),
+            ended => return Poll::Ready(ended),
         }
     }
 }
