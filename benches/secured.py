@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""What security costs, and what a greedy tenant does to the others: `ottla bench` by turns, and the medians.
+"""What security costs, and what a greedy tenant does to the others: `ottla bench` in rounds, and the medians.
 
-    benches/secured.py cost       each load on three open nodes, and on three that have TLS on all ports and a login
+    benches/secured.py cost       each load on three open nodes, and at the same time on three with TLS on all ports and a login
     benches/secured.py tenants    a tenant who keeps to his share, alone, beside one who uses all of his, and beside one
                                   who sends twenty times as much
 
-Each takes some minutes. The runs are many and short, and each is compared with the one next to it: the speed of a shared machine
+Each takes some minutes. The runs are many and short, and each is compared with the one beside it: the speed of a shared machine
 changes by more than is measured here. `cost` takes the names of loads, or runs all. OTTLA=PATH is the binary, or else
 target/release/ottla.
 """
@@ -17,6 +17,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from functools import reduce
 from operator import getitem
 from pathlib import Path
@@ -50,8 +51,8 @@ def ottla(line, **settings):
     return output
 
 
-def bench(line, **settings):
-    return json.loads(ottla(f"bench produce {line} --duration 2s --warm-up 500ms --no-baseline --format json", **settings))
+def bench(line, seconds=2, **settings):
+    return json.loads(ottla(f"bench produce {line} --duration {seconds}s --warm-up 500ms --no-baseline --format json", **settings))
 
 
 def by_turns(*runs):
@@ -74,15 +75,26 @@ def change(reports, against, *path):
     return f"{middle:+.0%} ({low:+.0%} to {high:+.0%})"
 
 
+def at_once(*lines):
+    """The reports of runs that share the machine, round by round; each with the records that a second of CPU gives."""
+    with ThreadPoolExecutor(len(lines)) as pool:
+        rounds = [list(pool.map(lambda line: bench(line, seconds=4), lines)) for _ in range(ROUNDS)]
+    for report in sum(rounds, []):
+        spent = sum(report["cost"][f"{who}_cpu_seconds_per_million"] for who in ["broker", "client"])
+        report["per_cpu_second"] = 1e6 / spent
+    return zip(*rounds)
+
+
 def cost(*names):
-    print("records/s, CPU s a million of brokers and of the client; against open: records/s, CPU of brokers")
-    rate, brokers = ("written", "records_per_second"), ("cost", "broker_cpu_seconds_per_million")
+    # The two clusters get about the same rate from the scheduler, so it is the CPU of a record that tells them apart.
+    print("records a CPU second of brokers and client, CPU s a million of each; against open: the first two of these")
+    figures = [("per_cpu_second",), ("cost", "broker_cpu_seconds_per_million")]
     for name in names or LOADS:
-        each = list(by_turns(lambda: bench(f"--demo {LOADS[name]}"), lambda: bench(f"--demo --secure {LOADS[name]}")))
-        changes = ", ".join(change(each[1], each[0], *figure) for figure in [rate, brokers])
+        each = list(at_once(f"--demo {LOADS[name]}", f"--demo --secure {LOADS[name]}"))
+        changes = ", ".join(change(each[1], each[0], *figure) for figure in figures)
         for kind, reports, against in zip(["open", "closed"], each, ["", changes]):
             cpu = [median(reports, "cost", f"{who}_cpu_seconds_per_million") for who in ["broker", "client"]]
-            print(f"{name:8}{kind:8}{median(reports, *rate):10,.0f} {cpu[0]:8.2f} {cpu[1]:8.2f}  {against}", flush=True)
+            print(f"{name:8}{kind:8}{median(reports, *figures[0]):10,.0f} {cpu[0]:8.2f} {cpu[1]:8.2f}  {against}", flush=True)
 
 
 def tenants():
