@@ -6,6 +6,7 @@ use crate::adapter::replica::Replica;
 use crate::announcer::Announcer;
 use crate::heartbeat::{Heartbeat, beat, wake};
 use crate::loss::Loss;
+use crate::merge::Merger;
 use crate::pace::CatchUpPaces;
 use crate::proposal::{
     Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
@@ -26,6 +27,7 @@ use storage::{Fault, FlushPolicy, GroupId, Header, Index, Log, Offset, Roll, Ter
 use tokio::sync::{RwLock, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 /// Entries that a follower in sync may lack.
 const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
@@ -109,12 +111,15 @@ pub(crate) struct Inner {
     pub(crate) room: ProposalBudget,
     /// Who may append data: many, or one that knows the end.
     pub(crate) turns: Arc<RwLock<()>>,
+    pub(crate) merger: Merger,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) quiescence: Quiescence,
     pub(crate) loss: Loss,
     pub(crate) tally: Arc<Tally>,
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) paces: Arc<CatchUpPaces>,
+    /// Those of the node, which waits for them when it closes.
+    pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,
 }
 

@@ -6,6 +6,7 @@
 //!     │     ├── Role ── Following → Electing → Taking → Leading
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
 //!     │     └── Machine ── what the floor above does with committed commands
+//!     ├── merge ── small batches that come at the same time share an entry
 //!     ├── quiescence ── idle groups share one message in place of their heartbeats
 //!     ├── offline ── a group's log while no node has it open
 //!     ├── adapter ── openraft's traits over `storage::Log`
@@ -24,6 +25,7 @@ mod loss;
 mod machine;
 mod member;
 mod membership;
+mod merge;
 mod node;
 mod offline;
 mod outcome;

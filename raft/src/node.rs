@@ -11,6 +11,7 @@ use crate::announcer::{self, Announcer};
 use crate::group::Inner as GroupInner;
 use crate::heartbeat::{self, Heartbeat};
 use crate::loss::Loss;
+use crate::merge::Merger;
 use crate::offline::{found, take_over};
 use crate::pace::CatchUpPaces;
 use crate::proposal::ProposalBudget;
@@ -347,12 +348,14 @@ impl Node {
                 broken: Mutex::default(),
                 room: room.clone(),
                 turns: Arc::default(),
+                merger: Merger::default(),
                 heartbeat,
                 quiescence: Quiescence::default(),
                 loss,
                 tally: Arc::clone(&self.inner.tally),
                 announcer: Arc::clone(&self.inner.announcer),
                 paces: Arc::clone(&self.inner.paces),
+                tasks: tasks.clone(),
                 closing: closing.child_token(),
             }),
         };

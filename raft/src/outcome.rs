@@ -19,6 +19,7 @@
 //! | core stopped | no more | yes | `Unknown` |
 //! | entry discarded | no more | yes | `Unknown` |
 //! | deadline | yes | either | `Unknown` |
+//! | deadline, as part of a merge (see `merge`) | either | either | `Unknown` |
 //! | applied | no more | yes | `Appended` |
 
 use crate::NodeId;

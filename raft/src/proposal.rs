@@ -8,6 +8,7 @@ use crate::adapter::ticket::{
 use crate::followers::FollowerObserver;
 use crate::group::Inner;
 use crate::heartbeat::beat;
+use crate::merge::Small;
 use crate::{Acks, Appended, GroupHealth, Member, NodeId, NotAppended, Outcome, Role};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -15,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::raft::ClientWriteResult;
 use protocol::batch::RecordBatch;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use storage::{EntryKind, MemoryPart, Offset, Term, planted};
 use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -46,6 +47,8 @@ pub struct Proposal {
     pub acks: Acks,
     /// Append only if the next record would get exactly this offset.
     pub expected_end: Option<Offset>,
+    /// A small batch may be stored together with others, as one batch of at most so many bytes. With 0 it is stored as it is.
+    pub merged_bytes_max: usize,
 }
 
 impl Proposal {
@@ -55,7 +58,7 @@ impl Proposal {
     }
 
     pub(crate) fn by_quorum(payload: Payload) -> Self {
-        Self { payload, acks: Acks::Quorum, expected_end: None }
+        Self { payload, acks: Acks::Quorum, expected_end: None, merged_bytes_max: 0 }
     }
 }
 
@@ -86,18 +89,28 @@ pub struct ProposalProgress {
     followers: Option<Arc<dyn FollowerObserver>>,
     /// The ticket of the last try.
     ticket: Mutex<Option<Arc<Ticket>>>,
+    /// That of the merge which it has joined; it counts until the proposal has a ticket of its own.
+    merge: OnceLock<Arc<Self>>,
 }
 
 impl ProposalProgress {
     /// That of a proposal that is not made yet; the observer hears which followers store it.
     pub fn new(followers: Option<Arc<dyn FollowerObserver>>) -> Self {
-        Self { followers, ticket: Mutex::default() }
+        Self { followers, ..Self::default() }
     }
 
     /// When it got how far.
     pub fn timeline(&self) -> Timeline {
         let ticket = self.ticket.lock().expect("nobody panics with it");
-        ticket.as_ref().map(|ticket| ticket.timeline()).unwrap_or_default()
+        match (&*ticket, self.merge.get()) {
+            (Some(ticket), _) => ticket.timeline(),
+            (None, Some(merge)) => merge.timeline(),
+            (None, None) => Timeline::default(),
+        }
+    }
+
+    pub(crate) fn follow(&self, merge: &Arc<Self>) {
+        self.merge.get_or_init(|| Arc::clone(merge));
     }
 
     fn begin(&self, ticket: Ticket) -> Arc<Ticket> {
@@ -165,7 +178,23 @@ pub(crate) async fn propose(
     deadline: Instant,
     progress: &ProposalProgress,
 ) -> Outcome {
-    let Proposal { payload, acks, expected_end } = proposal;
+    // Observers hear of entries, so what has one is an entry of its own.
+    let is_observed = ordered.is_some() || progress.followers.is_some();
+    match Small::of(&proposal, deadline).filter(|_| !is_observed) {
+        Some(small) => small.propose(group, progress).await,
+        None => propose_alone(group, proposal, ordered, deadline, progress).await,
+    }
+}
+
+/// Proposes an entry that holds nothing else.
+pub(crate) async fn propose_alone(
+    group: &Arc<Inner>,
+    proposal: Proposal,
+    ordered: Option<Ordered>,
+    deadline: Instant,
+    progress: &ProposalProgress,
+) -> Outcome {
+    let Proposal { payload, acks, expected_end, .. } = proposal;
     let (kind, payload) = payload.into_entry();
     let write = Write { kind, payload, acks, progress };
     let admitted = match admit(group, &write, expected_end, deadline).await {
@@ -179,6 +208,26 @@ pub(crate) async fn propose(
         None => None,
     };
     append(group, write, term, Held { bytes, turn, observer }, deadline).await
+}
+
+/// Gives a batch to the core once, by the first of two deadlines, and waits for its commit until the second.
+pub(crate) async fn propose_once(
+    group: &Arc<Inner>,
+    batch: RecordBatch,
+    (admit_by, deadline): (Instant, Instant),
+    progress: &ProposalProgress,
+) -> Outcome {
+    let (kind, payload) = Payload::Batch(batch).into_entry();
+    let write = Write { kind, payload, acks: Acks::Quorum, progress };
+    let Admitted { term, bytes, turn } = match admit(group, &write, None, admit_by).await {
+        Ok(admitted) => admitted,
+        Err(refused) => return refused.into(),
+    };
+    group.quiescence.end();
+    match attempt(group, &write, term, Held { bytes, turn, observer: None }, deadline).await {
+        Ended::For(outcome) => outcome,
+        Ended::LeaseStale(_) => not_leader(None).into(),
+    }
 }
 
 /// A proposal as the log will have it.

@@ -56,6 +56,7 @@ bugs! {
     StaleLatest         = "stale-latest"          "the end of the log is told without its last record";
     DropRecord          = "drop-record"           "the third record of a batch is acknowledged and dropped";
     BatchInPieces       = "batch-in-pieces"       "a batch is appended record by record";
+    MergedOffsets       = "merged-offsets"        "batches that were merged are all told the offset of the first";
     WrongPartition      = "wrong-partition"       "now and then a record goes to the next partition";
     UnknownAsFailed     = "unknown-as-failed"     "an unknown outcome is called a definite failure";
     RetryUnknown        = "retry-unknown"         "a write whose outcome is unknown is sent again";

@@ -206,6 +206,15 @@ pub const TRIALS: &[Trial] = &[
         &[],
         &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
     ),
+    Trial {
+        // Many requests are under way for the same partition.
+        partitions: 1,
+        ..log(
+            "merged-offsets",
+            &[],
+            &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
+        )
+    },
     // Two requests of Kafka's protocol wait for their answers on one connection.
     log(
         "answers-overtake",

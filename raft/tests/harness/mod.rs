@@ -548,7 +548,7 @@ pub fn records(values: &[&str]) -> Proposal {
         })
         .collect();
     let payload = Payload::Batch(RecordBatch::build(&records, Compression::None));
-    Proposal { payload, acks: Acks::Quorum, expected_end: None }
+    Proposal { payload, acks: Acks::Quorum, expected_end: None, merged_bytes_max: 0 }
 }
 
 /// A proposal with this text as its command.

@@ -128,7 +128,8 @@ impl Client {
         // Now and then only where the log ended a moment ago.
         let expected_end = (self.chance.random_range(0..10) == 0)
             .then(|| Offset::new(self.service.ledger(group.id(), |ledger| ledger.acknowledged())));
-        let proposal = Proposal { expected_end, ..crate::harness::records(&values) };
+        let records = crate::harness::records(&values);
+        let proposal = Proposal { expected_end, merged_bytes_max: usize::MAX, ..records };
         let proposing = group.propose(proposal, deadline);
         let outcome = death.run_until_cancelled(proposing).await;
         let outcome = outcome.unwrap_or_else(|| Outcome::Unknown("the node has died".to_owned()));

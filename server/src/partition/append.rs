@@ -37,6 +37,8 @@ pub struct BatchAppend {
     pub acks: Acks,
     /// Only if the next record would get this offset.
     pub expected_end: Option<Offset>,
+    /// The topic's `max.message.bytes`, which also holds for a batch that is merged from small ones.
+    pub batch_bytes_max: usize,
     /// When the outcome is unknown if there is none yet.
     pub deadline: Instant,
 }
@@ -174,8 +176,13 @@ impl Partition {
 }
 
 fn proposal(append: BatchAppend) -> Proposal {
-    let BatchAppend { batch, acks, expected_end, .. } = append;
-    Proposal { payload: Payload::Batch(batch), acks, expected_end }
+    let BatchAppend { batch, acks, expected_end, batch_bytes_max, .. } = append;
+    Proposal {
+        payload: Payload::Batch(batch),
+        acks,
+        expected_end,
+        merged_bytes_max: batch_bytes_max,
+    }
 }
 
 /// The deadline passed in waiting.

@@ -53,14 +53,15 @@ impl Replicas {
             await_in_sync(target, &partition, settings.in_sync_min(), deadline).await?;
         }
         let batch = normalized(&target.name, batch, settings, self.now_ms()).await?;
-        super::check_batch_size(&target.name, batch.bytes().len(), settings.batch_bytes_max())?;
+        let batch_bytes_max = settings.batch_bytes_max();
+        super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
         let sequenced = batch.sequenced();
         let append_time_ms = match settings.timestamp_type() {
             TimestampType::LogAppendTime => Some(batch.max_timestamp()),
             TimestampType::CreateTime => None,
         };
         let (records, bytes) = (batch.record_count(), batch.bytes().len());
-        let append = BatchAppend { batch, acks, expected_end, deadline };
+        let append = BatchAppend { batch, acks, expected_end, batch_bytes_max, deadline };
         let receipt = match sequenced {
             None => Receipt::Outcome(partition.append(append, observer).await),
             Some(sequenced) => {

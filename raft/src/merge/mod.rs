@@ -1,0 +1,219 @@
+//! Small batches that come while an earlier one is being replicated become one entry.
+//!
+//! They would share the next round of replication anyway. As one batch they also share a write on the leader, a frame on each disk and
+//! a batch header. It is what a Kafka producer does with its records, done on the leader for callers that send them one by one.
+//!
+//! ```text
+//!   nothing is under way ──▶ the batch is proposed at once, as it is
+//!   else ──▶ it joins the open merge ──▶ that is proposed after the one under way (see `linger`), when it is full, or after WAIT_MAX
+//! ```
+//!
+//! A merge is proposed once. If it is certain that it did not enter the log, each of its batches is proposed by itself: a refusal is
+//! always that of the batch alone.
+
+mod linger;
+
+use crate::group::Inner;
+use crate::proposal::{ProposalProgress, propose_alone, propose_once};
+use crate::{Acks, Appended, Outcome, Payload, Proposal};
+use linger::Linger;
+use protocol::batch::{BatchBuilder, Compression, RecordBatch};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use storage::planted;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The largest merged batch: the default `batch.size` of Kafka's producers.
+const MERGED_BYTES_MAX: usize = 16 << 10;
+/// A batch is small if so many of its size fit into a merged one.
+const BATCHES_MIN: usize = 4;
+/// How long a merge waits for the one before it, which a slow disk or a lost majority may hold up for seconds.
+const WAIT_MAX: Duration = Duration::from_millis(25);
+
+/// The merging of one group's batches.
+pub(crate) struct Merger {
+    /// Its one permit is held by the small batch or the merge that is under way.
+    under_way: Semaphore,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    open: Option<OpenMerge>,
+    /// For how many further batches the open merge lingers. The sender is dropped with the last of them.
+    awaited: Option<(usize, oneshot::Sender<()>)>,
+    linger: Linger,
+}
+
+/// A merge that takes further batches, and the way to the task that proposes it.
+struct OpenMerge {
+    merge: Merge,
+    closed: oneshot::Sender<Merge>,
+}
+
+#[derive(Default)]
+struct Merge {
+    records: BatchBuilder,
+    waiters: Vec<Waiter>,
+    progress: Arc<ProposalProgress>,
+}
+
+/// The proposer of one batch of a merge.
+struct Waiter {
+    /// How many records are before those of its batch.
+    delta: u32,
+    deadline: Instant,
+    /// Gets `None` if the merge is certainly not in the log.
+    outcome: oneshot::Sender<Option<Outcome>>,
+}
+
+/// A proposal whose batch may be merged with others.
+pub(crate) struct Small<'a> {
+    proposal: &'a Proposal,
+    batch: &'a RecordBatch,
+    merged_bytes_max: usize,
+    deadline: Instant,
+}
+
+/// How a small batch goes to the log.
+enum Way<'a> {
+    Alone(SemaphorePermit<'a>),
+    Merged(oneshot::Receiver<Option<Outcome>>),
+}
+
+impl Default for Merger {
+    fn default() -> Self {
+        Self { under_way: Semaphore::new(1), state: Mutex::default() }
+    }
+}
+
+impl Merger {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a batch is checked before it is merged under this lock")
+    }
+
+    /// Begins to count the batches that come after a merge of so many, which took so long. Gives the wait for as many further ones, if
+    /// that is worth it.
+    fn linger(&self, batches: usize, took: Duration) -> Option<impl Future<Output = ()>> {
+        let mut state = self.state();
+        let at_most = state.linger.after(batches, took, Instant::now())?;
+        let (last, have_come) = oneshot::channel();
+        state.awaited = Some((batches, last));
+        Some(async move {
+            let were_in_time = timeout(at_most, have_come).await.is_ok();
+            self.state().linger.ended(were_in_time, Instant::now());
+        })
+    }
+}
+
+impl OpenMerge {
+    /// Opens a merge. A task proposes it, since each of its proposers may go away.
+    fn new(group: &Arc<Inner>) -> Self {
+        let (closed, merge) = oneshot::channel();
+        group.tasks.spawn(run(Arc::clone(group), merge));
+        Self { merge: Merge::default(), closed }
+    }
+
+    fn close(self) {
+        // Without its task the process is ending, and the waiters learn that.
+        drop(self.closed.send(self.merge));
+    }
+}
+
+impl Waiter {
+    fn answer(self, of_merge: &Outcome) {
+        let own = match of_merge {
+            Outcome::Appended(merged) => {
+                let base_offset = merged.base_offset.plus(u64::from(self.delta));
+                Some(Outcome::Appended(Appended { base_offset, ..merged.clone() }))
+            }
+            Outcome::Unknown(_) => Some(of_merge.clone()),
+            Outcome::NotAppended(_) => None,
+        };
+        // The proposer may have given up.
+        drop(self.outcome.send(own));
+    }
+}
+
+impl<'a> Small<'a> {
+    /// The proposal, if it is small, has no condition, waits for a majority, and has the time to wait for others.
+    pub(crate) fn of(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
+        let Payload::Batch(batch) = &proposal.payload else { return None };
+        let merged_bytes_max = proposal.merged_bytes_max.min(MERGED_BYTES_MAX);
+        let is_small = batch.is_mergeable()
+            && BatchBuilder::merged_bytes_max(batch) <= merged_bytes_max / BATCHES_MIN
+            && proposal.expected_end.is_none()
+            && proposal.acks == Acks::Quorum
+            && deadline > Instant::now() + 2 * WAIT_MAX;
+        is_small.then_some(Self { proposal, batch, merged_bytes_max, deadline })
+    }
+
+    /// Proposes it; answers by its deadline.
+    pub(crate) async fn propose(self, group: &Arc<Inner>, progress: &ProposalProgress) -> Outcome {
+        let _under_way = match self.join(group, progress) {
+            Way::Alone(permit) => Some(permit),
+            Way::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
+                Ok(Ok(Some(outcome))) => return outcome,
+                Ok(Ok(None)) => None,
+                Ok(Err(_dropped)) => return Outcome::Unknown("the node stopped meanwhile".into()),
+                Err(_elapsed) => return Outcome::Unknown("the deadline passed".into()),
+            },
+        };
+        propose_alone(group, self.proposal.clone(), None, self.deadline, progress).await
+    }
+
+    /// Adds the batch to the open merge, unless nothing is under way.
+    fn join<'g>(&self, group: &'g Arc<Inner>, progress: &ProposalProgress) -> Way<'g> {
+        let State { open, awaited, .. } = &mut *group.merger.state();
+        if open.is_none()
+            && let Ok(permit) = group.merger.under_way.try_acquire()
+        {
+            return Way::Alone(permit);
+        }
+        awaited.take_if(|(count, _)| {
+            *count -= 1;
+            *count == 0
+        });
+        let room = self.merged_bytes_max - BatchBuilder::merged_bytes_max(self.batch);
+        if let Some(full) = open.take_if(|open| open.merge.records.len_bytes() > room) {
+            full.close();
+        }
+        let OpenMerge { merge, .. } = open.get_or_insert_with(|| OpenMerge::new(group));
+        let delta = if planted!(MergedOffsets) { 0 } else { merge.records.record_count() };
+        let (outcome, heard) = oneshot::channel();
+        merge.records.merge(self.batch);
+        merge.waiters.push(Waiter { delta, deadline: self.deadline, outcome });
+        progress.follow(&merge.progress);
+        Way::Merged(heard)
+    }
+}
+
+/// Waits for the turn of a merge, proposes it, and answers its proposers.
+async fn run(group: Arc<Inner>, mut closed: oneshot::Receiver<Merge>) {
+    let merger = &group.merger;
+    let (merge, under_way) = tokio::select! {
+        biased;
+        full = &mut closed => (full, None),
+        turn = timeout(WAIT_MAX, merger.under_way.acquire()) => {
+            // If this merge became full just now, the next one is closed early.
+            if let Some(open) = merger.state().open.take() {
+                open.close();
+            }
+            (closed.await, turn.ok())
+        }
+    };
+    let Merge { records, waiters, progress } = merge.expect("an open merge ends by being closed");
+    let deadlines = || waiters.iter().map(|waiter| waiter.deadline);
+    let deadlines = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
+    let (batch, began) = (records.finish(Compression::None), Instant::now());
+    let outcome = propose_once(&group, batch, deadlines, &progress).await;
+    // Before the answers: the first caller may be back before the last has one.
+    let linger = under_way.as_ref().and_then(|_| merger.linger(waiters.len(), began.elapsed()));
+    for waiter in waiters {
+        waiter.answer(&outcome);
+    }
+    if let Some(linger) = linger {
+        linger.await;
+    }
+}
