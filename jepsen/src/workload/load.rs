@@ -20,6 +20,14 @@ use crate::recorder::Recorder;
 /// One of so many clients changes topics and settings, where any does.
 const CLIENTS_PER_ADMIN_WORKER: u32 = 4;
 
+/// What a client does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Job {
+    Write,
+    Consume,
+    Administer,
+}
+
 /// The clients of a run.
 #[derive(Debug)]
 pub struct Load {
@@ -42,7 +50,8 @@ impl Load {
         let values = Arc::new(AtomicU64::new(1));
         let mut tasks = JoinSet::new();
         let gap = Duration::from_secs(1) * rules.clients / rules.rate.max(1);
-        let mut homes = keys.iter().copied();
+        let writers =
+            |places| (0..places).filter(|at| job_of(rules.workload, *at) == Job::Write).count();
         for place in 0..rules.clients {
             let client = if speaks_kafka(rules.workload, place) { kafka } else { http };
             let actor = Actor::new(&rules, place, client, source, recorder)?;
@@ -50,25 +59,15 @@ impl Load {
             let share = f64::from(place) / f64::from(rules.clients);
             let next = Instant::now() + gap.mul_f64(share);
             let pace = Pace { gap, next, stop: stop.subscribe() };
-            match rules.workload {
-                Workload::Group if place % 2 == 1 => {
-                    tasks.spawn(Consumer::new(actor, keys).work(pace));
-                }
-                Workload::Topics if place % CLIENTS_PER_ADMIN_WORKER == 1 => {
-                    tasks.spawn(AdminWorker::new(actor, keys).work(pace));
-                }
-                Workload::Log
-                | Workload::Idempotent
-                | Workload::Group
-                | Workload::Compacted
-                | Workload::Topics => {
+            match job_of(rules.workload, place) {
+                Job::Consume => tasks.spawn(Consumer::new(actor, keys).work(pace)),
+                Job::Administer => tasks.spawn(AdminWorker::new(actor, keys).work(pace)),
+                Job::Write => {
                     let idempotent = rules.workload == Workload::Idempotent;
-                    let home = homes.next().map(|home| vec![home]);
-                    let keys = home.unwrap_or_else(|| keys.to_vec());
-                    let writer = Writer::new(actor, keys, idempotent, &values);
-                    tasks.spawn(writer.work(pace));
+                    let keys = written_by(writers(place), writers(rules.clients), keys);
+                    tasks.spawn(Writer::new(actor, keys, idempotent, &values).work(pace))
                 }
-            }
+            };
         }
         Ok(Self { stop, tasks, values })
     }
@@ -81,7 +80,43 @@ impl Load {
     }
 }
 
+fn job_of(workload: Workload, place: u32) -> Job {
+    match workload {
+        Workload::Group if place % 2 == 1 => Job::Consume,
+        Workload::Topics if place % CLIENTS_PER_ADMIN_WORKER == 1 => Job::Administer,
+        Workload::Log
+        | Workload::Idempotent
+        | Workload::Group
+        | Workload::Compacted
+        | Workload::Topics => Job::Write,
+    }
+}
+
+/// The partitions of one of so many writers. The first ones have a partition each, and further ones have all. Where there are
+/// fewer writers than partitions, the last has those that are left.
+fn written_by(writer: usize, writers: usize, keys: &[Key]) -> Vec<Key> {
+    let own = if writer + 1 == writers { keys.get(writer..) } else { keys.get(writer..=writer) };
+    own.filter(|own| !own.is_empty()).unwrap_or(keys).to_vec()
+}
+
 /// Whether the client of a place speaks Kafka's protocol: every other pair does, where records need no keys.
 fn speaks_kafka(workload: Workload, place: u32) -> bool {
     workload != Workload::Compacted && (place / 2) % 2 == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_partition_has_a_writer() {
+        let keys = [0, 1, 2].map(Key);
+        let counts = |writers: usize| -> Vec<usize> {
+            (0..writers).map(|writer| written_by(writer, writers, &keys).len()).collect()
+        };
+        assert_eq!(counts(1), [3]);
+        assert_eq!(counts(3), [1, 1, 1]);
+        assert_eq!(counts(4), [1, 1, 1, 3]);
+        assert_eq!([written_by(0, 2, &keys), written_by(1, 2, &keys)].concat(), keys);
+    }
 }
