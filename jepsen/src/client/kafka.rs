@@ -6,7 +6,7 @@ mod connection;
 mod group;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use protocol::kafka::{ErrorCode, fetch, init_producer_id, list_offsets, produce}
 
 use super::{Appended, Failure, Page, Told, Wanted};
 use crate::history::{Key, ProducerStamp};
-use connection::{Connections, Place};
+pub(super) use connection::Connections;
 
 /// The last versions that know topics by name.
 const PRODUCE: i16 = 12;
@@ -57,14 +57,9 @@ enum Tried {
 }
 
 impl KafkaClient {
-    pub(super) fn new(
-        addresses: Vec<(u8, SocketAddr)>,
-        topic: &str,
-        from: Place,
-        patience: Duration,
-    ) -> Self {
+    pub(super) fn new(connections: Connections, topic: &str) -> Self {
         Self {
-            connections: Connections::new(addresses, from, patience),
+            connections,
             topic: topic.to_owned(),
             producers: Producers::default(),
             coordinator: parking_lot::Mutex::default(),

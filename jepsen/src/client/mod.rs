@@ -13,6 +13,7 @@ mod group;
 mod http;
 mod kafka;
 pub mod payload;
+pub(crate) mod tls;
 mod topic;
 
 use std::io;
@@ -33,7 +34,7 @@ use crate::patience::stretched;
 use ::client::Security;
 pub use group::Share;
 use http::{Asking, Http, Unanswered};
-use kafka::KafkaClient;
+use kafka::{Connections, KafkaClient};
 pub use topic::Done;
 
 /// How much longer than the broker's deadline an answer is waited for.
@@ -229,7 +230,9 @@ impl Client {
     /// The same; it appends, reads and is a member of groups by Kafka's protocol, at these addresses.
     pub fn with_kafka(self, addresses: Vec<(u8, SocketAddr)>) -> Self {
         let network = self.http.network();
-        let kafka = KafkaClient::new(addresses, &self.topic, (None, network), self.deadline);
+        let connections =
+            Connections::new(addresses, (None, network), self.security.clone(), self.deadline);
+        let kafka = KafkaClient::new(connections, &self.topic);
         Self { kafka: Some(Arc::new(kafka)), ..self }
     }
 

@@ -12,14 +12,14 @@ use raft::transport::{Lane, PeerTls};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::stranger::hello_to;
 use super::{Attacked, Broke, Effect, Strike, Trouble};
+use crate::client::tls::trusting;
 use crate::cluster::name_of;
 use crate::history::Promise;
 use crate::patience::stretched;
@@ -214,25 +214,11 @@ impl Forged {
         let folder = cluster.certificates_of(of);
         let read = |name: &str| fs::read(folder.join(name));
         let (authority, certificate, key) = (read("ca.crt")?, read("node.crt")?, read("node.key")?);
-        let mut roots = RootCertStore::empty();
-        let pem = |pem: &[u8]| CertificateDer::from_pem_slice(pem).map_err(io::Error::other);
-        roots.add(pem(&authority)?).map_err(io::Error::other)?;
+        let certificate = CertificateDer::from_pem_slice(&certificate).map_err(io::Error::other)?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(io::Error::other)?;
-        let config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![pem(&certificate)?], key);
+        let config = trusting(&authority)?.with_client_auth_cert(vec![certificate], key);
         Ok(Self { config: Arc::new(config.map_err(io::Error::other)?), to })
     }
-}
-
-#[expect(
-    deprecated,
-    reason = "the other one takes twice as long to build; see docs/architecture.md"
-)]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }
 
 impl PeerTls for Forged {

@@ -162,8 +162,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
         rate: settings.rate,
         seed: settings.seed,
     };
-    // Those by Kafka's protocol know no TLS.
-    let kafka = if settings.is_closed { client.clone() } else { client.clone().with_kafka(kafka) };
+    let kafka = client.clone().with_kafka(kafka);
     let load = Load::start(rules, (&client, &kafka), source, &keys, &recorder)?;
     let mut watching = JoinSet::new();
     watching.spawn(observer::observe(Arc::clone(&cluster), Arc::clone(&recorder)));

@@ -1,4 +1,4 @@
-//! Connections to the nodes that stay open, one a node.
+//! Connections to the nodes that stay open, one a node. In a closed cluster they have TLS, and a login by SASL `PLAIN`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,42 +6,62 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::client::Security;
 use bytes::{Buf, Bytes};
 use futures::FutureExt;
-use protocol::kafka::{Request, RequestHeader, encode, find_api};
-use raft::transport::{Network, Socket};
+use protocol::kafka::{
+    Request, RequestHeader, encode, find_api, sasl_authenticate, sasl_handshake,
+};
+use raft::transport::{Network, Secured, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use super::super::tls::trusting;
 use super::super::{CONNECT_PATIENCE, Failure};
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// The versions of the two requests of a login.
+const SASL_HANDSHAKE: i16 = 1;
+const SASL_AUTHENTICATE: i16 = 2;
 
 /// Where a client connects from: an address of this machine, or a place in a simulated network.
-pub(super) type Place = (Option<IpAddr>, Option<Arc<dyn Network>>);
+type Place = (Option<IpAddr>, Option<Arc<dyn Network>>);
+
+type Stream = Secured<Socket>;
 
 /// One identity's connections.
 #[derive(Debug)]
-pub(super) struct Connections {
+pub(in crate::client) struct Connections {
     addresses: Vec<(u8, SocketAddr)>,
     from: Place,
+    security: Security,
     /// How long an answer may take.
     pub(super) patience: Duration,
     /// One a node, with the number of its last request.
-    open: Mutex<BTreeMap<u8, (Socket, i32)>>,
+    open: Mutex<BTreeMap<u8, (Stream, i32)>>,
 }
 
 impl Connections {
-    pub(super) fn new(addresses: Vec<(u8, SocketAddr)>, from: Place, patience: Duration) -> Self {
-        Self { addresses, from, patience, open: Mutex::default() }
+    pub(in crate::client) fn new(
+        addresses: Vec<(u8, SocketAddr)>,
+        from: Place,
+        security: Security,
+        patience: Duration,
+    ) -> Self {
+        Self { addresses, from, security, patience, open: Mutex::default() }
     }
 
     /// The same nodes, with connections of its own.
     pub(super) fn fresh(&self, source: Option<IpAddr>, patience: Duration) -> Self {
-        Self::new(self.addresses.clone(), (source, self.from.1.clone()), patience)
+        Self::new(
+            self.addresses.clone(),
+            (source, self.from.1.clone()),
+            self.security.clone(),
+            patience,
+        )
     }
 
     /// All nodes, this one first.
@@ -91,9 +111,14 @@ impl Connections {
         }
     }
 
-    async fn connect(&self, node: u8) -> io::Result<Socket> {
+    async fn connect(&self, node: u8) -> io::Result<Stream> {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let (_, address) = address.ok_or_else(|| io::Error::other(format!("no node {node}")))?;
+        let socket = self.dial(*address).await?;
+        timeout(self.patience, Box::pin(log_in(socket, address.ip(), &self.security))).await?
+    }
+
+    async fn dial(&self, address: SocketAddr) -> io::Result<Socket> {
         if let (_, Some(network)) = &self.from {
             let address = address.to_string();
             let stream = timeout(CONNECT_PATIENCE, network.dial(&address)).await??;
@@ -103,21 +128,41 @@ impl Connections {
         if let (Some(source), _) = self.from {
             socket.bind((source, 0).into())?;
         }
-        let stream = timeout(CONNECT_PATIENCE, socket.connect(*address)).await??;
+        let stream = timeout(CONNECT_PATIENCE, socket.connect(address)).await??;
         stream.set_nodelay(true)?;
         Ok(Socket::Tcp(stream))
     }
 }
 
+/// Makes the handshake and logs in, as far as the cluster asks for that.
+async fn log_in(socket: Socket, host: IpAddr, security: &Security) -> io::Result<Stream> {
+    let mut stream = match &security.authority {
+        Some(authority) => {
+            let config = Arc::new(trusting(authority)?.with_no_client_auth());
+            Secured::connect(config.into(), host.into(), socket).await?
+        }
+        None => Secured::Plain(socket),
+    };
+    let Some((name, password)) = &security.user else { return Ok(stream) };
+    let handshake = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
+    exchange(&mut stream, 0, SASL_HANDSHAKE, &[handshake]).await?;
+    let login = sasl_authenticate::Request { auth_bytes: format!("\0{name}\0{password}").into() };
+    let (answers, _) = exchange(&mut stream, 0, SASL_AUTHENTICATE, &[login]).await?;
+    match answers.into_iter().find_map(|answer| answer.error_message) {
+        Some(why) => Err(io::Error::new(io::ErrorKind::PermissionDenied, why)),
+        None => Ok(stream),
+    }
+}
+
 /// Whether the other side has neither closed a connection that rests nor said anything.
-fn is_open(stream: &mut Socket) -> bool {
+fn is_open(stream: &mut Stream) -> bool {
     stream.read(&mut [0]).now_or_never().is_none()
 }
 
 /// Sends all requests, numbered from the one after `last` on, and reads the answers; gives the last number too. The first
 /// answer is taken for that of the first request and so on, as clients do that count on the protocol's order.
 async fn exchange<R: Request>(
-    stream: &mut Socket,
+    stream: &mut Stream,
     last: i32,
     version: i16,
     requests: &[R],
@@ -135,6 +180,8 @@ async fn exchange<R: Request>(
         frames.extend(header.encode(api, encode(request, version, is_flexible)).concat());
     }
     stream.write_all(&frames).await?;
+    // TLS may have kept the end of it.
+    stream.flush().await?;
     let mut answers = Vec::with_capacity(requests.len());
     for _ in requests {
         let length = usize::try_from(stream.read_i32().await?).unwrap_or(usize::MAX);

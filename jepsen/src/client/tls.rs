@@ -1,0 +1,30 @@
+//! TLS for the connections that the harness makes by itself.
+
+use std::io;
+use std::sync::Arc;
+
+use tokio_rustls::rustls::client::WantsClientCert;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+/// The settings of a client that trusts one authority, which is given in PEM.
+pub(crate) fn trusting(
+    authority: &[u8],
+) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let mut roots = RootCertStore::empty();
+    let authority = CertificateDer::from_pem_slice(authority).map_err(io::Error::other)?;
+    roots.add(authority).map_err(io::Error::other)?;
+    let builder = ClientConfig::builder_with_provider(provider());
+    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    Ok(builder.with_root_certificates(roots))
+}
+
+#[expect(
+    deprecated,
+    reason = "the other one takes twice as long to build; see docs/architecture.md"
+)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
