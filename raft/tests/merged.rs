@@ -51,16 +51,22 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     batches.iter().map(|batch| batch.bytes().len()).collect()
 }
 
+/// The sizes in a log where some batches were merged. None are if the leader's lease is stale at that moment.
+async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
+    let look =
+        async || Some(stored_sizes(merged_bytes_max).await).filter(|it| it.len() < PROPOSERS);
+    until("batches share an entry", look).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_share_entries_and_each_is_told_its_own_offset() {
-    let sizes = stored_sizes(ANY_SIZE).await;
-    assert!(sizes.len() < PROPOSERS, "{sizes:?}");
+    merged_sizes(ANY_SIZE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_merged_batch_is_larger_than_its_proposers_allow() {
-    let sizes = stored_sizes(250).await;
-    assert!(sizes.len() < PROPOSERS && sizes.iter().all(|bytes| *bytes <= 250), "{sizes:?}");
+    let sizes = merged_sizes(250).await;
+    assert!(sizes.iter().all(|bytes| *bytes <= 250), "{sizes:?}");
     assert_eq!(stored_sizes(0).await.len(), PROPOSERS);
 }
 
