@@ -77,6 +77,9 @@ fn hunt(arguments: &Arguments) -> io::Result<Table> {
         Some(binary) => binary.clone(),
         None => build()?,
     };
+    if !binary.is_file() {
+        return Err(io::Error::other(format!("--binary: there is no file {}", binary.display())));
+    }
     let ground = Ground {
         environment,
         possible,
