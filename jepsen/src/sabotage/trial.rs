@@ -207,11 +207,15 @@ pub const TRIALS: &[Trial] = &[
         &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
     ),
     Trial {
-        // Many requests are under way for the same partition.
+        // Requests for one partition come while an earlier one is under way.
         partitions: 1,
         ..log(
             "merged-offsets",
-            &[],
+            &[
+                (1_000, Kind::KillLeader, 300),
+                (1_500, Kind::SlowLink, 2_000),
+                (2_000, Kind::SlowLink, 2_000),
+            ],
             &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
         )
     },
