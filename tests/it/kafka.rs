@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 /// The version of each API that knows topics by name and tells leaders.
 pub const PRODUCE: i16 = 10;
-const FETCH: i16 = 12;
+pub const FETCH: i16 = 12;
 
 /// A connection of a client.
 pub struct Connection {
@@ -42,7 +42,7 @@ impl Connection {
         timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
     }
 
-    async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
+    pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.sent += 1;
         let client_id = Some("test".to_owned());
         let header = RequestHeader { key: R::KEY, version, correlation_id: self.sent, client_id };
@@ -53,7 +53,7 @@ impl Connection {
     }
 
     /// The next response, and the number of its request.
-    async fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
+    pub async fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
         let length = timeout(DEADLINE, self.stream.read_i32()).await.unwrap().unwrap();
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         self.stream.read_exact(&mut frame).await.unwrap();

@@ -18,6 +18,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod access_control;
 mod authorization;
 mod backup;
 mod broker_cluster;
@@ -36,6 +37,7 @@ mod client_faults;
 mod client_groups;
 mod client_producer;
 mod compaction;
+mod compatibility;
 mod consumers;
 mod counted_work;
 mod disk_damage;
@@ -44,6 +46,7 @@ mod docs;
 mod examples;
 mod faults;
 mod five_nodes;
+mod group_semantics;
 mod groups;
 mod groups_delivery;
 mod groups_faults;
@@ -63,14 +66,17 @@ mod http_streams;
 mod idempotence;
 mod kafka;
 mod kafka_quotas;
+mod kafka_semantics;
 mod memory;
 mod monitoring;
 mod moves;
+mod operations;
 mod quorum;
 mod retention;
 mod sabotage;
 mod secured;
 mod slow_requests;
+mod stalls;
 mod start_stop;
 mod strangers;
 mod tidy;

@@ -1,0 +1,1 @@
+//! Authentication and authorization have no gaps: caches, revocation, tokens and terminal output.

@@ -1,0 +1,1 @@
+//! Programs and data of earlier releases keep working.

@@ -1,0 +1,1 @@
+//! Topics, records and administration behave as those of Kafka do.

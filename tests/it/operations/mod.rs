@@ -1,0 +1,1 @@
+//! Recovery, health and `safe-to-stop` report the true state of the cluster.

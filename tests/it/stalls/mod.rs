@@ -1,0 +1,1 @@
+//! A stalled cluster never returns an error that is fatal to a Kafka client.
