@@ -326,9 +326,9 @@ fn milliseconds(text: &str) -> Result<Duration, std::num::ParseIntError> {
     text.parse().map(Duration::from_millis)
 }
 
-/// The feature level of this build: what it understands of the metadata of a cluster. It grows with the first command, or
-/// form of the metadata, that the version before does not understand.
-pub const FEATURE_LEVEL: u32 = 1;
+/// The highest feature level that this build supports. It is raised with the first replicated command, format or value
+/// that the previous release cannot read.
+pub const FEATURE_LEVEL: u32 = 2;
 /// The most bytes that a batch of our own log inflates to when its records are looked at.
 pub const INFLATED_BATCH_BYTES_MAX: usize = 128 << 20;
 

@@ -5,8 +5,8 @@ use crate::harness::{Cluster, eventually};
 use crate::moves::{done, nodes};
 use serde_json::{Value, json};
 
-const EARLIER: &str = "1";
-const LATER: &str = "2";
+const EARLIER: &str = "2";
+const LATER: &str = "3";
 
 /// Restarts a node with another version, as `docs/moves.md` has it: drained, and once the others are enough.
 async fn restart(cluster: &mut Cluster, at: usize, version: &str) {
@@ -44,7 +44,7 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
 
     restart(&mut cluster, 2, LATER).await;
     let (status, view) = finalize(&cluster).await;
-    assert_eq!((status, &view["feature_level"]), (200, &json!(2)), "{view}");
+    assert_eq!((status, &view["feature_level"]), (200, &json!(3)), "{view}");
     let ledger = load.stop().await;
     assert_eq!(ledger.unknown(), 0, "each write has a definite answer");
     for partition in 0..2 {
@@ -56,6 +56,6 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
     let status = cluster.until_ended(2).await;
     assert!(!status.success(), "{status}");
     let log = cluster.log_text(2);
-    assert!(log.contains("feature level 2") && log.contains("install version"), "{log}");
+    assert!(log.contains("feature level 3") && log.contains("install version"), "{log}");
     eventually("the others go on", async || cluster.get(0, "/v1/topics/t").await).await;
 }

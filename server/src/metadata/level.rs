@@ -1,10 +1,12 @@
 //! The feature level of the cluster: the metadata commands and forms that all its nodes understand.
 //!
-//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A cluster begins at level 1 and is raised by
-//! `ottla cluster finalize`, once all brokers support a higher one. Nothing of a level is written before that, so a
+//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new cluster starts at the level of
+//! the node that bootstraps it. `ottla cluster finalize` raises the level once all brokers support a higher one.
+//! Nothing of a level is written before that, so a
 //! rolling upgrade can be undone until then. A build that does not support the cluster's level refuses to follow its
 //! metadata, and names the version that does.
 
+use super::Image;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -37,6 +39,29 @@ impl Software {
                 cluster.level, cluster.version, cluster.version
             )
         })
+    }
+}
+
+impl Image {
+    /// Returns whether the cluster has finalized feature level `level` or a later one.
+    pub fn has_level(&self, level: u32) -> bool {
+        self.software().level >= level
+    }
+
+    /// Checks that the cluster has finalized feature level `level`, which `feature` needs.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message for the user that names the feature and explains how to finish the upgrade.
+    pub fn require_level(&self, level: u32, feature: &str) -> Result<(), String> {
+        if self.has_level(level) {
+            return Ok(());
+        }
+        Err(format!(
+            "{feature} requires feature level {level}, but the cluster is at level {}; upgrade all \
+             brokers, then run `ottla cluster finalize`",
+            self.software().level
+        ))
     }
 }
 

@@ -163,6 +163,15 @@ impl Cluster {
     async fn tend(&self, image: &Image) {
         let deadline = Instant::now() + CATCH_UP_PATIENCE;
         if image.cluster().is_nil() {
+            // A new cluster has no earlier release to roll back to. The level comes before the cluster id, so that a
+            // leader change between the two commands cannot leave a bootstrapped cluster at level 1.
+            if !image.has_level(self.origin.software.level) {
+                let command = Command::Finalize { software: self.origin.software.clone() };
+                if let Err(why) = self.propose(&command, deadline).await {
+                    tracing::debug!(?why, "the feature level of the new cluster is not set yet");
+                    return;
+                }
+            }
             let cluster = self.origin.founding.cluster.unwrap_or_else(Uuid::new_v4);
             let command = Command::Found { cluster };
             match self.propose(&command, deadline).await {
