@@ -244,6 +244,10 @@ pub struct Config {
     #[arg(long = "rebalance-delay-ms", env = "OTTLA_REBALANCE_DELAY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "50", hide_short_help = true)]
     pub rebalance_delay: Duration,
+    /// Milliseconds that a consumer group keeps the committed offsets of topics it no longer reads
+    #[arg(long = "offset-retention-ms", env = "OTTLA_OFFSET_RETENTION_MS", value_name = "MS")]
+    #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
+    pub offset_retention: Duration,
     /// The highest feature level to support: that of this version, but for tests of upgrades
     #[arg(long, env = "OTTLA_FEATURE_LEVEL", value_name = "LEVEL", hide = true)]
     #[arg(default_value_t = FEATURE_LEVEL)]
@@ -343,6 +347,8 @@ const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(1);
 const DRAIN_MAX: Duration = Duration::from_mins(10);
 /// The least time between two looks at retention: each looks at every segment of the node.
 const RETENTION_CHECK_MIN: Duration = Duration::from_millis(10);
+/// The shortest offset retention. Zero is refused because other settings use it for "never".
+const OFFSET_RETENTION_MIN: Duration = Duration::from_secs(1);
 
 /// Why a node does not start. Names the fields.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -395,6 +401,11 @@ impl Config {
                 self.retention_check.as_millis(),
                 RETENTION_CHECK_MIN.as_millis()
             ));
+        }
+        if self.offset_retention < OFFSET_RETENTION_MIN {
+            let (set, least) =
+                (self.offset_retention.as_millis(), OFFSET_RETENTION_MIN.as_millis());
+            return refuse(format!("offset-retention-ms {set} is below {least}"));
         }
         if self.drain > DRAIN_MAX {
             let (drain, most) = (self.drain.as_millis(), DRAIN_MAX.as_millis());

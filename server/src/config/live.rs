@@ -42,6 +42,7 @@ live! {
     "move-bytes-per-second" move_bytes_per_second ToString::to_string;
     "new-topic-partitions" new_topic_partitions ToString::to_string;
     "new-topic-settings" new_topic_settings ToString::to_string;
+    "offset-retention-ms" offset_retention milliseconds;
     "repair-after-ms" repair_after milliseconds;
     "retention-check-ms" retention_check milliseconds;
     "scrub-every-ms" scrub_every milliseconds;
