@@ -93,6 +93,14 @@ impl Database {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let named = |error: io::Error| fault::named(&error, format!("{}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(named)?;
+        // Opened before sled writes anything: a descriptor may miss a writeback error from before it was opened.
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(dir.join(DATA_FILE))
+            .map_err(named)?;
         let config = sled::Config::new()
             .path(dir)
             .cache_capacity(CACHE_BYTES)
@@ -101,8 +109,6 @@ impl Database {
         let sled = catch_unwind(AssertUnwindSafe(|| config.open()))
             .map_err(|panic| named(damaged(panic.as_ref())))?
             .map_err(|error| named(from_sled(error)))?;
-        let file =
-            File::options().read(true).write(true).open(dir.join(DATA_FILE)).map_err(named)?;
         sync_tree(dir).map_err(named)?;
         let file = DataFile { file, is_kept: false };
         let database = Self {

@@ -295,7 +295,7 @@ fn a_short_write_leaves_nothing_of_its_entry() {
 
 #[test]
 fn a_barrier_syncs_as_often_as_its_plan_says() {
-    for (mount, dirty, data, filesystem) in [(false, 4, 4, 0), (false, 5, 5, 0), (true, 9, 0, 1)] {
+    for (mount, dirty, data, filesystem) in [(false, 4, 4, 0), (false, 5, 5, 0), (true, 9, 9, 0)] {
         let disk = FaultyDisk::new(1);
         disk.set_mount(mount);
         let engine = open_on(&disk);
@@ -364,7 +364,7 @@ fn what_was_written_before_a_segment_was_sealed_and_closed_is_made_durable_too()
 }
 
 #[test]
-fn a_failed_syncfs_poisons_every_segment_it_was_for() {
+fn a_failed_journal_sync_poisons_every_segment_it_was_for() {
     let disk = FaultyDisk::new(1);
     disk.set_mount(true);
     let engine = open_on(&disk);
@@ -378,6 +378,77 @@ fn a_failed_syncfs_poisons_every_segment_it_was_for() {
     for segment in segments {
         engine.write(segment, &frames(1..2)).unwrap_err();
         engine.barrier(&[segment]).unwrap_err();
+    }
+}
+
+/// Creates the first segment of `groups` logs, and writes `count` frames to each without a barrier.
+fn written(engine: &SegmentEngine, groups: u64, count: u64) -> Vec<SegmentId> {
+    let segments: Vec<SegmentId> = (0..groups).map(|group| id(group, 0)).collect();
+    for segment in &segments {
+        engine.create(*segment, Offset::ZERO).unwrap();
+        engine.write(*segment, &frames(0..count)).unwrap();
+    }
+    segments
+}
+
+#[test]
+fn a_barrier_reports_a_failed_writeback_for_any_number_of_files() {
+    for (mount, groups) in [(false, 2), (true, 2), (false, 9), (true, 5), (true, 20)] {
+        let disk = FaultyDisk::new(1);
+        disk.set_mount(mount);
+        let engine = open_on(&disk);
+        // Too much for the journal.
+        let segments = written(&engine, groups, 55);
+        disk.fail_writeback();
+        assert!(engine.barrier(&segments).is_err(), "{groups} files, mount: {mount}");
+        assert!(engine.barrier(&segments).is_err(), "a second barrier must not succeed either");
+    }
+}
+
+#[test]
+fn a_sealed_segment_stays_open_until_its_writeback_error_is_reported() {
+    let disk = FaultyDisk::new(1);
+    let engine = open_on(&disk);
+    let segments = written(&engine, 1, 55);
+    engine.create(id(0, 55), Offset::ZERO).unwrap();
+    disk.fail_writeback();
+    // Running out of descriptors closes every file that can be closed.
+    disk.limit_open_files(Some(0));
+    engine.create(id(1, 0), Offset::ZERO).unwrap_err();
+    disk.limit_open_files(None);
+    engine.barrier(&segments).unwrap_err();
+}
+
+#[test]
+fn the_journal_does_not_copy_pages_that_a_failed_writeback_dropped() {
+    let disk = FaultyDisk::new(1);
+    let engine = open_on(&disk);
+    let segments = written(&engine, 3, 2);
+    disk.fail_writeback();
+    disk.evict_clean_pages();
+    let error = engine.barrier(&segments).unwrap_err();
+    assert!(error.to_string().contains("lost before it was synced"), "{error}");
+    engine.write(segments[0], &frames(2..3)).unwrap_err();
+}
+
+#[test]
+fn the_journal_keeps_writes_whose_writeback_failed_after_the_barrier() {
+    let disk = FaultyDisk::new(1);
+    disk.set_mount(true);
+    let engine = open_on(&disk);
+    let segments = written(&engine, 6, 1);
+    engine.barrier(&segments).unwrap();
+    disk.fail_writeback();
+    // These barriers fill the journal, which is reused only after its segments were synced.
+    let other = id(9, 0);
+    engine.create(other, Offset::ZERO).unwrap();
+    for index in 0..30 {
+        engine.write(other, &[frame(index, 1, 50)]).unwrap();
+        engine.barrier(&[other]).unwrap();
+    }
+    let after_cut = open_on(&disk.power_cut());
+    for segment in segments {
+        assert_eq!(after_cut.recover(segment, known(0)).unwrap().len(), 1);
     }
 }
 

@@ -27,9 +27,11 @@ use file_state::{FileState, SECTOR_BYTES};
 use machine::{Machine, Power, Syncs};
 use names::{FileId, NameChange, Node};
 use parking_lot::{Mutex, MutexGuard};
+use rustix::io::Errno;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// How often the disk was told to make something durable.
@@ -97,6 +99,19 @@ impl FaultyDisk {
     /// The next `count` syncs of any sort fail with `EIO`.
     pub fn fail_syncs(&self, count: u32) {
         self.lock().failing_syncs = count;
+    }
+
+    /// Fails the background writeback of every unsynced write: the pages become clean without reaching the medium.
+    ///
+    /// Each handle that is open on an affected file reports `EIO` at its next sync. Handles that are opened later and
+    /// [`Disk::sync_filesystem`] report nothing, as on Linux once another process has collected the error.
+    pub fn fail_writeback(&self) {
+        self.lock().files.values_mut().for_each(FileState::fail_writeback);
+    }
+
+    /// Evicts the clean pages from the page cache, so that reads return what the medium has.
+    pub fn evict_clean_pages(&self) {
+        self.lock().files.values_mut().for_each(FileState::evict_clean_pages);
     }
 
     /// Until the next process begins, syncs succeed and do nothing, as on a disk that lies about its write cache.
@@ -169,8 +184,8 @@ impl FaultyDisk {
         Ok(machine)
     }
 
-    fn handle(&self, id: FileId) -> Arc<dyn DiskFile> {
-        Arc::new(FaultyFile { disk: self.clone(), id })
+    fn handle(&self, id: FileId, errors_seen: u64) -> Arc<dyn DiskFile> {
+        Arc::new(FaultyFile { disk: self.clone(), id, errors_seen: AtomicU64::new(errors_seen) })
     }
 }
 
@@ -186,15 +201,16 @@ impl Disk for FaultyDisk {
         machine.next_id += 1;
         machine.files.insert(id, FileState::default());
         machine.change(NameChange::Add(path.to_owned(), Node::File(id)));
-        Ok(self.handle(id))
+        Ok(self.handle(id, 0))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut machine = self.on()?;
         let id = machine.file_at(path)?;
         machine.open_one()?;
+        let errors = machine.files.get(&id).map_or(0, |file| file.writeback_errors);
         drop(machine);
-        Ok(self.handle(id))
+        Ok(self.handle(id, errors))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -285,6 +301,8 @@ impl Disk for FaultyDisk {
 struct FaultyFile {
     disk: FaultyDisk,
     id: FileId,
+    /// The file's count of writeback errors when this handle was opened or last synced.
+    errors_seen: AtomicU64,
 }
 
 impl Drop for FaultyFile {
@@ -335,7 +353,12 @@ impl DiskFile for FaultyFile {
             }
             machine.fail_this_sync()
         };
-        self.with(|file| file.sync(failed.is_ok()))?;
+        let errors = self.with(|file| {
+            file.sync(failed.is_ok());
+            file.writeback_errors
+        })?;
+        let has_new_error = self.errors_seen.swap(errors, Ordering::Relaxed) != errors;
+        let failed = if has_new_error { Err(Errno::IO.into()) } else { failed };
         if planted!(IgnoreSyncError) { Ok(()) } else { failed }
     }
 

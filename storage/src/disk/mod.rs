@@ -8,7 +8,8 @@
 //! ```
 //!
 //! What holds of both: bytes are durable after [`DiskFile::sync_data`], names after
-//! [`Disk::sync_dir`], both after [`Disk::sync_filesystem`]; nothing is durable before.
+//! [`Disk::sync_dir`]; nothing is durable before. Only a handle that was open during a write is sure to
+//! report that the write failed.
 
 mod faulty;
 mod real;
@@ -47,7 +48,10 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Makes everything on the directory's file system durable in one go (`syncfs`).
+    /// Writes back everything on the directory's file system (`syncfs`).
+    ///
+    /// Success does not prove that earlier writes are durable, because the call can miss their errors. Use
+    /// [`DiskFile::sync_data`] before acknowledging a write.
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()>;
     /// Whether the directory is a file system of its own (a mount point).
     fn is_mount(&self, dir: &Path) -> io::Result<bool>;

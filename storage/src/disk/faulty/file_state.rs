@@ -33,6 +33,8 @@ pub(super) struct FileState {
     pending: Vec<FileChange>,
     /// Bytes that it takes without any content.
     pub(super) reserved: u64,
+    /// How many background writebacks of the file have failed.
+    pub(super) writeback_errors: u64,
 }
 
 impl FileState {
@@ -71,6 +73,19 @@ impl FileState {
             }
         } else {
             self.pending.retain(|change| matches!(change, FileChange::SetLen(_)));
+        }
+    }
+
+    pub(super) fn fail_writeback(&mut self) {
+        let before = self.pending.len();
+        self.sync(false);
+        self.writeback_errors += u64::from(self.pending.len() < before);
+    }
+
+    pub(super) fn evict_clean_pages(&mut self) {
+        self.volatile.clone_from(&self.durable);
+        for change in &self.pending {
+            change.apply(&mut self.volatile);
         }
     }
 

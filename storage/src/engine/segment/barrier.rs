@@ -1,11 +1,14 @@
-//! How written files become durable: as few device flushes as the number of files allows.
+//! How written files become durable: each by `fdatasync` on the descriptor that wrote it.
 //!
-//! | dirty files | own file system | barrier |
-//! |---|---|---|
-//! | 0 | | nothing |
-//! | 1–4 | | `fdatasync` one after the other |
-//! | more | yes | one `syncfs` |
-//! | more | no | `fdatasync`, eight at a time |
+//! | dirty files | barrier |
+//! |---|---|
+//! | 0 | nothing |
+//! | 1–4 | `fdatasync` one after the other |
+//! | more | `fdatasync`, eight at a time |
+//!
+//! Linux guarantees to report a failed writeback only to the descriptors that were open on the file when it failed. `syncfs`
+//! is not a substitute: it reports no such error before Linux 5.8, drops the errors of the file system's own sync before 5.17,
+//! and does not reach the server of most FUSE file systems.
 
 use super::file::SegmentFile;
 use std::io;
@@ -25,18 +28,17 @@ pub enum Barrier {
     Nothing,
     /// `fdatasync` of each.
     OneByOne,
-    /// One `syncfs` for all files.
+    /// One `syncfs` for all files. [`plan_barrier`] never returns it, because `syncfs` can miss a write error.
     Filesystem,
     /// `fdatasync` of each, several at a time.
     Parallel,
 }
 
-/// Which barrier suits so many dirty files, on a file system of our own or a shared one.
-pub fn plan_barrier(dirty: usize, is_mount: bool) -> Barrier {
+/// Returns the barrier for `dirty` files. The result is the same on a dedicated file system and on a shared one.
+pub fn plan_barrier(dirty: usize, _is_mount: bool) -> Barrier {
     match dirty {
         0 => Barrier::Nothing,
         1..=ONE_BY_ONE_MAX => Barrier::OneByOne,
-        _ if is_mount => Barrier::Filesystem,
         _ => Barrier::Parallel,
     }
 }
@@ -136,12 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn many_files_on_our_own_file_system_take_one_sync() {
-        assert_eq!([plan_barrier(5, true), plan_barrier(128, true)], [Barrier::Filesystem; 2]);
-    }
-
-    #[test]
-    fn many_files_on_a_shared_file_system_are_synced_in_parallel() {
-        assert_eq!([plan_barrier(5, false), plan_barrier(128, false)], [Barrier::Parallel; 2]);
+    fn many_files_are_synced_in_parallel_on_any_file_system() {
+        for dirty in [5, 128] {
+            assert_eq!(plan_barrier(dirty, false), Barrier::Parallel);
+            assert_eq!(plan_barrier(dirty, true), Barrier::Parallel);
+        }
     }
 }

@@ -105,6 +105,31 @@ impl SegmentFile {
         self.synced.load(Ordering::Acquire).min(end)..end
     }
 
+    /// Reads the unsynced frames that start at byte `at` into `buffer`, and returns the number of bytes read.
+    ///
+    /// After a failed writeback the kernel may drop the written pages, and a read then returns the old content of the disk
+    /// without an error. The checksums detect that.
+    pub(super) fn read_back(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(at, buffer)?;
+        let mut rest = buffer.get(..read).unwrap_or_default();
+        while !rest.is_empty() {
+            let frame_at = at + length(read - rest.len());
+            rest = self
+                .after_frame(rest)
+                .ok_or_else(|| self.bad(frame_at, "a write was lost before it was synced"))?;
+        }
+        Ok(read)
+    }
+
+    /// Returns the bytes after the first frame of `bytes`, or `None` if that frame is not intact.
+    fn after_frame<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
+        let head = Head::decode(head, self.seed).ok()?;
+        let payload = body.get(..in_memory(u64::from(head.header.payload_len)))?;
+        let rest = bytes.get(in_memory(head.frame_bytes())..)?;
+        (self.seed.checksum(payload) == head.payload_crc).then_some(rest)
+    }
+
     /// Notes that it is durable up to there.
     pub(super) fn synced_to(&self, end: u64) {
         self.synced.store(end, Ordering::Release);

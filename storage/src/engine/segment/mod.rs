@@ -16,6 +16,7 @@
 //! - what a completed barrier covered is read back byte for byte, or refused: never changed, never
 //!   skipped;
 //! - a frame of a file's former life, or one behind a cut, is never valid;
+//! - a file stays open until its writes are synced, so that the sync reports a failed writeback;
 //! - after a failed write or sync a segment takes no more of either until it is recovered, and
 //!   recovery writes anew what no claim says was durable.
 
@@ -67,10 +68,8 @@ const NAME_DIGITS: usize = 20;
 /// The engine that keeps frames in segment files.
 pub struct SegmentEngine {
     disk: Arc<dyn Disk>,
-    dir: PathBuf,
     segments_dir: PathBuf,
     segment_bytes: u64,
-    is_mount: bool,
     slots: RwLock<BTreeMap<SegmentId, Slot>>,
     open_sealed: OpenSealed,
     spares: Spares,
@@ -107,15 +106,11 @@ impl SegmentEngine {
         disk.sync_dir(dir)?;
         // The same holds of directories of groups, see `recover`.
         disk.sync_dir(&segments_dir)?;
-        let is_mount = disk.is_mount(dir)?;
-        let alone = is_mount || helpers == Helpers::None;
-        let pool = if alone { None } else { Some(SyncPool::start()?) };
+        let pool = if helpers == Helpers::None { None } else { Some(SyncPool::start()?) };
         Ok(Self {
             disk,
-            dir: dir.to_owned(),
             segments_dir,
             segment_bytes,
-            is_mount,
             slots: RwLock::default(),
             open_sealed: OpenSealed::new(),
             spares,
@@ -176,25 +171,11 @@ impl SegmentEngine {
         }
     }
 
-    /// Syncs files, with as few flushes as it can.
+    /// Syncs each file through the descriptor that wrote it.
     fn sync(&self, files: &[Arc<SegmentFile>]) -> io::Result<()> {
-        match (plan_barrier(files.len(), self.is_mount), &self.pool) {
-            (Barrier::Nothing, _) => Ok(()),
+        match (plan_barrier(files.len(), false), &self.pool) {
             (Barrier::Parallel, Some(pool)) => pool.sync(files),
-            (Barrier::OneByOne | Barrier::Parallel, _) => {
-                files.iter().try_for_each(|file| file.sync())
-            }
-            (Barrier::Filesystem, _) => {
-                files.iter().try_for_each(|file| file.check_health())?;
-                let ends: Vec<u64> = files.iter().map(|file| file.unsynced().end).collect();
-                self.disk.sync_filesystem(&self.dir).inspect_err(|_| {
-                    for file in files {
-                        file.poison();
-                    }
-                })?;
-                files.iter().zip(ends).for_each(|(file, end)| file.synced_to(end));
-                Ok(())
-            }
+            _ => files.iter().try_for_each(|file| file.sync()),
         }
     }
 

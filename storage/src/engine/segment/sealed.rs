@@ -6,7 +6,7 @@
 
 use super::file::{SegmentFile, hop};
 use super::frame::Seed;
-use super::header::{FileHeader, Found, HEADER_BYTES};
+use super::header::{FileHeader, Found};
 use crate::Index;
 use crate::disk::Disk;
 use crate::engine::SegmentId;
@@ -49,8 +49,6 @@ impl Sealed {
         let extent = hop(&*file, seed, self.id.first)?;
         let (end, has) = (extent.end, extent.next);
         let segment = SegmentFile::new(self.id, self.path.clone(), file, seed, extent);
-        // Nobody knows what of it was synced before it was closed.
-        segment.synced_to(HEADER_BYTES);
         match next {
             Some(next) if has < next => Err(segment.bad(end, "crc")),
             Some(_) | None => Ok(segment),
@@ -89,6 +87,14 @@ struct Open {
     used: u64,
 }
 
+impl Open {
+    /// Returns whether the file can be closed. A file with unsynced writes cannot: a descriptor that is opened later might
+    /// not see their writeback error. Logs sync a segment before they seal it, so such files do not accumulate.
+    fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.file) == 1 && self.file.unsynced().is_empty()
+    }
+}
+
 impl OpenSealed {
     /// None yet; as many as the process's limit of descriptors allows.
     pub(super) fn new() -> Self {
@@ -112,7 +118,7 @@ impl OpenSealed {
     pub(super) fn close_idle(&self) -> bool {
         let mut recent = self.lock();
         let before = recent.files.len();
-        recent.files.retain(|_, open| Arc::strong_count(&open.file) > 1);
+        recent.files.retain(|_, open| !open.is_idle());
         recent.files.len() < before
     }
 
@@ -178,7 +184,7 @@ impl Recent {
     /// A file in use is not closed: a cut must find the readers of its segment.
     fn close_oldest(&mut self) {
         while self.files.len() > self.most {
-            let idle = self.files.iter().filter(|(_, open)| Arc::strong_count(&open.file) == 1);
+            let idle = self.files.iter().filter(|(_, open)| open.is_idle());
             let Some(oldest) = idle.min_by_key(|(_, open)| open.used).map(|(id, _)| *id) else {
                 return;
             };

@@ -288,7 +288,7 @@ impl State {
         let pieces: Vec<Piece> = spans.iter().map(piece).collect();
         let mut draft = Draft::new(self.lap, self.number, self.after, &pieces);
         for (file, span) in spans {
-            draft.add(span.end - span.start, |to| file.file.read_at(span.start, to))?;
+            draft.add(span.end - span.start, |to| file.read_back(span.start, to))?;
         }
         self.write(draft)
     }
