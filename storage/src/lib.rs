@@ -47,6 +47,7 @@ pub use flush::FlushPolicy;
 pub use ids::{GroupId, Index, Offset, Position, Term};
 pub use log::{Done, Log, LogState, SealedEnd};
 pub use memory::MemoryPart;
+pub use protocol::batch;
 pub use roll::Roll;
 pub use space::{DiskSpace, DiskState, SpaceOptions};
 pub use state::{Change, State, Table};
