@@ -140,7 +140,7 @@ impl Inner {
             && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_alone())
     }
 
-    /// Whether this replica leads and nobody can have succeeded it (`Timing::lease`).
+    /// Whether this replica leads and its lease is running (`Timing::lease`). A successor may exist all the same.
     pub(crate) fn has_lease(&self) -> bool {
         self.is_followed_within(self.timing.lease())
     }

@@ -10,7 +10,7 @@
 //! gone gives up its own lease on that leader (so that it would grant a vote) and stands with a
 //! pre-vote; peers that still hear the leader refuse, as they refuse anyone. A wrong hint costs a
 //! message. A leader that hangs and comes back finds its own lease over ([`crate::Timing`]) before any follower has
-//! given up its lease.
+//! given up its lease because of the silence.
 //!
 //! The followers of a group take turns, so that they do not split the vote, and each group begins with
 //! another one, so that the leaderships of a dead node spread over the living.

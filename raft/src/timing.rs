@@ -14,8 +14,11 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// How long a leader answers reads after a majority answered it. No follower gives it up before [`Timing::election_min`],
-    /// unless its process is gone; and its heartbeats are less than that apart.
+    /// How long a leader answers reads after a majority answered it. Its heartbeats are less than that apart.
+    ///
+    /// The lease bounds how stale such a read can be; it does not make the read linearizable. A follower normally refuses to
+    /// vote for [`Timing::election_min`], but a restarted follower has forgotten the lease, and a leadership transfer
+    /// overrides it. Writes and `ReadIndex` do not depend on the lease for safety.
     pub(crate) fn lease(&self) -> Duration {
         self.election_min * 5 / 6
     }
