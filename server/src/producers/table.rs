@@ -1,4 +1,4 @@
-//! The producers of a partition, as its committed batches say: a pure fold over the log.
+//! The producers of a partition, as its committed batches say.
 //!
 //! | known of the producer | the batch | it is |
 //! |---|---|---|
@@ -14,10 +14,12 @@
 //! | one-shot: its batch | another number of records | another request under the same key |
 //!
 //! Invariants:
-//! - replicas that applied the same batches hold the same table, order of eviction included: it goes by
-//!   the order of application, never by a clock;
-//! - at most [`PRODUCERS_MAX`] producers and [`KEYS_MAX`] keys, of each kind the last applied. An evicted producer
-//!   counts as new: a retry that comes after so many others is not recognised.
+//! - The table holds the [`PRODUCERS_KEPT`] producers and the [`KEYS_MAX`] keys that wrote last. This part is the same on all
+//!   replicas that have applied the same batches.
+//! - It also holds older producers until they have been idle for [`PRODUCER_EXPIRATION`], up to [`PRODUCERS_MAX`] in total.
+//!   Each replica measures that time by its own clock, from when it applied the batch or loaded the checkpoint. Replicas may
+//!   therefore evict a producer at different times. The log cannot diverge, because only the leader consults the table.
+//! - An evicted producer counts as new, so a retry that arrives after the eviction is appended again.
 
 use super::ProducerId;
 use protocol::batch::Sequenced;
@@ -25,18 +27,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io;
+use std::time::Duration;
 use storage::Offset;
 use storage::planted;
+use tokio::time::Instant;
 
 /// Batches that are remembered of a producer: as many as Kafka's producer has in flight.
 pub const REMEMBERED: usize = 5;
-/// Producers that are remembered; about 100 bytes each in a checkpoint.
-const PRODUCERS_MAX: usize = 2048;
+/// The number of most recent producers that never expire.
+const PRODUCERS_KEPT: usize = 2048;
+/// The maximum number of producers in the table. Each takes up to about 100 bytes in a checkpoint.
+const PRODUCERS_MAX: usize = 16_384;
+/// The idle time after which a producer expires: the default of Kafka's `producer.id.expiration.ms`.
+const PRODUCER_EXPIRATION: Duration = Duration::from_hours(24);
 /// `Idempotency-Key`s that are remembered; about 25 bytes each in a checkpoint.
 const KEYS_MAX: usize = 8192;
 
 /// What a producer takes in memory, with five batches. An estimate.
-const PRODUCER_BYTES: usize = 288;
+const PRODUCER_BYTES: usize = 304;
 /// What an `Idempotency-Key` takes in memory. An estimate.
 const KEY_BYTES: usize = 88;
 
@@ -158,7 +166,8 @@ pub struct Table {
     clock: u64,
     rows: BTreeMap<ProducerId, Row>,
     shots: BTreeMap<ProducerId, Shot>,
-    rows_by_age: BTreeMap<u64, ProducerId>,
+    /// Each producer with the time of its last batch, oldest first.
+    rows_by_age: BTreeMap<u64, (ProducerId, Instant)>,
     shots_by_age: BTreeMap<u64, ProducerId>,
 }
 
@@ -298,7 +307,7 @@ impl Table {
 
     /// The table as it is stored.
     pub fn stored(&self) -> Stored {
-        let rows = self.rows_by_age.values().filter_map(|id| Some((id, self.rows.get(id)?)));
+        let rows = self.rows_by_age.values().filter_map(|(id, _)| Some((id, self.rows.get(id)?)));
         let shots = self.shots_by_age.values().filter_map(|id| Some((id, self.shots.get(id)?)));
         Stored {
             producers: rows
@@ -334,12 +343,18 @@ impl Table {
     }
 
     fn put_row(&mut self, id: ProducerId, row: Row) {
-        self.rows_by_age.insert(row.touched, id);
+        let now = Instant::now();
+        self.rows_by_age.insert(row.touched, (id, now));
         self.rows.insert(id, row);
-        if self.rows.len() > self.bounds.producers_max
-            && let Some((_, oldest)) = self.rows_by_age.pop_first()
-        {
-            self.rows.remove(&oldest);
+        while let Some(oldest) = self.rows_by_age.first_entry() {
+            let (id, last_write) = *oldest.get();
+            let has_expired =
+                self.rows.len() > PRODUCERS_KEPT && now - last_write >= PRODUCER_EXPIRATION;
+            if !has_expired && self.rows.len() <= self.bounds.producers_max {
+                break;
+            }
+            oldest.remove();
+            self.rows.remove(&id);
         }
     }
 

@@ -141,6 +141,21 @@ fn who_was_applied_longest_ago_is_forgotten_first_and_keys_push_out_no_producer(
     assert_eq!([known(key(0)), known(key(1)), known(key(2))], [false, true, true]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn producers_beyond_the_most_recent_ones_expire_by_age() {
+    let mut table = Table::default();
+    let count = i64::try_from(PRODUCERS_KEPT).unwrap() + 100;
+    for id in 1..=count {
+        table.apply(&batch(id, 0, 0, 1), Offset::new(id.cast_unsigned()));
+    }
+    assert_eq!(judge(&table, batch(1, 0, 0, 1)), Verdict::Duplicate(Offset::new(1)));
+
+    tokio::time::advance(PRODUCER_EXPIRATION).await;
+    table.apply(&batch(count, 0, 1, 1), Offset::new(5000));
+    assert_eq!(table.known().len(), PRODUCERS_KEPT);
+    assert!(!table.knows(producer(100)) && table.knows(producer(101)));
+}
+
 #[test]
 fn a_table_that_cannot_be_is_not_restored() {
     let kept = Kept { first: 0, last: 0, base_offset: Offset::ZERO };
@@ -158,8 +173,8 @@ fn a_table_that_cannot_be_is_not_restored() {
 
 #[test]
 fn a_full_table_is_a_small_checkpoint() {
-    // There is one for each sealed segment of a log.
-    const BYTES_MAX: usize = 512 << 10;
+    // A log keeps one checkpoint for each sealed segment. This is 3 % of a segment of the default size.
+    const BYTES_MAX: usize = 2 << 20;
     let mut table = Table::default();
     let offset = Offset::new(u64::MAX / 2);
     for number in 0..i64::try_from(PRODUCERS_MAX).unwrap() {
