@@ -1,29 +1,62 @@
-//! Errors of the broker as clients of Kafka's protocol are told them.
+//! Maps the broker's errors to Kafka error codes.
+//!
+//! Clients retry a different set of codes for each API, and treat many others as fatal. A temporary condition therefore has
+//! one mapping for each kind of request. `client_retries.rs` lists what clients retry, and its tests
+//! check these mappings against it.
 
 use crate::broker::{ClassicError, NotServed};
 use crate::coordinator::classic::Refused;
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::ErrorCode;
 
-/// The number of an error about a partition.
-pub(super) fn of_partition(error: &Error) -> ErrorCode {
-    if matches!(error.kind, ErrorKind::NoLeader | ErrorKind::ShuttingDown) {
-        // A client asks for the new leader then, and sends it again.
-        return ErrorCode::NOT_LEADER_OR_FOLLOWER;
+/// Returns whether an error ends without any change by the user: an election, a timeout, overload or a full disk.
+pub(super) fn is_temporary(kind: ErrorKind) -> bool {
+    // HTTP clients may retry `GroupFull`, but it lasts until members leave or groups are deleted.
+    kind.row().retriable && kind != ErrorKind::GroupFull
+}
+
+/// Returns the code of an error of `Produce`.
+pub(super) fn of_produce(why: &NotServed) -> ErrorCode {
+    use ErrorKind::{Busy, DiskFull, NotEnoughReplicas, OutcomeUnknown};
+    match why {
+        NotServed::Failed(error) if matches!(error.kind, Busy | OutcomeUnknown) => {
+            ErrorCode::REQUEST_TIMED_OUT
+        }
+        NotServed::Failed(error) if matches!(error.kind, DiskFull | NotEnoughReplicas) => {
+            error.kind.into()
+        }
+        NotServed::Failed(_) | NotServed::Removed(_) | NotServed::NotLeader { .. } => {
+            not_served(why)
+        }
     }
-    if error.kind == ErrorKind::Busy {
-        // Clients do not take the quota's error for a produce or a fetch.
-        return ErrorCode::REQUEST_TIMED_OUT;
+}
+
+/// Returns the code of an error of a request to a partition other than `Produce`.
+pub(super) fn of_partition(error: &Error) -> ErrorCode {
+    if is_temporary(error.kind) && error.kind != ErrorKind::DiskFull {
+        // The Java consumer throws on `REQUEST_TIMED_OUT` in a fetch response. After this code, clients refresh the metadata
+        // and retry.
+        return ErrorCode::NOT_LEADER_OR_FOLLOWER;
     }
     error.kind.into()
 }
 
-/// The number of an error of a request to a partition's leader.
+/// Returns the code of a failed request to a partition's leader, other than `Produce`.
 pub(super) fn not_served(why: &NotServed) -> ErrorCode {
     match why {
         NotServed::NotLeader { .. } => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         NotServed::Failed(error) | NotServed::Removed(error) => of_partition(error),
     }
+}
+
+/// Returns the code of a topic that `Metadata` could not create automatically.
+pub(super) fn of_auto_creation(error: &Error) -> ErrorCode {
+    if is_temporary(error.kind) { ErrorCode::LEADER_NOT_AVAILABLE } else { error.kind.into() }
+}
+
+/// Returns the code of an error of an admin request that reads or changes the cluster metadata.
+pub(super) fn of_controller(error: &Error) -> ErrorCode {
+    if is_temporary(error.kind) { ErrorCode::REQUEST_TIMED_OUT } else { error.kind.into() }
 }
 
 /// The number of an error of a request to a group's coordinator.
@@ -36,18 +69,12 @@ pub(super) fn of_group(error: &ClassicError) -> ErrorCode {
     }
 }
 
-/// The number of an error that a group's coordinator gave, or that kept it from being asked.
+/// Returns the code of an error of a group's coordinator, or of the attempt to reach it.
 pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
-    use ErrorKind::{BrokerUnavailable, GroupNotEmpty, NoLeader, NotReady, ShuttingDown};
-    if matches!(error.kind, NoLeader | NotReady | BrokerUnavailable | ShuttingDown) {
+    if is_temporary(error.kind) || error.kind == ErrorKind::PartitionBroken {
+        // `REQUEST_TIMED_OUT` and `KAFKA_STORAGE_ERROR` are fatal to the Java consumer in `JoinGroup`, `SyncGroup` and both
+        // heartbeats.
         return ErrorCode::COORDINATOR_NOT_AVAILABLE;
-    }
-    if error.kind == GroupNotEmpty {
-        return ErrorCode::NON_EMPTY_GROUP;
-    }
-    if error.kind == ErrorKind::OutcomeUnknown {
-        // Clients try a commit again after this one.
-        return ErrorCode::REQUEST_TIMED_OUT;
     }
     error.kind.into()
 }

@@ -3,6 +3,7 @@
 use super::closed::Closed;
 use super::connection;
 use super::login::Login;
+use super::pending_retries::PendingRetries;
 use super::state::{Client, KafkaState};
 use crate::broker::LoginPolicy;
 use crate::callers::Caller;
@@ -133,6 +134,7 @@ async fn serve_caller(
         muted_until: Mutex::default(),
         answering: 0.into(),
         caller,
+        retries: PendingRetries::default(),
         id_said: OnceLock::new(),
         software: OnceLock::new(),
         state,

@@ -71,10 +71,15 @@ impl Client {
         Some(Address { node: node_id(node), host, port: port.parse().ok()?, rack })
     }
 
-    /// The brokers that answer, as this client reaches them.
+    /// Returns the addresses of the live brokers on this client's listener.
+    ///
+    /// A node that reaches only a minority may be the one that is cut off, so it lists all brokers. Clients forget the
+    /// brokers that a response omits, and would otherwise be left with this node alone.
     pub(super) fn brokers(&self, image: &Image) -> Vec<Address> {
         let cluster = self.broker().cluster();
-        let alive = image.brokers().filter(|broker| cluster.answers(broker.id));
-        alive.filter_map(|broker| self.address(image, broker.id)).collect()
+        let all: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();
+        let alive: Vec<NodeId> = all.iter().copied().filter(|id| cluster.answers(*id)).collect();
+        let listed = if 2 * alive.len() > all.len() { alive } else { all };
+        listed.into_iter().filter_map(|id| self.address(image, id)).collect()
     }
 }

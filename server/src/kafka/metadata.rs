@@ -133,8 +133,7 @@ async fn create(client: &Client, name: &str) -> Result<(), ErrorCode> {
     match created {
         Ok(_) => Ok(()),
         Err(error) if error.kind == ErrorKind::TopicExists => Ok(()),
-        Err(error) if error.row().retriable => Err(ErrorCode::LEADER_NOT_AVAILABLE),
-        Err(error) => Err(error.kind.into()),
+        Err(error) => Err(errors::of_auto_creation(&error)),
     }
 }
 

@@ -19,6 +19,8 @@
 
 mod acls;
 mod audit;
+#[cfg(test)]
+mod client_retries;
 mod closed;
 mod cluster;
 mod configs;
@@ -40,6 +42,7 @@ mod metrics;
 mod offsets;
 mod operations;
 mod output;
+mod pending_retries;
 mod produce;
 mod quotas;
 mod reassignments;

@@ -7,13 +7,14 @@ use super::lookup::{self, Named};
 use super::state::Client;
 use crate::broker::{AppendedHere, NotServed, PartitionHere, ProduceHere, WantedLeader};
 use crate::error::{Error, ErrorKind};
-use crate::producers::ProducerId;
+use crate::producers::{Known, ProducerId};
 use crate::security::quota::Measured;
 use crate::security::{Operation, ResourceKind};
 use crate::stages::{self, Stage};
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
+use protocol::batch::Sequenced;
 use protocol::kafka::produce::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, Request,
     Response, TopicProduceData, TopicProduceResponse,
@@ -179,12 +180,31 @@ async fn to_partition(
             Error::new(ErrorKind::InvalidRecord, format!("{}-{index}: no records", named.name));
         (None, error.into())
     })?;
-    let observer: Arc<dyn ProposalObserver> = Arc::new(Placed(Mutex::new(Some(order))));
-    let produce = ProduceHere { records, acks, deadline, observer: Some(observer) };
+    // This reference holds back the next request until a failure of this batch is recorded.
+    let placed: Arc<dyn ProposalObserver> = Arc::new(Placed(Mutex::new(Some(order))));
+    let (group, sequenced) = (at.placement().group, Sequenced::of(&records));
+    if let Some(batch) = &sequenced
+        && let Some(failure) =
+            client.retries.blocking(group, batch, || last_batch(client, &at, batch))
+    {
+        return Err((Some(at), failure));
+    }
+    let produce = ProduceHere { records, acks, deadline, observer: Some(Arc::clone(&placed)) };
     match replicas.produce_here(&at, produce).await {
         Ok(appended) => Ok((at, appended)),
-        Err(why) => Err((Some(at), why)),
+        Err(why) => {
+            if let Some(batch) = &sequenced {
+                client.retries.record(group, batch, &why);
+            }
+            Err((Some(at), why))
+        }
     }
+}
+
+/// Returns the committed state of the producer of `batch` in a partition.
+fn last_batch(client: &Client, at: &PartitionHere, batch: &Sequenced) -> Option<Known> {
+    let producers = client.broker().replicas().producers_here(at);
+    producers.into_iter().find(|known| known.id.get() == batch.producer_id)
 }
 
 fn answer(
@@ -202,12 +222,12 @@ fn answer(
 }
 
 fn refusal(why: &NotServed) -> (ErrorCode, Option<String>) {
-    let NotServed::Failed(error) = why else { return (errors::not_served(why), None) };
+    let NotServed::Failed(error) = why else { return (errors::of_produce(why), None) };
     // What cannot be read as one batch is an invalid record for Kafka, unless its checksum says that it was damaged.
     let code = if error.kind == ErrorKind::CorruptBatch && !error.message.contains("CRC") {
         ErrorCode::INVALID_RECORD
     } else {
-        errors::not_served(why)
+        errors::of_produce(why)
     };
     (code, Some(error.message.clone()))
 }
@@ -278,7 +298,7 @@ pub(super) async fn describe_producers(
             let leads = replicas.leader_of(&at).is_some_and(|(leader, _)| leader == client.id());
             if leads { Ok(at) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
         });
-        let state = |known: crate::producers::Known| ProducerState {
+        let state = |known: Known| ProducerState {
             producer_id: known.id.get(),
             producer_epoch: known.epoch.into(),
             last_sequence: known.last_sequence,

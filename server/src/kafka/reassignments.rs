@@ -1,5 +1,6 @@
 //! Replicas that move and brokers that leave, as Kafka's tools ask for them (KIP-455, KIP-500).
 
+use super::errors;
 use super::lookup::node_id;
 use super::state::Client;
 use super::topics::deadline;
@@ -133,13 +134,13 @@ fn broker(number: i32) -> NodeId {
 }
 
 fn code(error: &Error) -> ErrorCode {
-    use ErrorKind::{Busy, NotFound, NotReady, UnknownPartition, UnknownTopic};
+    use ErrorKind::{NotFound, UnknownPartition, UnknownTopic};
     if matches!(error.kind, UnknownTopic | UnknownPartition) {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     } else if error.kind == NotFound {
         ErrorCode::NO_REASSIGNMENT_IN_PROGRESS
-    } else if matches!(error.kind, NotReady | Busy) {
-        ErrorCode::REQUEST_TIMED_OUT
+    } else if errors::is_temporary(error.kind) {
+        errors::of_controller(error)
     } else {
         ErrorCode::INVALID_REPLICA_ASSIGNMENT
     }
@@ -160,6 +161,9 @@ pub(super) async fn unregister(
     } else {
         match cluster.remove_broker(id, deadline(UNREGISTER_TIMEOUT_MS)).await {
             Ok(()) => (ErrorCode::NONE, None),
+            Err(error) if errors::is_temporary(error.kind) => {
+                (errors::of_controller(&error), Some(error.message))
+            }
             Err(error) => (ErrorCode::INVALID_REQUEST, Some(error.message)),
         }
     };

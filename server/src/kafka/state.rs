@@ -4,6 +4,7 @@ use super::KafkaOptions;
 use super::login::Login;
 use super::memory::{ANSWERS_BYTES_MAX, REQUESTS_BYTES_MAX};
 use super::metrics::{Counted, KafkaMetrics};
+use super::pending_retries::PendingRetries;
 use crate::broker::Broker;
 use crate::callers::{Budget, Caller, CallerLimits, Callers};
 use parking_lot::Mutex;
@@ -87,6 +88,8 @@ pub(super) struct Client {
     /// The API key of the request that is being answered; only produces are answered side by side.
     pub(super) answering: AtomicI16,
     pub(super) caller: Caller,
+    /// The idempotent batches that failed on this connection and that the client will send again.
+    pub(super) retries: PendingRetries,
     /// What its first request calls it.
     pub(super) id_said: OnceLock<String>,
     /// Its software, once it has told.

@@ -32,14 +32,7 @@ pub(super) fn deadline(timeout_ms: i32) -> Instant {
 
 /// An error of a request that administers.
 pub(super) fn refused(error: &Error) -> Refused {
-    use ErrorKind::{BrokerUnavailable, Busy, NotReady};
-    let code = if matches!(error.kind, NotReady | BrokerUnavailable | Busy) {
-        // Clients ask again after this one.
-        ErrorCode::REQUEST_TIMED_OUT
-    } else {
-        errors::of_partition(error)
-    };
-    (code, error.message.clone())
+    (errors::of_controller(error), error.message.clone())
 }
 
 /// The same of a request that creates or deletes partitions. A client whose version knows it is told that its quota is

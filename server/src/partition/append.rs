@@ -6,14 +6,17 @@
 //! | claim | waits for | and at the deadline | and when leadership is lost |
 //! |---|---|---|---|
 //! | twin: the same batch is on its way | its fate, which is ours | unknown | unknown |
-//! | after: the one before is not placed | its place | not appended | not appended |
+//! | after: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
 //! | early: the one before is missing | its coming, [`GAP_PATIENCE`] | refused | not appended |
+//!
+//! The wait for a missing batch starts only when all earlier batches that have arrived are in the log. Time that the
+//! leader spends without a quorum therefore never turns a correct sequence into a gap.
 //!
 //! A refusal is definite, so it is given only by a replica that has confirmed that it leads: one that
 //! was deposed without knowing may lack what the new leader's log has.
 
 use super::Partition;
-use crate::producers::{Change, Claimed, Ledger, Patience, Refusal};
+use crate::producers::{Change, Claim, Claimed, Ledger, Patience, Refusal};
 use crate::stages::{self, Stage, propose};
 use protocol::batch::{RecordBatch, Sequenced};
 use raft::{
@@ -93,10 +96,25 @@ impl Partition {
         batch: Sequenced,
         producers: &Arc<Ledger>,
     ) -> Receipt {
+        self.append_sequenced(append, batch, producers, None).await
+    }
+
+    /// Appends a batch of an idempotent producer at most once.
+    ///
+    /// A caller that passes `connection` submits batches one at a time: it holds back the next batch until `connection` is
+    /// notified that the log has this one. A missing batch cannot arrive in the meantime, so a gap is rejected at once.
+    pub(crate) async fn append_sequenced(
+        &self,
+        append: BatchAppend,
+        batch: Sequenced,
+        producers: &Arc<Ledger>,
+        connection: Option<Arc<dyn ProposalObserver>>,
+    ) -> Receipt {
         let deadline = append.deadline;
         let mut roles = self.group.watch_role();
-        let patient_until = deadline.min(Instant::now() + GAP_PATIENCE);
-        let mut patience = Patience::Left;
+        let initial = if connection.is_some() { Patience::Over } else { Patience::Left };
+        let mut patience = initial;
+        let mut gap_deadline = None;
         let mut confirmed = None;
         let mut twin = false;
         loop {
@@ -118,7 +136,8 @@ impl Partition {
                 | Claimed::Refused(_) => false,
             };
             let (mut change, until) = match claimed {
-                Claimed::Mine(observer) => {
+                Claimed::Mine(claim) => {
+                    let observer = Arc::new(ClaimObserver { claim, connection });
                     let ordered = Ordered { term, observer };
                     let proposed = propose(&self.group, proposal(append), Some(ordered), deadline);
                     return Receipt::Outcome(proposed.await);
@@ -134,8 +153,14 @@ impl Partition {
                 }
                 Claimed::Deposed if twin => return lost_twin(),
                 Claimed::Deposed => return NotAppended::NotLeader { leader: None }.into(),
-                Claimed::Twin(change) | Claimed::After(change) => (change, deadline),
-                Claimed::Early(change) => (change, patient_until),
+                Claimed::Twin(change) | Claimed::After(change) => {
+                    (patience, gap_deadline) = (initial, None);
+                    (change, deadline)
+                }
+                Claimed::Early(change) => {
+                    let until = gap_deadline.get_or_insert_with(|| Instant::now() + GAP_PATIENCE);
+                    (change, deadline.min(*until))
+                }
             };
             let _in_turn = stages::begin(Stage::Turn, Some(self.group.id()));
             tokio::select! {
@@ -172,6 +197,25 @@ impl Partition {
             ReadRefused::Broken(why) => NotAppended::Broken(why),
         }
         .into())
+    }
+}
+
+/// Reports the progress of a proposal to the producer's claim and to the connection that submitted it.
+struct ClaimObserver {
+    claim: Arc<Claim>,
+    connection: Option<Arc<dyn ProposalObserver>>,
+}
+
+impl ProposalObserver for ClaimObserver {
+    fn submitted(&self) {
+        self.claim.submitted();
+        self.connection.iter().for_each(|connection| connection.submitted());
+    }
+
+    fn placed(&self, base_offset: Offset) {
+        // The claim comes first, because notifying the connection starts the next batch.
+        self.claim.placed(base_offset);
+        self.connection.iter().for_each(|connection| connection.placed(base_offset));
     }
 }
 

@@ -32,8 +32,14 @@ use raft::{Offset, Position, ProposalObserver, Term};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use storage::planted;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// How long after a leader change a producer's first batch may still be in flight to the previous leader. It exceeds the
+/// default request timeout of Kafka clients (30 s) and stays well below their delivery timeout (120 s).
+const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The producers of a partition, shared by its state machine and by who appends to it.
 #[derive(Default)]
@@ -46,6 +52,8 @@ struct Inner {
     table: Table,
     /// The newest term that is known, and in which `pending` was claimed.
     term: Term,
+    /// When `term` replaced an earlier term in which producers wrote.
+    leader_changed: Option<Instant>,
     pending: BTreeMap<ProducerId, Pending>,
     /// The number of the next claim.
     claims: u64,
@@ -74,7 +82,7 @@ pub enum Claimed {
     Duplicate(Offset),
     /// The same batch is on its way: its fate is ours.
     Twin(Change),
-    /// The batch before it is not placed yet.
+    /// An earlier batch of the producer is not in the log yet.
     After(Change),
     /// What should come before it is missing; perhaps it comes yet. It is what it is refused for if not;
     /// a producer that nothing is known of may begin anywhere.
@@ -115,6 +123,10 @@ impl Ledger {
         let is_placed = before.is_none_or(|before| before.placed);
         match (verdict, patience) {
             (Verdict::Duplicate(base_offset), _) => Claimed::Duplicate(base_offset),
+            // The batches that fill the gap may be queued behind the one that is not in the log yet.
+            (Verdict::Refused(Refusal::Gap { .. }), _) if !is_placed => {
+                Claimed::After(inner.wait(self, id))
+            }
             (Verdict::Refused(Refusal::Gap { .. }), Patience::Left) => {
                 Claimed::Early(inner.wait(self, id))
             }
@@ -137,6 +149,26 @@ impl Ledger {
                 }))
             }
         }
+    }
+
+    /// Returns whether `batch` may have overtaken the first batch of its producer during a leader change. Call it only in a
+    /// term that this replica leads.
+    ///
+    /// A producer without state may start at any sequence number, as in Kafka. Shortly after a leader change, however, its
+    /// first batch may still be in flight to the previous leader. Appending a later batch would make the retry of the first
+    /// one fail for good with a sequence error.
+    pub(crate) fn may_overtake_first_batch(&self, term: Term, batch: &Sequenced) -> bool {
+        let Some(id) = ProducerId::new(batch.producer_id).filter(|_| batch.first != 0) else {
+            return false;
+        };
+        let mut inner = self.lock();
+        if term > inner.term {
+            inner.begin(term);
+        }
+        let is_in_flight = inner.pending.get(&id).is_some_and(|it| !it.in_flight.is_empty());
+        !is_in_flight
+            && !inner.table.knows(id)
+            && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
     }
 
     /// A batch was committed.
@@ -203,6 +235,7 @@ impl Ledger {
 impl Inner {
     /// A term begins: what was proposed in one before is in the log by now, or never will be.
     fn begin(&mut self, term: Term) {
+        self.leader_changed = (self.term != Term::default()).then(Instant::now);
         self.term = term;
         self.pending.clear();
         if planted!(ForgetProducers) {

@@ -168,3 +168,28 @@ fn nothing_is_left_of_who_came_and_went() {
     apply(&ledger, T1, 0);
     assert!(ledger.lock().pending.is_empty());
 }
+
+#[test]
+fn a_gap_is_not_rejected_while_an_earlier_batch_waits_for_the_log() {
+    let ledger = Arc::new(Ledger::default());
+    let first = mine(&ledger, T1, 0);
+    assert_eq!(name(&claim(&ledger, T1, 1)), "after");
+    assert_eq!(name(&claim(&ledger, T1, 2)), "after");
+    place(&first);
+    assert_eq!(name(&claim(&ledger, T1, 2)), "refused: sequence 1 of this producer is due");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_producer_starts_at_zero_only_shortly_after_a_leader_change() {
+    let ledger = Arc::new(Ledger::default());
+    let other = Sequenced { producer_id: 8, ..batch(5) };
+    assert!(!ledger.may_overtake_first_batch(T1, &other), "there was no previous leader");
+    apply(&ledger, T1, 0);
+
+    assert!(ledger.may_overtake_first_batch(T2, &other));
+    assert!(!ledger.may_overtake_first_batch(T2, &Sequenced { first: 0, ..other }));
+    assert!(!ledger.may_overtake_first_batch(T2, &batch(1)), "this producer has state");
+
+    tokio::time::advance(FIRST_BATCH_TIMEOUT).await;
+    assert!(!ledger.may_overtake_first_batch(T2, &other));
+}

@@ -10,9 +10,10 @@ use crate::metadata::{METADATA_GROUP, Topic};
 use crate::partition::{
     BatchAppend, Freshness, LogEnds, Partition, Reading, Receipt, Refused, is_durable,
 };
-use crate::producers::Refusal;
+use crate::producers::{Ledger, Refusal};
 use crate::stages::{self, Stage};
-use raft::{Acks, FlushPolicy, GroupId, Offset, ProposalObserver};
+use protocol::batch::Sequenced;
+use raft::{Acks, FlushPolicy, GroupId, Offset, ProposalObserver, Term};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted;
@@ -65,10 +66,12 @@ impl Replicas {
         let receipt = match sequenced {
             None => Receipt::Outcome(partition.append(append, observer).await),
             Some(sequenced) => {
-                // Its own order is kept by its sequence.
-                drop(observer);
                 let replicated = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
-                partition.append_once(append, sequenced, &replicated.producers).await
+                let producers = &replicated.producers;
+                if observer.is_some() {
+                    self.check_first_batch(target, producers, &sequenced)?;
+                }
+                partition.append_sequenced(append, sequenced, producers, observer).await
             }
         };
         let (base_offset, term, duplicate) = match receipt {
@@ -96,6 +99,27 @@ impl Replicas {
             duplicate,
         };
         Ok(AppendedHere { produced, append_time_ms })
+    }
+
+    /// Rejects a batch with a retriable error if the first batch of its producer may still be in flight to the previous leader.
+    fn check_first_batch(
+        &self,
+        target: &Target,
+        producers: &Ledger,
+        batch: &Sequenced,
+    ) -> Result<(), Error> {
+        if batch.first != 0
+            && let Some((leader, term)) = self.router.leader_of(target.group)
+            && leader == self.router.id()
+            && producers.may_overtake_first_batch(Term::new(term), batch)
+        {
+            let message = format!(
+                "{}: the leader has changed and sequence 0 of this producer has not arrived yet",
+                target.name
+            );
+            return Err(Error::new(ErrorKind::Busy, message));
+        }
+        Ok(())
     }
 }
 

@@ -99,7 +99,7 @@ async fn new_offset(
     };
     Ok(NewOffset {
         at,
-        offset: offset.map_err(|error| errors::of_partition(&error))?,
+        offset: offset.map_err(|error| errors::of_coordinator(&error))?,
         metadata,
         leader_epoch: u64::try_from(row.committed_leader_epoch).ok(),
     })

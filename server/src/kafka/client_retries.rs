@@ -1,0 +1,252 @@
+//! The error codes that Kafka clients retry, for each API, and tests that temporary conditions map to them.
+//!
+//! A client *retries* a code if it sends the request again, possibly after it has looked up the leader or the coordinator
+//! again, and the application sees no failure. The table lists only codes that describe a temporary condition. It was compiled
+//! from the response handlers of the Java client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
+
+use super::errors;
+use super::versions::SERVED;
+use crate::broker::{ClassicError, NotServed};
+use crate::error::{Error, ErrorKind};
+use protocol::kafka::{ErrorCode, find_api};
+
+const UNKNOWN_TOPIC: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+const NO_LEADER: ErrorCode = ErrorCode::LEADER_NOT_AVAILABLE;
+const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+const TIMED_OUT: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
+const NO_BROKER: ErrorCode = ErrorCode::BROKER_NOT_AVAILABLE;
+const LOADING: ErrorCode = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+const NO_COORDINATOR: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+const NOT_COORDINATOR: ErrorCode = ErrorCode::NOT_COORDINATOR;
+const FEW_REPLICAS: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
+const STORAGE: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
+const FENCED_EPOCH: ErrorCode = ErrorCode::FENCED_LEADER_EPOCH;
+const UNKNOWN_EPOCH: ErrorCode = ErrorCode::UNKNOWN_LEADER_EPOCH;
+const THROTTLED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+
+/// The codes whose Java exception extends `RetriableException`. `BROKER_NOT_AVAILABLE` is not among them.
+#[rustfmt::skip]
+const JAVA_RETRIABLE: &[ErrorCode] = &[
+    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS, STORAGE,
+    FENCED_EPOCH, UNKNOWN_EPOCH, THROTTLED,
+];
+/// The codes for which librdkafka's default action is a retry or a metadata refresh.
+#[rustfmt::skip]
+const LIBRDKAFKA_DEFAULT: &[ErrorCode] = &[
+    NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS, STORAGE,
+];
+/// The codes for which franz-go's `kerr.IsRetriable` is true.
+#[rustfmt::skip]
+const FRANZ_RETRIABLE: &[ErrorCode] = &[
+    UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, FEW_REPLICAS,
+    STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH, THROTTLED,
+];
+/// The codes that mean that the coordinator has moved or is not ready.
+const COORDINATOR_CHANGE: &[ErrorCode] = &[LOADING, NO_COORDINATOR, NOT_COORDINATOR];
+
+/// The function of [`errors`] that an API's handler uses.
+#[derive(Debug, Clone, Copy)]
+enum Mapping {
+    Produce,
+    Partition,
+    AutoCreation,
+    /// The request goes to a group's coordinator, and the response can say that this node is not the coordinator.
+    Group,
+    /// Any node serves the request, so `NOT_COORDINATOR` does not occur.
+    Coordinator,
+}
+
+/// APIs that the clients handle alike. `None` means that the client never retries these APIs by error code, whatever the
+/// broker returns, or does not send them.
+struct Row {
+    apis: &'static [&'static str],
+    mapping: Mapping,
+    java: Option<&'static [ErrorCode]>,
+    librdkafka: Option<&'static [ErrorCode]>,
+    franz_go: Option<&'static [ErrorCode]>,
+}
+
+#[rustfmt::skip]
+const TABLE: &[Row] = &[
+    Row {
+        apis: &["Produce"],
+        mapping: Mapping::Produce,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["Fetch"],
+        mapping: Mapping::Partition,
+        // Any other code makes `poll` throw `IllegalStateException`.
+        java: Some(&[UNKNOWN_TOPIC, NOT_LEADER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
+        librdkafka: Some(&[UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, NO_BROKER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["ListOffsets", "OffsetForLeaderEpoch"],
+        mapping: Mapping::Partition,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: Some(&[NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["DeleteRecords", "DescribeProducers", "DescribeTopicPartitions"],
+        mapping: Mapping::Partition,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: None,
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["Metadata"],
+        mapping: Mapping::AutoCreation,
+        java: Some(&[UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, STORAGE]),
+        librdkafka: Some(&[NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, STORAGE]),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["InitProducerId"],
+        mapping: Mapping::Coordinator,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["FindCoordinator"],
+        mapping: Mapping::Coordinator,
+        // The consumer retries more codes than the admin client, which retries these.
+        java: Some(&[LOADING, NO_COORDINATOR]),
+        librdkafka: Some(&[TIMED_OUT, LOADING, NO_COORDINATOR]),
+        franz_go: Some(FRANZ_RETRIABLE),
+    },
+    Row {
+        apis: &["JoinGroup", "ConsumerGroupHeartbeat", "LeaveGroup"],
+        mapping: Mapping::Group,
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    Row {
+        apis: &["SyncGroup", "Heartbeat"],
+        mapping: Mapping::Group,
+        // Even `COORDINATOR_LOAD_IN_PROGRESS` is fatal here.
+        java: Some(&[NO_COORDINATOR, NOT_COORDINATOR]),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    Row {
+        apis: &["OffsetCommit"],
+        mapping: Mapping::Group,
+        java: Some(&[UNKNOWN_TOPIC, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR]),
+        librdkafka: Some(&[UNKNOWN_TOPIC, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR]),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    Row {
+        apis: &["OffsetFetch"],
+        mapping: Mapping::Group,
+        java: Some(JAVA_RETRIABLE),
+        librdkafka: Some(LIBRDKAFKA_DEFAULT),
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    Row {
+        apis: &["DescribeGroups", "ConsumerGroupDescribe", "DeleteGroups", "OffsetDelete"],
+        mapping: Mapping::Group,
+        java: Some(COORDINATOR_CHANGE),
+        librdkafka: None,
+        franz_go: Some(COORDINATOR_CHANGE),
+    },
+    Row {
+        apis: &["ListGroups"],
+        mapping: Mapping::Coordinator,
+        java: Some(&[LOADING, NO_COORDINATOR]),
+        librdkafka: None,
+        franz_go: None,
+    },
+];
+
+/// Admin APIs that wait for the controller until the request's timeout. They then return `REQUEST_TIMED_OUT`, as Kafka does.
+/// Clients pass it to the caller as a retriable error of that one call and stay usable.
+#[rustfmt::skip]
+const CONTROLLER_APIS: &[&str] = &[
+    "CreateTopics", "DeleteTopics", "CreatePartitions", "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
+    "CreateAcls", "DeleteAcls", "AlterUserScramCredentials", "AlterClientQuotas", "ElectLeaders",
+    "AlterPartitionReassignments", "UnregisterBroker",
+];
+
+/// APIs that a node serves from its own state, so that a stalled cluster cannot make them fail.
+#[rustfmt::skip]
+const LOCAL_APIS: &[&str] = &[
+    "ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "DescribeLogDirs", "DescribeQuorum", "DescribeAcls",
+    "DescribeUserScramCredentials", "DescribeClientQuotas", "ListPartitionReassignments",
+];
+
+fn temporary_errors() -> impl Iterator<Item = Error> {
+    let kinds = ErrorKind::ALL.iter().copied().filter(|kind| errors::is_temporary(*kind));
+    kinds.map(|kind| Error::new(kind, "temporary"))
+}
+
+/// Returns each temporary condition with the code that `mapping` gives it.
+fn temporary_codes(mapping: Mapping) -> Vec<(String, ErrorCode)> {
+    // A replica that has stopped is replaced or repaired, so clients have to keep trying.
+    let stopped = Error::new(ErrorKind::PartitionBroken, "stopped");
+    let stopped = (!matches!(mapping, Mapping::AutoCreation)).then_some(stopped);
+    let code = |error: Error| match mapping {
+        Mapping::Produce => errors::of_produce(&error.into()),
+        Mapping::Partition => errors::not_served(&error.into()),
+        Mapping::AutoCreation => errors::of_auto_creation(&error),
+        Mapping::Group => errors::of_group(&ClassicError::Failed(error)),
+        Mapping::Coordinator => errors::of_coordinator(&error),
+    };
+    let not_leader = NotServed::NotLeader { leader: None, address: None };
+    let moved = match mapping {
+        Mapping::Produce => Some(errors::of_produce(&not_leader)),
+        Mapping::Partition => Some(errors::not_served(&not_leader)),
+        Mapping::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
+        Mapping::AutoCreation | Mapping::Coordinator => None,
+    };
+    let errors = temporary_errors().chain(stopped);
+    let codes = errors.map(|error| (format!("{:?}", error.kind), code(error)));
+    codes.chain(moved.map(|code| ("a leader change".to_owned(), code))).collect()
+}
+
+#[test]
+fn every_served_api_is_classified_once() {
+    let retried = TABLE.iter().flat_map(|row| row.apis);
+    let mut listed: Vec<&str> = retried.chain(CONTROLLER_APIS).chain(LOCAL_APIS).copied().collect();
+    let mut served: Vec<&str> = SERVED.iter().map(|key| find_api(*key).unwrap().name).collect();
+    listed.sort_unstable();
+    served.sort_unstable();
+    assert_eq!(listed, served);
+}
+
+#[test]
+fn all_three_clients_retry_every_temporary_condition() {
+    for row in TABLE {
+        let clients =
+            [("Java", row.java), ("librdkafka", row.librdkafka), ("franz-go", row.franz_go)];
+        for (condition, code) in temporary_codes(row.mapping) {
+            for (client, retried) in clients {
+                assert!(
+                    retried.is_none_or(|retried| retried.contains(&code)),
+                    "{:?}: {condition} maps to {:?}, which {client} does not retry",
+                    row.apis,
+                    code.name(),
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_temporary_failure_of_the_controller_is_a_timeout() {
+    for error in temporary_errors() {
+        assert_eq!(errors::of_controller(&error), TIMED_OUT, "{:?}", error.kind);
+    }
+}
+
+#[test]
+fn a_write_with_an_unknown_outcome_is_not_reported_as_rejected() {
+    // librdkafka and franz-go take `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not appended.
+    let unknown = Error::new(ErrorKind::OutcomeUnknown, "the deadline passed");
+    assert_eq!(errors::of_produce(&unknown.into()), TIMED_OUT);
+}

@@ -1,0 +1,143 @@
+//! Keeps the batches of an idempotent producer in order after one of them failed with a retriable error.
+//!
+//! A producer has up to five batches in flight. If the first one fails temporarily and the condition ends before the second
+//! one is processed, the second one looks like a gap. librdkafka reacts to that sequence error with a new epoch. Worse, a
+//! partition that has no state for the producer would append the batch and then reject the retry of the first one for good.
+//! The later batches therefore fail with the error of the first one, and the client sends all of them again.
+
+use super::errors::is_temporary;
+use crate::broker::NotServed;
+use crate::producers::{Known, REMEMBERED};
+use parking_lot::Mutex;
+use protocol::batch::Sequenced;
+use raft::GroupId;
+use std::collections::BTreeMap;
+
+/// The maximum number of failed batches that one connection tracks, one for each partition and producer.
+const PENDING_RETRIES_MAX: usize = 4096;
+
+/// The batches that failed temporarily on one connection, by partition and producer id.
+#[derive(Default)]
+pub(super) struct PendingRetries(Mutex<BTreeMap<(GroupId, i64), FailedBatch>>);
+
+/// The earliest batch of a producer that the client has to send again.
+struct FailedBatch {
+    batch: Sequenced,
+    failure: NotServed,
+    /// How many more batches fail because of it. The limit ends the block if the client never retries.
+    blocks: usize,
+}
+
+impl PendingRetries {
+    /// Records that `batch` failed, if the failure is temporary.
+    pub(super) fn record(&self, group: GroupId, batch: &Sequenced, failure: &NotServed) {
+        let is_retried = match failure {
+            NotServed::NotLeader { .. } => true,
+            NotServed::Failed(error) => is_temporary(error.kind),
+            NotServed::Removed(_) => false,
+        };
+        if !is_retried {
+            return;
+        }
+        let mut failed = self.0.lock();
+        let key = (group, batch.producer_id);
+        if failed.get(&key).is_some_and(|earlier| earlier.precedes(batch)) {
+            return;
+        }
+        if failed.len() >= PENDING_RETRIES_MAX && !failed.contains_key(&key) {
+            failed.pop_first();
+        }
+        let failure = failure.clone();
+        failed.insert(key, FailedBatch { batch: *batch, failure, blocks: REMEMBERED });
+    }
+
+    /// Returns the failure of an earlier batch that the client has to send again before `batch`.
+    ///
+    /// `committed` returns the producer's state in the partition. It shows whether the earlier batch has been committed after
+    /// all, or has been sent to another leader in the meantime.
+    pub(super) fn blocking(
+        &self,
+        group: GroupId,
+        batch: &Sequenced,
+        committed: impl FnOnce() -> Option<Known>,
+    ) -> Option<NotServed> {
+        let mut failed = self.0.lock();
+        let key = (group, batch.producer_id);
+        let earlier = failed.get_mut(&key)?;
+        if earlier.precedes(batch)
+            && earlier.blocks > 0
+            && !committed().is_some_and(|known| earlier.is_covered_by(&known))
+        {
+            earlier.blocks -= 1;
+            return Some(earlier.failure.clone());
+        }
+        failed.remove(&key);
+        None
+    }
+}
+
+impl FailedBatch {
+    fn precedes(&self, batch: &Sequenced) -> bool {
+        batch.epoch == self.batch.epoch && batch.is_ahead_of(self.batch.first)
+    }
+
+    fn is_covered_by(&self, known: &Known) -> bool {
+        known.epoch > self.batch.epoch
+            || (known.epoch == self.batch.epoch && !self.batch.is_ahead_of(known.last_sequence))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::{Error, ErrorKind};
+    use crate::producers::ProducerId;
+
+    const GROUP: GroupId = GroupId::new(3);
+
+    fn batch(sequence: i32) -> Sequenced {
+        Sequenced { producer_id: 7, epoch: 0, first: sequence, last: sequence }
+    }
+
+    /// Returns the state of a connection on which batch 4 failed with `kind`.
+    fn after(kind: ErrorKind) -> PendingRetries {
+        let retries = PendingRetries::default();
+        retries.record(GROUP, &batch(4), &Error::new(kind, "failed").into());
+        retries
+    }
+
+    fn is_blocked(retries: &PendingRetries, batch: Sequenced, last_committed: i32) -> bool {
+        let id = ProducerId::new(7).unwrap();
+        let known = Known { id, epoch: 0, last_sequence: last_committed };
+        retries.blocking(GROUP, &batch, || Some(known)).is_some()
+    }
+
+    #[test]
+    fn later_batches_fail_until_the_first_one_is_retried() {
+        let retries = after(ErrorKind::DiskFull);
+        assert!(is_blocked(&retries, batch(5), 3) && is_blocked(&retries, batch(6), 3));
+        assert!(!is_blocked(&retries, batch(4), 3));
+        assert!(!is_blocked(&retries, batch(5), 3));
+    }
+
+    #[test]
+    fn a_permanent_error_blocks_nothing() {
+        assert!(!is_blocked(&after(ErrorKind::RecordTooLarge), batch(5), 3));
+    }
+
+    #[test]
+    fn the_block_ends_with_a_commit_a_new_epoch_or_its_limit() {
+        assert!(!is_blocked(&after(ErrorKind::OutcomeUnknown), batch(5), 4));
+        assert!(!is_blocked(&after(ErrorKind::Busy), Sequenced { epoch: 1, ..batch(5) }, 3));
+        let retries = after(ErrorKind::Busy);
+        let blocked = (5..20).take_while(|sequence| is_blocked(&retries, batch(*sequence), 3));
+        assert_eq!(blocked.count(), REMEMBERED);
+    }
+
+    #[test]
+    fn other_producers_and_partitions_are_not_blocked() {
+        let retries = after(ErrorKind::Busy);
+        assert!(!is_blocked(&retries, Sequenced { producer_id: 8, ..batch(5) }, 3));
+        assert!(retries.blocking(GroupId::new(4), &batch(5), || None).is_none());
+    }
+}

@@ -1,0 +1,155 @@
+//! Idempotent producers keep their order through stalls and never see a sequence error.
+
+use super::{others, pause_others};
+use crate::harness::{Cluster, Options, eventually};
+use crate::kafka::{Connection, PRODUCE, producing};
+use protocol::batch::RecordBatch;
+use protocol::kafka::{ErrorCode, produce};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const RETRIABLE: [ErrorCode; 3] = [
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
+];
+
+/// Returns a request with one record, whose value is `PRODUCER:SEQUENCE`.
+fn batch(producer: i64, sequence: i32) -> produce::Request {
+    let mut request = producing("t", &[&format!("{producer}:{sequence}")]);
+    let records = &mut request.topic_data[0].partition_data[0].records;
+    let batch = RecordBatch::check(records.take().unwrap()).unwrap();
+    *records = Some(batch.with_producer(producer, 0, sequence).into_bytes());
+    request
+}
+
+fn code(response: &produce::Response) -> ErrorCode {
+    ErrorCode(response.responses[0].partition_responses[0].error_code)
+}
+
+/// Sends a batch to the current leader until it is acknowledged, as a client does.
+async fn deliver(cluster: &Cluster, producer: i64, sequence: i32) {
+    eventually("the batch is acknowledged", async || {
+        let leader = cluster.leader("t", 0).await;
+        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+        let code = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        assert!(code == ErrorCode::NONE || RETRIABLE.contains(&code), "{:?}", code.name());
+        (code == ErrorCode::NONE).then_some(())
+    })
+    .await;
+}
+
+/// Returns the sequence numbers of a producer in the order of the log.
+async fn sequences(cluster: &Cluster, producer: i64) -> Vec<i32> {
+    let records = cluster.read_all(cluster.leader("t", 0).await, "t", 0).await;
+    let prefix = format!("{producer}:");
+    records.iter().filter_map(|(_, value)| value.strip_prefix(&prefix)?.parse().ok()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelined_batches_survive_a_pause_of_both_followers() {
+    let cluster = Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let producers = 1..=16;
+    // Half of the producers are new to the partition when the pause begins.
+    for producer in producers.clone().step_by(2) {
+        deliver(&cluster, producer, 0).await;
+    }
+    let leader = cluster.leader("t", 0).await;
+    pause_others(&cluster, leader).await;
+
+    let mut connections = Vec::new();
+    for producer in producers.clone() {
+        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+        for sequence in 0..2 {
+            connection.send(PRODUCE, &batch(producer, sequence)).await;
+        }
+        connections.push(connection);
+    }
+    let mut probing = Connection::dial(&cluster.nodes[leader].kafka).await;
+    let probe = produce::Request { timeout_ms: 1000, ..producing("t", &["probe"]) };
+    let probed = probing.ask(PRODUCE, &probe).await;
+    assert!(RETRIABLE.contains(&code(&probed)), "{probed:?}");
+    // These batches queue behind the first two. The pause ends soon after the leader's wait for a missing batch (250 ms).
+    for (producer, connection) in producers.clone().zip(&mut connections) {
+        for sequence in 2..5 {
+            connection.send(PRODUCE, &batch(producer, sequence)).await;
+        }
+    }
+    if let Ok(probed) = timeout(Duration::from_millis(400), probing.ask(PRODUCE, &probe)).await {
+        assert!(RETRIABLE.contains(&code(&probed)), "{probed:?}");
+    }
+    others(&cluster, leader).for_each(|at| cluster.resume(at));
+
+    for (producer, mut connection) in producers.zip(connections) {
+        let mut failed = Vec::new();
+        for sequence in 0..5 {
+            let (_, response) = connection.receive::<produce::Request>(PRODUCE).await;
+            if code(&response) != ErrorCode::NONE {
+                assert!(RETRIABLE.contains(&code(&response)), "{producer}: {response:?}");
+                failed.push(sequence);
+            }
+        }
+        for sequence in failed {
+            deliver(&cluster, producer, sequence).await;
+        }
+        assert_eq!(sequences(&cluster, producer).await, [0, 1, 2, 3, 4]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_does_not_overtake_one_that_failed_temporarily() {
+    let mut cluster = Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({ "min.insync.replicas": "3" })).await;
+    deliver(&cluster, 1, 0).await;
+    let follower = others(&cluster, cluster.leader("t", 0).await).next().unwrap();
+    cluster.kill(follower);
+    let mut connection = eventually("the leader rejects writes", async || {
+        let leader = cluster.leader("t", 0).await;
+        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+        let response = connection.ask(PRODUCE, &producing("t", &["probe"])).await;
+        (code(&response) == ErrorCode::NOT_ENOUGH_REPLICAS).then_some(connection)
+    })
+    .await;
+    // Producer 1 has written to the partition, and producer 2 has not.
+    for (producer, sequence) in [(1, 1), (2, 0)] {
+        let failed = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        assert!(RETRIABLE.contains(&failed), "{:?}", failed.name());
+    }
+
+    cluster.start_node(follower);
+    cluster.until_in_sync("t").await;
+    for (producer, sequence) in [(1, 2), (2, 1)] {
+        let next = code(&connection.ask(PRODUCE, &batch(producer, sequence)).await);
+        assert!(RETRIABLE.contains(&next), "{:?}", next.name());
+        deliver(&cluster, producer, sequence - 1).await;
+        deliver(&cluster, producer, sequence).await;
+    }
+    assert_eq!(sequences(&cluster, 1).await, [0, 1, 2]);
+    assert_eq!(sequences(&cluster, 2).await, [0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_waits_for_the_first_batch_of_a_new_producer() {
+    let mut cluster = Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    deliver(&cluster, 1, 0).await;
+    cluster.kill(cluster.leader("t", 0).await);
+
+    // The first batch of producer 2 went to the previous leader.
+    let overtaking = eventually("a new leader responds", async || {
+        let leader = cluster.leader("t", 0).await;
+        let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+        let plain = code(&connection.ask(PRODUCE, &producing("t", &["probe"])).await);
+        if plain != ErrorCode::NONE {
+            return None;
+        }
+        Some(code(&connection.ask(PRODUCE, &batch(2, 1)).await))
+    })
+    .await;
+    assert!(RETRIABLE.contains(&overtaking), "{:?}", overtaking.name());
+    deliver(&cluster, 2, 0).await;
+    deliver(&cluster, 2, 1).await;
+    assert_eq!(sequences(&cluster, 2).await, [0, 1]);
+}
