@@ -14,7 +14,7 @@ use client::{Client, PartitionId, TopicName};
 use futures::{StreamExt, TryStreamExt};
 use indicatif::ProgressBar;
 use protocol::api::PartitionView;
-use protocol::batch::{BatchError, RecordBatch};
+use protocol::batch::{BatchError, Compression, RecordBatch};
 use protocol::timestamp;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -236,7 +236,8 @@ fn holds(batch: &RecordBatch, offset: Option<u64>) -> bool {
 fn cut(batches: Vec<RecordBatch>, until: i64) -> Result<(Vec<RecordBatch>, bool), BatchError> {
     let mut before = Vec::with_capacity(batches.len());
     for batch in batches {
-        if batch.max_timestamp() < until {
+        // Earlier versions stored the header of a compressed batch as its producer wrote it, possibly without a timestamp.
+        if batch.compression() == Compression::None && batch.max_timestamp() < until {
             before.push(batch);
             continue;
         }
@@ -247,7 +248,6 @@ fn cut(batches: Vec<RecordBatch>, until: i64) -> Result<(Vec<RecordBatch>, bool)
             is_before
         })?;
         let Some(left) = left else {
-            // Its header names a time that none of its records has.
             before.push(batch);
             continue;
         };

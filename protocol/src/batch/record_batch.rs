@@ -22,18 +22,15 @@ impl RecordBatch {
     /// compressed are walked; does not inflate, see [`RecordBatch::validate_records`].
     ///
     /// A largest timestamp that does not fit the walked records is set right, as Kafka's broker does
-    /// (there are clients that leave it out): retention and look-ups by time go by it. Of a compressed
-    /// batch it is trusted.
+    /// (there are clients that leave it out): retention and look-ups by time go by it. For a compressed
+    /// batch, [`RecordBatch::validated`] does that.
     pub fn check(bytes: Bytes) -> Result<Self, BatchError> {
         let header = Header::read_framed(&bytes)?;
         header.check_crc(&bytes)?;
         header.check_appendable()?;
         let batch = Self { header, bytes };
         match header.compression()? {
-            Compression::None => {
-                let max_timestamp = max_timestamp(&batch.decode(0)?)?;
-                Ok(batch.with_max_timestamp(max_timestamp))
-            }
+            Compression::None => batch.validated(0),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
                 Ok(batch)
             }
@@ -138,6 +135,18 @@ impl RecordBatch {
     /// `inflated_bytes_max` and walks the records.
     pub fn validate_records(&self, inflated_bytes_max: usize) -> Result<(), BatchError> {
         self.decode(inflated_bytes_max)?.iter().try_for_each(|record| record.map(drop))
+    }
+
+    /// Validates the records of a producer's batch and corrects the header's max timestamp from them.
+    /// Decompresses at most `inflated_bytes_max`.
+    pub fn validated(self, inflated_bytes_max: usize) -> Result<Self, BatchError> {
+        let records = self.decode(inflated_bytes_max)?;
+        self.validated_with(&records)
+    }
+
+    /// Does what [`RecordBatch::validated`] does, given the result of [`RecordBatch::decode`] for this batch.
+    pub fn validated_with(self, records: &Records) -> Result<Self, BatchError> {
+        Ok(self.with_max_timestamp(max_timestamp(records)?))
     }
 
     /// Makes the records readable one by one, inflating at most `inflated_bytes_max`; of a batch that

@@ -10,13 +10,14 @@
 //! A compressed batch is inflated only where something is asked of its records one by one; of their times only the
 //! largest is asked as a rule, and that stands in the header, which retention goes by too.
 
+use super::{PartitionHere, Replicas};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Settings;
 use crate::metadata::settings::{TimestampBounds, TimestampType};
 use crate::tasks::blocking;
 use bytes::Bytes;
-use protocol::batch::{BatchError, Compression, RecordBatch};
+use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
 use tokio::sync::Semaphore;
 
 /// A batch larger than this is not walked on a thread that others wait for.
@@ -25,6 +26,9 @@ const WALK_BYTES_MAX: usize = 256 << 10;
 /// Batches of peers and clients that are inflated at once to be checked: each up to [`INFLATED_BATCH_BYTES_MAX`].
 const CHECKS_MAX: usize = 4;
 static CHECKS: Semaphore = Semaphore::const_new(CHECKS_MAX);
+
+/// The most invalid records of one batch that a response names.
+const INVALID_RECORDS_MAX: usize = 1000;
 
 /// What is asked of a batch.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +40,28 @@ struct Asked {
 }
 
 impl Asked {
+    fn of(settings: &Settings, codec: Compression, now_ms: i64) -> Self {
+        Self {
+            keys: settings.cleaning().is_some(),
+            codec: settings.compression().unwrap_or(codec),
+            times: match settings.timestamp_type() {
+                TimestampType::CreateTime => Some((settings.timestamp_bounds(), now_ms)),
+                TimestampType::LogAppendTime => None,
+            },
+        }
+    }
+
+    /// Checks the record at index `number` of a batch for the partition `name`.
+    fn check(&self, name: &str, number: usize, record: &RecordRef<'_>) -> Result<(), Error> {
+        if self.keys && record.key.is_none() {
+            return Err(without_key(name, number));
+        }
+        match self.times.filter(|(bounds, now)| !bounds.allow(record.timestamp, *now)) {
+            Some((bounds, _)) => Err(out_of_time(name, record.timestamp, bounds)),
+            None => Ok(()),
+        }
+    }
+
     fn each_time(&self) -> bool {
         self.times.is_some_and(|(bounds, _)| bounds.before < TimestampBounds::ANY_BEFORE)
     }
@@ -53,11 +79,13 @@ pub(super) async fn checked(name: &str, bytes: Bytes) -> Result<RecordBatch, Err
     let _turn = CHECKS.acquire().await.expect("it is never closed");
     let name = name.to_owned();
     let checked = blocking(move || {
-        let batch = RecordBatch::check(bytes);
-        let batch = batch.map_err(|error| unreadable(&name, &error))?;
-        let readable = batch.validate_records(INFLATED_BATCH_BYTES_MAX);
-        readable.map_err(|error| unreadable(&name, &error))?;
-        Ok(batch)
+        let batch = RecordBatch::check(bytes).and_then(|batch| match batch.compression() {
+            Compression::None => Ok(batch),
+            Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
+                batch.validated(INFLATED_BATCH_BYTES_MAX)
+            }
+        });
+        batch.map_err(|error| unreadable(&name, &error))
     });
     checked.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
@@ -84,14 +112,7 @@ pub(super) async fn normalized(
     now_ms: i64,
 ) -> Result<RecordBatch, Error> {
     let codec = batch.compression();
-    let asked = Asked {
-        keys: settings.cleaning().is_some(),
-        codec: settings.compression().unwrap_or(codec),
-        times: match settings.timestamp_type() {
-            TimestampType::CreateTime => Some((settings.timestamp_bounds(), now_ms)),
-            TimestampType::LogAppendTime => None,
-        },
-    };
+    let asked = Asked::of(settings, codec, now_ms);
     if let Some((bounds, _)) = asked.times.filter(|(b, now)| !b.allow(batch.max_timestamp(), *now))
     {
         return Err(out_of_time(name, batch.max_timestamp(), bounds));
@@ -111,6 +132,38 @@ pub(super) async fn normalized(
     })
 }
 
+impl Replicas {
+    /// Returns the index and the error of each record that made a partition reject `batch` with `error` (KIP-467).
+    ///
+    /// The result is empty if the error is not about individual records. The batch is decoded a second time here, so that
+    /// accepted batches pay nothing for this.
+    pub(crate) async fn invalid_records(
+        &self,
+        at: &PartitionHere,
+        batch: Bytes,
+        error: &Error,
+    ) -> Vec<(usize, Error)> {
+        if !matches!(error.kind, ErrorKind::InvalidRecord | ErrorKind::InvalidTimestamp) {
+            return Vec::new();
+        }
+        let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
+        let asked = Asked::of(&at.topic().settings, batch.compression(), self.now_ms());
+        let name = self.router.name_of(at.placement().group);
+        let _turn = CHECKS.acquire().await.expect("it is never closed");
+        let invalid = blocking(move || {
+            let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return Vec::new() };
+            let numbered = records.iter().map_while(Result::ok).enumerate();
+            numbered
+                .filter_map(|(number, record)| {
+                    Some((number, asked.check(&name, number, &record).err()?))
+                })
+                .take(INVALID_RECORDS_MAX)
+                .collect()
+        });
+        invalid.await.unwrap_or_default()
+    }
+}
+
 fn unreadable(name: &str, error: &BatchError) -> Error {
     Error::new(error.into(), format!("{name}: {error}"))
 }
@@ -120,15 +173,7 @@ fn conform(name: &str, batch: RecordBatch, asked: Asked) -> Result<RecordBatch, 
     if asked.keys || asked.each_time() {
         let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(unreadable)?;
         for (number, record) in records.iter().enumerate() {
-            let record = record.map_err(unreadable)?;
-            if asked.keys && record.key.is_none() {
-                return Err(without_key(name, number));
-            }
-            if let Some((bounds, _)) =
-                asked.times.filter(|(b, now)| !b.allow(record.timestamp, *now))
-            {
-                return Err(out_of_time(name, record.timestamp, bounds));
-            }
+            asked.check(name, number, &record.map_err(unreadable)?)?;
         }
     }
     batch.recompress(asked.codec, INFLATED_BATCH_BYTES_MAX).map_err(unreadable)

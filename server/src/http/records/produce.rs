@@ -115,18 +115,18 @@ fn batches(
     budget: &Budget,
 ) -> Result<Vec<RecordBatch>, Error> {
     let batches = RecordBatch::split(body).map_err(|error| refused(&error))?;
-    for batch in &batches {
-        if batch.compression() != Compression::None {
-            let read = inflate::records(batch, inflated_bytes_max, budget);
-            let (records, _share) = read.map_err(|unreadable| match unreadable {
-                Unreadable::Busy(busy) => busy,
-                Unreadable::Batch(error) => refused(&error),
-            })?;
-            let mut each = records.iter();
-            each.try_for_each(|record| record.map(drop)).map_err(|error| refused(&error))?;
+    let validate = |batch: RecordBatch| {
+        if batch.compression() == Compression::None {
+            return Ok(batch);
         }
-    }
-    Ok(batches)
+        let read = inflate::records(&batch, inflated_bytes_max, budget);
+        let (records, _share) = read.map_err(|unreadable| match unreadable {
+            Unreadable::Busy(busy) => busy,
+            Unreadable::Batch(error) => refused(&error),
+        })?;
+        batch.validated_with(&records).map_err(|error| refused(&error))
+    };
+    batches.into_iter().map(validate).collect()
 }
 
 fn refused(error: &BatchError) -> Error {
