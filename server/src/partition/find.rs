@@ -1,7 +1,9 @@
 //! Looking for a place in the log: where an epoch ends, when the latest record was written, whether there is more.
 
 use super::{Freshness, LogEnds, Partition, Refused};
+use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
+use crate::tasks::blocking;
 use raft::Offset;
 use storage::planted;
 use tokio::time::Instant;
@@ -58,10 +60,9 @@ impl Partition {
     /// The latest time of a record; `None` without records.
     pub async fn latest_time(&self) -> Result<Option<i64>, Refused> {
         self.leads()?;
-        let from = self.group.watermark().log_start;
-        let mut found = None;
+        let (from, mut found) = self.latest_time_of_first_batch().await?;
         // Of all times for which there is a record of then or later the last one.
-        let (mut low, mut high) = (0, i64::MAX);
+        let (mut low, mut high) = (found.unwrap_or(0), i64::MAX);
         while low <= high {
             let middle = i64::midpoint(low, high);
             match self.group.find_timestamp(middle, from).await? {
@@ -76,6 +77,23 @@ impl Partition {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the offset from which batch headers describe only readable records, and the latest timestamp between the
+    /// log start and that offset. After a trim into a batch, its header may have the timestamp of a deleted record.
+    async fn latest_time_of_first_batch(&self) -> Result<(Offset, Option<i64>), Refused> {
+        let log_start = self.group.watermark().log_start;
+        let start = i64::try_from(log_start.get()).unwrap_or(i64::MAX);
+        let first = self.group.read(log_start, 1).await?.into_iter().next();
+        let Some(batch) = first.filter(|batch| batch.base_offset() < start) else {
+            return Ok((log_start, None));
+        };
+        let end = super::end_of(&batch);
+        let latest = blocking(move || {
+            let records = batch.decode(INFLATED_BATCH_BYTES_MAX).ok()?;
+            records.iter_from(start).map_while(Result::ok).map(|record| record.timestamp).max()
+        });
+        Ok((end, latest.await.ok().flatten().filter(|timestamp| *timestamp >= 0)))
     }
 
     /// Where the records of a leader epoch end (KIP-320); `None` of an epoch that is not known here. It is never below
