@@ -35,6 +35,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// A follower answers entries when they are on its disk; a disk may stall for seconds.
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
+/// The slowest link that large entries must get through: a request's timeout grows with its size at this rate.
+/// With a fixed timeout, an entry that takes longer to send would be sent again forever.
+const APPEND_BYTES_PER_SECOND_MIN: usize = 1 << 20;
 /// A new replica takes its turn among those that its node gets.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
 /// How far the log is committed goes with the next entries, if some come so soon, and else by itself.
@@ -146,6 +149,9 @@ impl Peer {
         lane: Lane,
         within: Duration,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let bytes: usize = request.entries.iter().map(payload_bytes).sum();
+        let seconds = u32::try_from(bytes / APPEND_BYTES_PER_SECOND_MIN).unwrap_or(u32::MAX);
+        let within = within + Duration::from_secs(seconds.into());
         let previous = request.prev_log_id;
         let ends = request.entries.first().zip(request.entries.last());
         let entries =
