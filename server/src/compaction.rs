@@ -19,13 +19,18 @@
 //! | fewer did | some were kept for `delete.retention.ms` | the last goal's end, without those |
 //! | fewer did | none were | nothing |
 //!
-//! Offsets never change: a batch keeps its span, one without records is a header. The last segment is never
-//! compacted (`segment.ms` and `segment.bytes` end it).
+//! Segments that `min.compaction.lag.ms` still protects do not count. Records that `max.compaction.lag.ms` makes
+//! overdue are compacted regardless of this table, even in the active segment, which each replica then seals.
+//!
+//! Offsets never change: a batch keeps its span, one without records is a header.
 
 mod keys;
+mod lag;
 mod pass;
 
 pub use keys::{KEYS_BYTES_MAX, KEYS_MAX, LatestKeys};
+pub(crate) use lag::AppendTimes;
+pub use lag::CompactionLag;
 pub use pass::{Pass, Swept};
 
 use crate::retention::Extent;
@@ -101,8 +106,21 @@ impl Compactions {
 }
 
 impl Cleaning {
-    /// What is to be decided of a log now, if anything.
+    /// What is to be decided of a log now, if anything, for a topic without a compaction lag.
     pub fn due(&self, log: Extent<'_>, decided: &Compactions, now_ms: i64) -> Option<Compact> {
+        self.due_with_lag(log, decided, CompactionLag::default(), None, now_ms)
+    }
+
+    /// Returns the next decision for a log, if one is due. The goal reaches at least `overdue`, which comes from
+    /// [`AppendTimes::overdue`].
+    pub(crate) fn due_with_lag(
+        &self,
+        log: Extent<'_>,
+        decided: &Compactions,
+        lag: CompactionLag,
+        overdue: Option<Offset>,
+        now_ms: i64,
+    ) -> Option<Compact> {
         let done = decided.goal();
         let sealed = log.sealed.iter().filter(|end| {
             let next = end.marker.next_offset;
@@ -110,6 +128,10 @@ impl Cleaning {
         });
         let (mut total, mut dirty, mut limit) = (0_u64, 0_u64, done.upto);
         for end in sealed {
+            let is_new = end.marker.next_offset > limit;
+            if is_new && lag.protects(end.appended_ms.unwrap_or(end.max_timestamp), now_ms) {
+                break;
+            }
             total = total.saturating_add(end.bytes);
             if end.marker.next_offset > done.upto {
                 dirty = dirty.saturating_add(end.bytes);
@@ -118,6 +140,7 @@ impl Cleaning {
         }
         let is_dirty = limit > done.upto && kib(dirty) >= self.dirty_ratio_min * kib(total);
         let upto = if is_dirty { limit } else { done.upto };
+        let upto = overdue.map_or(upto, |overdue| overdue.max(limit));
         let tombstones_below = decided.expired(self.tombstones_kept, now_ms).min(upto);
         let goal = Goal { upto, tombstones_below };
         (goal != done).then_some(Compact { goal, at_ms: now_ms })
@@ -238,6 +261,31 @@ mod tests {
         assert_eq!(due(CLEANING, &sealed, (0, 20), &gone), None, "once");
         let for_ever = Cleaning { tombstones_kept: Duration::MAX, ..CLEANING };
         assert_eq!(due(for_ever, &sealed, (0, 20), &old), None);
+    }
+
+    #[test]
+    fn the_minimum_lag_protects_segments_and_the_maximum_overrides_the_ratio() {
+        let segment = |next, appended_ms| SealedEnd {
+            appended_ms: Some(appended_ms),
+            marker: Marker {
+                position: Position::new(Term::new(1), Index::new(next)),
+                next_offset: Offset::new(next),
+            },
+            max_timestamp: 0,
+            bytes: 1 << 16,
+        };
+        let sealed = [segment(10, NOW - 300), segment(20, NOW - 200), segment(30, NOW - 100)];
+        let (log_start, high_watermark) = (Offset::ZERO, Offset::new(35));
+        let log = Extent { sealed: &sealed, active: None, log_start, high_watermark };
+        let upto = |decided: &Compactions, min_ms, overdue: Option<u64>| {
+            let (lag, overdue) = (CompactionLag { min_ms, max_ms: None }, overdue.map(Offset::new));
+            CLEANING.due_with_lag(log, decided, lag, overdue, NOW).map(|due| due.goal.upto.get())
+        };
+        let goals = [100, 101, 300, 301].map(|min_ms| upto(&decided(&[]), min_ms, None));
+        assert_eq!(goals, [Some(30), Some(20), Some(10), None]);
+        let mostly_clean = decided(&[(20, 0, NOW)]);
+        assert_eq!(upto(&mostly_clean, 0, None), None);
+        assert_eq!(upto(&mostly_clean, 0, Some(35)), Some(35));
     }
 
     #[test]

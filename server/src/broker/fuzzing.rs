@@ -1,6 +1,6 @@
 //! What the fuzzer (`tests/fuzz`) reaches of the broker: the calls between brokers.
 
-use super::cluster::{Change, GetEnds, GetStatus, Register, Settle};
+use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Register, Settle};
 use super::groups::{
     Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
     GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
@@ -47,6 +47,7 @@ pub const CALLS: &[Row] = &[
     row::<GetCommitted>(),
     row::<GetEnds>(),
     row::<GetEvents>(),
+    row::<GetInSync>(),
     row::<GetLagHistory>(),
     row::<GetLeaders>(),
     row::<GetPositions>(),

@@ -37,6 +37,7 @@ pub use access::{
 pub use cluster::note_recovery;
 pub use cluster::{
     Cluster, Created, Founding, LedPartition, MetadataQuorum, MoveRequest, NewTopic, PartitionMove,
+    ReplicaAssignment,
 };
 pub(crate) use cluster::{connections_max, descriptors};
 pub use groups::{

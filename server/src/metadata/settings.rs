@@ -1,11 +1,17 @@
 //! What is set on a topic, and what that means: the values in force, each as its own type.
 
+mod canonical;
+mod ignored;
+mod syntax;
 mod table;
 
+pub(crate) use canonical::{canonical_changes, canonical_values};
+pub(crate) use ignored::IgnoredSetting;
+pub(crate) use syntax::list;
 pub use table::{BATCH_BYTES_MAX, Setting, TABLE};
 
-use crate::compaction::Cleaning;
-use crate::error::Error;
+use crate::compaction::{Cleaning, CompactionLag};
+use crate::error::{Error, ErrorKind};
 use crate::retention::Retention;
 use protocol::batch::Compression;
 use raft::{FlushPolicy, Roll};
@@ -14,9 +20,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use table::{
     CLEANUP_POLICY, COMPRESSION_TYPE, DELETE_RETENTION_MS, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY,
-    MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
-    MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
-    RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS,
+    LIMIT_MAX, MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
+    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES,
+    SEGMENT_MS,
 };
 
 /// The settings of a topic: what was set, by its names in the table, and the values in force. They are parsed once,
@@ -35,6 +42,7 @@ struct Values {
     batch_bytes_max: usize,
     retention: Retention,
     cleaning: Option<Cleaning>,
+    compaction_lag: CompactionLag,
     is_compacted_only: bool,
     compression: Option<Compression>,
     timestamp_type: TimestampType,
@@ -55,6 +63,13 @@ pub struct Tuning {
 /// after that is folded anew at a start: so this bounds both, however large segments of records are. A
 /// checkpoint is written with each segment, so this is above what a coordinator's can have, 12 MiB.
 const COMMAND_SEGMENT_BYTES_MAX: u64 = 16 << 20;
+
+/// The size at which a segment ends even if `segment.bytes` is larger.
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+/// The time after which a write is flushed even if `flush.ms` is larger.
+const FLUSH_INTERVAL_MAX: Duration = Duration::from_hours(1);
+/// The slowest link between brokers over which a forwarded batch must arrive before its request times out.
+const TRANSFER_BYTES_PER_SECOND_MIN: usize = 2 << 20;
 
 impl Tuning {
     /// How a log of commands is kept, the metadata's or a coordinator's, where segments have
@@ -142,8 +157,21 @@ impl Settings {
     /// Whether each of `wanted` is in force.
     pub fn agrees_with(&self, wanted: &BTreeMap<String, String>) -> bool {
         wanted.iter().all(|(name, value)| {
-            Setting::named(name).is_ok_and(|setting| self.value(setting) == value)
+            Setting::named(name).is_ok_and(|setting| {
+                let current = setting.canonical(self.value(setting));
+                current.is_ok() && current == setting.canonical(value)
+            })
         })
+    }
+
+    /// Checks the rules that involve more than one setting.
+    pub(crate) fn check_consistent(&self) -> Result<(), Error> {
+        let CompactionLag { min_ms, max_ms } = self.compaction_lag();
+        let Some(max_ms) = max_ms.filter(|max_ms| *max_ms < min_ms) else { return Ok(()) };
+        let message = format!(
+            "{MIN_COMPACTION_LAG_MS}={min_ms} must not exceed {MAX_COMPACTION_LAG_MS}={max_ms}"
+        );
+        Err(Error::new(ErrorKind::InvalidSettings, message))
     }
 
     /// How the topic's logs are kept.
@@ -166,6 +194,12 @@ impl Settings {
         self.values.batch_bytes_max
     }
 
+    /// The extra time that a request between brokers gets to carry the topic's largest batch. It is zero by default.
+    pub(crate) fn transfer_time(&self) -> Duration {
+        let seconds = self.batch_bytes_max() / TRANSFER_BYTES_PER_SECOND_MIN;
+        Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into())
+    }
+
     /// How much of the topic's partitions is kept, whatever its keys.
     pub fn retention(&self) -> Retention {
         self.values.retention
@@ -174,6 +208,11 @@ impl Settings {
     /// How the topic is compacted, if it is.
     pub fn cleaning(&self) -> Option<Cleaning> {
         self.values.cleaning
+    }
+
+    /// The bounds on the age at which records are compacted.
+    pub fn compaction_lag(&self) -> CompactionLag {
+        self.values.compaction_lag
     }
 
     /// Whether records go by compaction alone: then nobody trims, and a reader of what is gone goes on
@@ -261,15 +300,18 @@ impl Values {
             flush: match texts.text(FLUSH_POLICY) {
                 "os" => FlushPolicy::Os,
                 "interval" => FlushPolicy::Interval {
-                    every: Duration::from_millis(texts.number(FLUSH_MS)),
+                    every: Duration::from_millis(texts.number(FLUSH_MS)).min(FLUSH_INTERVAL_MAX),
                     messages: texts.number(FLUSH_MESSAGES),
                 },
                 // What cannot be read is as safe as can be.
                 _ => FlushPolicy::Always,
             },
-            roll: Roll { bytes: texts.limit(SEGMENT_BYTES), ms: Some(texts.number(SEGMENT_MS)) },
+            roll: Roll {
+                bytes: texts.limit(SEGMENT_BYTES).map(|bytes| bytes.min(SEGMENT_BYTES_MAX)),
+                ms: Some(texts.number(SEGMENT_MS)),
+            },
             batch_bytes_max: size(MAX_MESSAGE_BYTES),
-            retention: if is_compacted_only {
+            retention: if is_compacted_only || policy.is_empty() {
                 Retention::default()
             } else {
                 Retention { ms: texts.limit(RETENTION_MS), bytes: texts.limit(RETENTION_BYTES) }
@@ -278,6 +320,10 @@ impl Values {
                 dirty_ratio_min: texts.text(MIN_CLEANABLE_DIRTY_RATIO).parse().unwrap_or(1.0),
                 tombstones_kept: Duration::from_millis(texts.number(DELETE_RETENTION_MS)),
             }),
+            compaction_lag: CompactionLag {
+                min_ms: texts.number(MIN_COMPACTION_LAG_MS),
+                max_ms: texts.limit(MAX_COMPACTION_LAG_MS).filter(|ms| *ms < LIMIT_MAX),
+            },
             is_compacted_only,
             compression: match texts.text(COMPRESSION_TYPE) {
                 "uncompressed" => Some(Compression::None),
@@ -343,6 +389,17 @@ mod tests {
     }
 
     #[test]
+    fn very_large_flush_intervals_and_segments_are_capped() {
+        let settings = settings(&[
+            (FLUSH_POLICY, "interval"),
+            (FLUSH_MS, "9223372036854775807"),
+            (SEGMENT_BYTES, "2147483647"),
+        ]);
+        let expected = FlushPolicy::Interval { every: FLUSH_INTERVAL_MAX, messages: 10_000 };
+        assert_eq!((settings.flush(), settings.roll().bytes), (expected, Some(1 << 30)));
+    }
+
+    #[test]
     fn records_are_kept_for_a_week_whatever_their_size() {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         assert_eq!(Settings::default().retention(), week);
@@ -355,6 +412,7 @@ mod tests {
         let week = Retention { ms: Some(604_800_000), bytes: None };
         let rows = [
             ("delete", week, false, false),
+            ("", Retention::default(), false, false),
             ("compact", Retention::default(), true, true),
             ("compact,delete", week, true, false),
             ("delete,compact", week, true, false),

@@ -1,6 +1,7 @@
 //! The calls about the cluster: registrations and changes of its metadata, and how brokers are.
 
 use super::access_change::AccessChange;
+use super::assignment::ReplicaAssignment;
 use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic};
 use crate::broker::routing::{Call, Repeat, plain_messages};
@@ -70,6 +71,17 @@ pub(in crate::broker) enum Change {
     AlterCluster(BTreeMap<String, Option<String>>),
     /// Who can log in changes, or what is allowed to whom.
     Access(AccessChange),
+    /// Creates a topic on the given brokers. Needs feature level 2.
+    CreateAssignedTopic {
+        topic: NewTopic,
+        assignment: ReplicaAssignment,
+    },
+    /// Grows a topic to `count` partitions, with the new ones on the given brokers. Needs feature level 2.
+    AddAssignedPartitions {
+        name: TopicName,
+        count: u32,
+        assignment: ReplicaAssignment,
+    },
 }
 
 impl Call for Change {

@@ -55,12 +55,13 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The broker of each replica that a command creates.
+/// The broker of each replica that a command creates. New coordinators do not count: they are few, consumer groups cannot work
+/// without them, and their files fit into the last quarter of the descriptors.
 fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
     match command {
-        Command::CreateTopic { placement, .. }
-        | Command::AddPartitions { placement, .. }
-        | Command::CreateCoordinators { placement, .. } => placement.concat(),
+        Command::CreateTopic { placement, .. } | Command::AddPartitions { placement, .. } => {
+            placement.concat()
+        }
         Command::MoveReplicas { moves, .. } => {
             let joining = |wanted: &NewPlacement| {
                 let placed = image.placed(wanted.group);
@@ -70,6 +71,7 @@ fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
             moves.iter().flat_map(joining).collect()
         }
         Command::Found { .. }
+        | Command::CreateCoordinators { .. }
         | Command::Register(_)
         | Command::AlterTopic { .. }
         | Command::DeleteTopic { .. }

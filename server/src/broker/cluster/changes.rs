@@ -3,28 +3,21 @@
 
 use super::calls::{Change, Changed, Register, Settle};
 use super::relocation::MoveRequest;
-use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
-use super::room::PlacementCapacity;
-use super::{Cluster, capacity, relocation, summary};
+use super::request::{Created, count};
+use super::topic_plans::{
+    cluster_settings, default_replication_factor, plan_create, plan_growth, topic_changes,
+};
+use super::{Cluster, capacity, relocation};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
-use crate::config::{Config, ConfigError, check_live};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::command::Answer;
-use crate::metadata::{
-    BrokerState, Command, Image, METADATA_GROUP, MoveCause, Refusal, Software, Topic, settings,
-};
+use crate::metadata::{BrokerState, Command, Image, METADATA_GROUP, MoveCause, Refusal, Software};
 use crate::stages;
 use futures::future::join_all;
-use protocol::api::TopicSummary;
-use protocol::{PARTITIONS_MAX, TopicName};
 use raft::{GroupId, NodeId, Proposal, Role};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use uuid::Uuid;
 
-/// The replication factor of a topic that does not say one, where there are as many brokers.
-const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 /// When a consumer group that came before its cluster was whole may come again.
 const COORDINATORS_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How long a change waits for enough brokers that answer: one that starts, or is busy, is soon heard of.
@@ -43,7 +36,7 @@ enum Planned<'a> {
 
 /// The command that makes a change, as of an image.
 #[derive(Debug)]
-enum Plan {
+pub(super) enum Plan {
     /// The command to propose, and what it creates.
     Propose { command: Command, created: Option<Created> },
     /// Nothing to do.
@@ -238,23 +231,31 @@ impl Cluster {
         };
         match change {
             Change::CreateTopic(topic) => {
-                plan_create(image, &self.room(image), &self.plans.live.now(), topic)
+                plan_create(image, &self.room(image), &self.plans.live.now(), topic, None)
             }
+            Change::CreateAssignedTopic { topic, assignment } => plan_create(
+                image,
+                &self.room(image),
+                &self.plans.live.now(),
+                topic,
+                Some(assignment),
+            ),
             Change::DeleteTopic(name) => {
                 let id = image.topic(name)?.id;
                 propose(Command::DeleteTopic { name: name.clone(), id })
             }
             Change::AlterTopic { name, changes } => {
-                image.topic(name)?;
-                settings::check(changes.iter().map(|(name, value)| (name, value.as_ref())))?;
-                propose(Command::AlterTopic { name: name.clone(), changes: changes.clone() })
+                let changes = topic_changes(image, name, changes)?;
+                propose(Command::AlterTopic { name: name.clone(), changes })
             }
             Change::AlterCluster(changes) => {
-                check_cluster_settings(changes)?;
-                propose(Command::SetClusterSettings { changes: changes.clone() })
+                propose(Command::SetClusterSettings { changes: cluster_settings(image, changes)? })
             }
             Change::AddPartitions { name, count } => {
-                plan_growth(image, &self.room(image), name, *count)
+                plan_growth(image, &self.room(image), name, *count, None)
+            }
+            Change::AddAssignedPartitions { name, count, assignment } => {
+                plan_growth(image, &self.room(image), name, *count, Some(assignment))
             }
             Change::CreateCoordinators => self.plan_coordinators(image),
             Change::ReserveProducerIds => propose(Command::ReserveProducerIds),
@@ -357,124 +358,6 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
     }
 }
 
-fn check_cluster_settings(changes: &BTreeMap<String, Option<String>>) -> Result<(), Error> {
-    let refuse = |error: ConfigError| Error::new(ErrorKind::InvalidSettings, error.0);
-    for (name, value) in changes {
-        let config = check_live(name, value.as_deref()).map_err(refuse)?;
-        check_settings(&config.new_topic_settings.0)?;
-    }
-    Ok(())
-}
-
-fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), Error> {
-    settings::check(settings.iter().map(|(name, value)| (name, Some(value))))
-}
-
-fn plan_create(
-    image: &Image,
-    room: &PlacementCapacity,
-    defaults: &Config,
-    new: &NewTopic,
-) -> Result<Plan, Error> {
-    check_settings(&new.config)?;
-    if let Ok(topic) = image.topic(&new.name) {
-        let summary = summary(&new.name, topic);
-        return if agrees(new, topic) {
-            let groups = topic.partitions.iter().map(|placed| placed.group).collect();
-            Ok(Plan::Done { created: Some(Created::Existed(summary)), groups })
-        } else {
-            let message = format!(
-                "topic {} exists with {} partitions, {} replicas each, or with other settings",
-                new.name, summary.partitions, summary.replication_factor
-            );
-            Err(Error::new(ErrorKind::TopicExists, message))
-        };
-    }
-    let mut settings = defaults.new_topic_settings.0.clone();
-    // Of this node's own flags nobody else knows.
-    check_settings(&settings)?;
-    settings.extend(new.config.clone());
-    let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
-    check_partitions(&new.name, partitions)?;
-    let factor = replication_factor(room.brokers(image), new)?;
-    let what = format!("topic {}", new.name);
-    let placement = room.place(image, (&what, None), count(partitions), count(factor))?;
-    let id = Uuid::new_v4();
-    let created = Created::New(TopicSummary {
-        name: new.name.to_string(),
-        id,
-        partitions,
-        replication_factor: factor,
-    });
-    if new.validate_only {
-        return Ok(Plan::Done { created: Some(created), groups: Vec::new() });
-    }
-    let command = Command::CreateTopic {
-        name: new.name.clone(),
-        id,
-        placed_at: image.revision(),
-        placement,
-        settings,
-    };
-    Ok(Plan::Propose { command, created: Some(created) })
-}
-
-fn plan_growth(
-    image: &Image,
-    room: &PlacementCapacity,
-    name: &TopicName,
-    wanted: u32,
-) -> Result<Plan, Error> {
-    let topic = image.topic(name)?;
-    check_partitions(name, wanted)?;
-    let have = topic.partition_count();
-    if wanted <= have {
-        let message =
-            format!("topic {name} has {have} partitions; it can only grow, not to {wanted}");
-        return Err(Error::new(ErrorKind::InvalidSettings, message));
-    }
-    let (more, factor) = (count(wanted - have), count(topic.replication_factor()));
-    let placement = room.place(image, (&format!("topic {name}"), Some(topic)), more, factor)?;
-    let command =
-        Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };
-    Ok(Plan::Propose { command, created: None })
-}
-
-/// Whether everything that `new` says is so.
-fn agrees(new: &NewTopic, topic: &Topic) -> bool {
-    new.partitions.is_none_or(|partitions| partitions == topic.partition_count())
-        && new.replication_factor.is_none_or(|factor| factor == topic.replication_factor())
-        && topic.settings.agrees_with(&new.config)
-}
-
-fn check_partitions(name: &TopicName, partitions: u32) -> Result<(), Error> {
-    if (1..=PARTITIONS_MAX).contains(&partitions) {
-        return Ok(());
-    }
-    let message =
-        format!("topic {name}: {partitions} partitions; 1 to {PARTITIONS_MAX} are allowed");
-    Err(Error::new(ErrorKind::InvalidSettings, message))
-}
-
-fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {
-    let factor = new.replication_factor.unwrap_or_else(|| default_replication_factor(brokers));
-    let refuse = |why: String| {
-        let message = format!("topic {}: replication factor {factor}: {why}", new.name);
-        Err(Error::new(ErrorKind::InvalidReplicationFactor, message))
-    };
-    if !REPLICATION_FACTORS.contains(&factor) {
-        return refuse("1, 3 and 5 are allowed".into());
-    }
-    if count(factor) > brokers {
-        return refuse(format!("the cluster has {brokers} brokers"));
-    }
-    Ok(factor)
-}
-
-fn default_replication_factor(brokers: usize) -> u32 {
-    if brokers >= count(REPLICATION_FACTOR_DEFAULT) { REPLICATION_FACTOR_DEFAULT } else { 1 }
-}
-
 /// The groups that a command creates, or of the topic that it grows or deletes, as of `image`.
 fn groups_of(image: &Image, command: &Command) -> Vec<GroupId> {
     if matches!(command, Command::CreateCoordinators { .. }) {
@@ -504,7 +387,7 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Planned::Change(change) => change,
     };
     match change {
-        Change::CreateTopic(topic) => {
+        Change::CreateTopic(topic) | Change::CreateAssignedTopic { topic, .. } => {
             tracing::info!(topic = %topic.name, revision, "topic created");
         }
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),
@@ -512,7 +395,8 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Change::AlterCluster(changes) => {
             tracing::info!(?changes, revision, "settings of the cluster were changed");
         }
-        Change::AddPartitions { name, count } => {
+        Change::AddPartitions { name, count }
+        | Change::AddAssignedPartitions { name, count, .. } => {
             tracing::info!(topic = %name, count, revision, "partitions added");
         }
         Change::CreateCoordinators => tracing::info!(revision, "coordinators created"),

@@ -3,6 +3,7 @@
 //! ```text
 //!   Cluster ── topics, settings, views ── from this node's copy of the metadata
 //!     ├── changes ── planned and proposed by the leader of the metadata group, then awaited on every broker
+//!     │     ├── topic_plans, assignment ── new topics, partitions and settings
 //!     │     ├── relocation ── where replicas go that move
 //!     │     └── room, capacity ── where new replicas may go
 //!     ├── moves ── replicas that move: asked for, shown, called off
@@ -13,17 +14,23 @@
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── recovery ── groups that lost their majority for good
 //!     ├── liveness ── which brokers answer, who leads the metadata with a majority
+//!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the time by which things are removed for their age
 //!     ├── status ── health and descriptions: asks every broker
 //!     └── producer_ids ── ids that no idempotent producer had before
 //! ```
+//!
+//! Settings are made canonical twice: by the node that receives the request, because the controller may run an older version, and
+//! by the controller. Only the controller rejects them, because its metadata is current.
 
 mod access_change;
+mod assignment;
 mod balance;
 mod calls;
 mod capacity;
 mod changes;
 mod clocks;
+mod in_sync;
 mod liveness;
 mod membership;
 mod moves;
@@ -36,10 +43,13 @@ mod request;
 mod room;
 mod safety;
 mod status;
+mod topic_plans;
 
 pub(super) use access_change::AccessChange;
+pub use assignment::ReplicaAssignment;
 pub(super) use calls::{Change, GetEnds, GetStatus, Register, Settle};
 pub(crate) use capacity::{connections_max, descriptors};
+pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
 pub use recovery::note_recovery;
 pub use relocation::{MoveRequest, PartitionMove};
@@ -50,8 +60,9 @@ use super::replicas::Replicas;
 use super::routing::Router;
 use crate::config::{Config, LiveConfig};
 use crate::error::{Error, ErrorKind};
-use crate::metadata::{Image, Listeners, Registration, Software, Topic};
+use crate::metadata::{Image, Listeners, Registration, Settings, Software, Topic};
 use crate::security::{Password, UserName};
+use in_sync::LaggingReplicas;
 use liveness::Liveness;
 use parking_lot::Mutex;
 use protocol::TopicName;
@@ -74,6 +85,7 @@ pub struct Cluster {
     origin: Origin,
     plans: Plans,
     liveness: Liveness,
+    lagging: LaggingReplicas,
     standing: Standing,
     /// Ids for producers that are left of the newest block.
     producer_ids: Mutex<Range<i64>>,
@@ -168,6 +180,7 @@ impl Cluster {
             origin,
             plans,
             liveness: Liveness::default(),
+            lagging: LaggingReplicas::default(),
             standing,
             producer_ids: Mutex::new(0..0),
         }
@@ -277,6 +290,7 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        let changes = topic_plans::cluster_settings(&self.image(), &changes).unwrap_or(changes);
         self.change_and_settle(Change::AlterCluster(changes), deadline).await?;
         self.plans.live.set_cluster(self.image().settings());
         Ok(())
@@ -311,7 +325,31 @@ impl Cluster {
 
     /// Creates a topic; returns once every partition has a leader, or the deadline has come.
     pub async fn create_topic(&self, topic: NewTopic, deadline: Instant) -> Result<Created, Error> {
-        let changed = self.change_and_settle(Change::CreateTopic(topic), deadline).await?;
+        self.create_assigned_topic(topic, None, deadline).await
+    }
+
+    /// Creates a topic like [`Cluster::create_topic`], on the brokers of `assignment` if there is one.
+    ///
+    /// An assignment determines the partition count and the replication factor. If `topic` specifies them, they must match.
+    pub async fn create_assigned_topic(
+        &self,
+        mut topic: NewTopic,
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<Created, Error> {
+        let image = self.image();
+        topic.config = topic_plans::topic_settings(&image, &topic.config).unwrap_or(topic.config);
+        let change = match assignment {
+            Some(assignment) => {
+                let partitions = *topic.partitions.get_or_insert(assignment.partition_count());
+                let factor =
+                    *topic.replication_factor.get_or_insert(assignment.replication_factor());
+                assignment.check(&image, 0..partitions, factor)?;
+                Change::CreateAssignedTopic { topic, assignment }
+            }
+            None => Change::CreateTopic(topic),
+        };
+        let changed = self.change_and_settle(change, deadline).await?;
         changed.created.ok_or_else(|| {
             Error::new(ErrorKind::Internal, "the metadata's answer is not a create's")
         })
@@ -329,8 +367,33 @@ impl Cluster {
         changes: BTreeMap<String, Option<String>>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        let changes = topic_plans::topic_changes(&self.image(), name, &changes).unwrap_or(changes);
         let change = Change::AlterTopic { name: name.clone(), changes };
         self.change_and_settle(change, deadline).await.map(drop)
+    }
+
+    /// Validates changes of a topic's settings against this node's metadata, and changes nothing.
+    pub fn check_topic_changes(
+        &self,
+        name: &TopicName,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), Error> {
+        topic_plans::topic_changes(&self.image(), name, changes).map(drop)
+    }
+
+    /// Returns all settings that a new topic would have if it were created with `requested`.
+    pub fn new_topic_settings(
+        &self,
+        requested: &BTreeMap<String, String>,
+    ) -> Result<Vec<SettingView>, Error> {
+        let settings = topic_plans::with_defaults(&self.image(), &self.config(), requested)?;
+        Ok(status::setting_views(&Settings::of(settings)))
+    }
+
+    /// The replication factor of a new topic that specifies none.
+    pub fn default_replication_factor(&self) -> u32 {
+        let image = self.image();
+        topic_plans::default_replication_factor(self.room(&image).brokers(&image))
     }
 
     /// Grows a topic to `count` partitions.
@@ -340,7 +403,30 @@ impl Cluster {
         count: u32,
         deadline: Instant,
     ) -> Result<TopicSummary, Error> {
-        let change = Change::AddPartitions { name: name.clone(), count };
+        self.add_assigned_partitions(name, count, None, deadline).await
+    }
+
+    /// Grows a topic to `count` partitions, with the new ones on the brokers of `assignment` if there is one.
+    pub async fn add_assigned_partitions(
+        &self,
+        name: &TopicName,
+        count: u32,
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<TopicSummary, Error> {
+        let change = match assignment {
+            Some(assignment) => {
+                let image = self.image();
+                let topic = image.topic(name)?;
+                assignment.check(
+                    &image,
+                    topic.partition_count()..count,
+                    topic.replication_factor(),
+                )?;
+                Change::AddAssignedPartitions { name: name.clone(), count, assignment }
+            }
+            None => Change::AddPartitions { name: name.clone(), count },
+        };
         self.change_and_settle(change, deadline).await?;
         self.topic(name)
     }

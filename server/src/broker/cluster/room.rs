@@ -80,6 +80,33 @@ impl PlacementCapacity {
         partitions: usize,
         factor: usize,
     ) -> Result<Vec<Vec<NodeId>>, Error> {
+        let live = self.live_sites(image, what, growing, factor)?;
+        self.fit(what, &live, placement::place(live.clone(), partitions, factor))
+    }
+
+    /// Checks a placement that a client chose: each partition needs a live majority to elect its first leader.
+    pub(super) fn place_assigned(
+        &self,
+        image: &Image,
+        what: &str,
+        placement: Vec<Vec<NodeId>>,
+    ) -> Result<Vec<Vec<NodeId>>, Error> {
+        for replicas in &placement {
+            if replicas.iter().filter(|node| self.is_live(**node)).count() <= replicas.len() / 2 {
+                replicas.iter().try_for_each(|node| self.check_takes(what, *node))?;
+            }
+        }
+        self.fit(what, &self.sites(image, None), placement)
+    }
+
+    /// Returns the live brokers, or an error if there are fewer than `factor`.
+    fn live_sites(
+        &self,
+        image: &Image,
+        what: &str,
+        growing: Option<&Topic>,
+        factor: usize,
+    ) -> Result<Vec<Candidate>, Error> {
         let all = self.sites(image, growing);
         let (live, silent): (Vec<Candidate>, Vec<Candidate>) =
             all.into_iter().partition(|site| self.live.contains(&site.node));
@@ -94,11 +121,13 @@ impl PlacementCapacity {
             );
             return Err(Error::new(ErrorKind::BrokerUnavailable, message));
         }
-        self.fit(what, &live, placement::place(live.clone(), partitions, factor))
+        Ok(live)
     }
 
     /// Places the coordinators of consumer groups. Their places stay, and no consumer group can be there before
     /// them: so a broker that is away for the moment is no reason to wait, if all others answer for it.
+    ///
+    /// `replicas-max` does not apply, because topics may have reached it before the first consumer group.
     pub(super) fn place_coordinators(
         &self,
         image: &Image,
@@ -108,10 +137,11 @@ impl PlacementCapacity {
         let all = self.sites(image, None);
         let is_live = |site: &Candidate| self.live.contains(&site.node);
         let live = all.iter().filter(|site| is_live(site)).count();
-        let what = ("the coordinators of consumer groups", None);
         let most_answer = live > all.len() / 2 && factor == all.len();
         if live >= factor || !most_answer {
-            return self.place(image, what, count, factor);
+            let live =
+                self.live_sites(image, "the coordinators of consumer groups", None, factor)?;
+            return Ok(placement::place(live, count, factor));
         }
         let mut placement = placement::place(all, count, factor);
         for replicas in &mut placement {

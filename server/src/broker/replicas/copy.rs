@@ -25,6 +25,8 @@ use raft::{NotAppended, Offset, Outcome};
 use std::io;
 use tokio::time::Instant;
 
+/// The bytes of batches that go to the leader in one call, unless a single batch is larger.
+const CALL_BYTES: usize = 8 << 20;
 /// The most offsets that a batch without records takes: a batch counts them in 31 bits.
 const HOLE_MAX: u32 = i32::MAX.cast_unsigned();
 /// Batches without records that fill one gap: offsets go up to 2^42 so, which is more than a partition gets in a hundred
@@ -81,11 +83,10 @@ impl Replicas {
         let most = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
         let mut batches = batches.into_iter().peekable();
         loop {
-            // As many as go to another node in one frame.
             let mut some = CopyBatches { batches: Vec::new() };
             let mut bytes = 0;
             while let Some(batch) =
-                batches.next_if(|batch| bytes == 0 || bytes + batch.bytes().len() <= most)
+                batches.next_if(|batch| bytes == 0 || bytes + batch.bytes().len() <= CALL_BYTES)
             {
                 bytes += batch.bytes().len();
                 some.batches.push(batch);

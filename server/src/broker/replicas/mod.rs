@@ -60,6 +60,8 @@ use uuid::Uuid;
 
 /// How long a read looks for a leader, beyond the wait asked for.
 pub(super) const READ_DEADLINE: Duration = Duration::from_secs(5);
+/// The most bytes of batches in a fetch response, which must fit into one message between brokers together with their lengths.
+const FETCH_BYTES_MAX: usize = raft::transport::MESSAGE_BYTES_MAX / 16 * 15;
 
 /// The partitions of the cluster, and the replicas on this node.
 pub struct Replicas {
@@ -132,6 +134,14 @@ impl Replicas {
     pub async fn fetch(&self, fetch: Fetch) -> Result<Fetched, Error> {
         let Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness } = fetch;
         let target = self.router.partition(&topic, partition)?;
+        // While the leader waits for `bytes_min`, it may add one more batch of the largest size.
+        let (batch_bytes_max, transfer_time) = {
+            let image = self.router.image();
+            let settings = &image.topic(&topic)?.settings;
+            (settings.batch_bytes_max(), settings.transfer_time())
+        };
+        let bytes_max = bytes_max.min(FETCH_BYTES_MAX);
+        let bytes_min = bytes_min.min(FETCH_BYTES_MAX.saturating_sub(batch_bytes_max));
         let call = FetchBatches {
             from,
             bytes_max: bytes_max.try_into().unwrap_or(u64::MAX),
@@ -140,7 +150,7 @@ impl Replicas {
             freshness,
         };
         let _place = self.admission.fetch()?;
-        let deadline = Instant::now() + wait + READ_DEADLINE;
+        let deadline = Instant::now() + wait + READ_DEADLINE + transfer_time;
         self.router.route(self, &target, call, deadline).await
     }
 

@@ -287,7 +287,11 @@ impl Router {
         let (deadline, patience) = match repeat(&call) {
             Repeat::Harms => (deadline, SUCCEEDED_PATIENCE_IF_REPEAT_HARMS),
             Repeat::DoesOnce | Repeat::ChangesNothing => {
-                (deadline.min(now + call.wait() + ANSWER_PATIENCE), SUCCEEDED_PATIENCE)
+                let image = self.image();
+                let transfer_time =
+                    image.group(group).map(|(_, _, topic, _)| topic.settings.transfer_time());
+                let timeout = call.wait() + ANSWER_PATIENCE + transfer_time.unwrap_or_default();
+                (deadline.min(now + timeout), SUCCEEDED_PATIENCE)
             }
         };
         let lane = if call.is_abandoned() { Lane::Read } else { Lane::Call };

@@ -7,8 +7,8 @@
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
-use crate::compaction::{Cleaning, Goal, KEYS_BYTES_MAX, Pass, Swept};
-use crate::config::LiveConfig;
+use crate::compaction::{AppendTimes, Cleaning, CompactionLag, Goal, KEYS_BYTES_MAX, Pass, Swept};
+use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
 use crate::partition::{Command, Replicated};
 use crate::retention::Extent;
@@ -40,6 +40,7 @@ struct Compacted {
     group: Group,
     kept: Replicated,
     cleaning: Cleaning,
+    lag: CompactionLag,
     /// Whether nothing but compaction removes its records.
     only: bool,
 }
@@ -76,17 +77,20 @@ impl Compactor {
     pub(in crate::broker) async fn run(self) {
         let stopping = self.stopping.clone();
         let mut reached = Reached::new();
+        let mut append_times = BTreeMap::new();
         loop {
             // First of all: by then the others have said what time it is.
-            let pause = self.live.pause(|config| config.retention_check.min(LOOK_EVERY_MAX));
+            let pause = self.live.pause(check_interval);
             if stopping.run_until_cancelled(pause).await.is_none() {
                 return;
             }
             let replicas = self.compacted(&self.router.image());
+            append_times = self.sample_append_times(&replicas, append_times).await;
             let now_ms = self.cluster.now_ms();
             for some in replicas.chunks(PROPOSALS_AT_ONCE) {
-                let decided =
-                    join_all(some.iter().map(|replica| self.decide_compaction(replica, now_ms)));
+                let decided = join_all(some.iter().map(|replica| {
+                    self.decide_compaction(replica, append_times.get(&replica.group.id()), now_ms)
+                }));
                 if stopping.run_until_cancelled(decided).await.is_none() {
                     return;
                 }
@@ -105,14 +109,55 @@ impl Compactor {
                 let (_, _, topic, _) = image.group(group.id())?;
                 let cleaning = topic.settings.cleaning()?;
                 let kept = self.replicas.replicated(group.id())?;
-                Some(Compacted { group, kept, cleaning, only: topic.settings.is_compacted_only() })
+                let (lag, only) =
+                    (topic.settings.compaction_lag(), topic.settings.is_compacted_only());
+                Some(Compacted { group, kept, cleaning, lag, only })
             })
             .collect()
     }
 
+    /// Adds a sample to the append times of each replica whose topic has a maximum lag, and drops all others.
+    async fn sample_append_times(
+        &self,
+        replicas: &[Compacted],
+        mut previous: BTreeMap<GroupId, AppendTimes>,
+    ) -> BTreeMap<GroupId, AppendTimes> {
+        let mut sampled = BTreeMap::new();
+        for Compacted { group, kept, lag, .. } in replicas {
+            if lag.max_ms.is_none() {
+                continue;
+            }
+            let watermark = group.watermark();
+            let start = kept.compactions.now().goal().upto.max(watermark.log_start);
+            let (sealed, active) = group.log().segment_ends();
+            let now_ms = self.cluster.now_ms();
+            let appended_ms = sealed.iter().chain(&active).rev().find_map(|end| end.appended_ms);
+            let appended_ms = appended_ms.map_or(now_ms, |ms| ms.min(now_ms));
+            let mut times = if let Some(times) = previous.remove(&group.id()) {
+                times
+            } else {
+                let first_segment = sealed.iter().find(|end| end.marker.next_offset > start);
+                let estimates = [
+                    first_timestamp(group, start).await,
+                    first_segment.and_then(|end| end.appended_ms),
+                ];
+                AppendTimes::new(start, estimates.into_iter().flatten().fold(now_ms, i64::min))
+            };
+            times.sample(watermark.high_watermark, appended_ms, *lag, now_ms);
+            times.forget_below(start);
+            sampled.insert(group.id(), times);
+        }
+        sampled
+    }
+
     /// Decides for a partition, if this node leads it and something is due.
-    async fn decide_compaction(&self, replica: &Compacted, now_ms: i64) {
-        let Compacted { group, kept, cleaning, .. } = replica;
+    async fn decide_compaction(
+        &self,
+        replica: &Compacted,
+        append_times: Option<&AppendTimes>,
+        now_ms: i64,
+    ) {
+        let Compacted { group, kept, cleaning, lag, .. } = replica;
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
@@ -124,7 +169,12 @@ impl Compactor {
             log_start: watermark.log_start,
             high_watermark: watermark.high_watermark,
         };
-        let Some(compact) = cleaning.due(log, &kept.compactions.now(), now_ms) else { return };
+        // The leader's next check is one interval away, and a follower may start its pass one interval later.
+        let margin = 2 * check_interval(&self.live.now());
+        let margin_ms = u64::try_from(margin.as_millis()).unwrap_or(u64::MAX);
+        let overdue = append_times.and_then(|times| times.overdue(*lag, margin_ms, now_ms));
+        let due = cleaning.due_with_lag(log, &kept.compactions.now(), *lag, overdue, now_ms);
+        let Some(compact) = due else { return };
         let proposal = Proposal::command(storage::codec::encode(&Command::Compact(compact)));
         let outcome = group.propose(proposal, Instant::now() + PATIENCE).await;
         let (partition, goal) = (self.router.name_of(group.id()), compact.goal);
@@ -179,6 +229,18 @@ impl Compactor {
         let partition = self.router.name_of(group.id());
         tracing::debug!(partition, %first_kept, ?outcome, "nothing is left before the first record");
     }
+}
+
+/// The time between two checks of all compacted partitions.
+fn check_interval(config: &Config) -> Duration {
+    config.retention_check.min(LOOK_EVERY_MAX)
+}
+
+/// Returns the timestamp of the batch at `offset`, which stands in for an append time that was not sampled, such as one
+/// before a restart.
+async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
+    let batches = group.read(offset, 1).await.ok()?;
+    Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
 /// Runs a pass off the threads that others wait for, at its pace; nothing comes of one that is stopped. `memory`

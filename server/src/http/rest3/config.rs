@@ -7,6 +7,7 @@ use crate::http::extract::{AtTopic, Named};
 use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
+use crate::metadata::settings::IgnoredSetting;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -165,7 +166,9 @@ async fn change_one(
     value: Option<String>,
 ) -> Result<StatusCode, Error> {
     let (topic, name) = (named.topic()?, named.get("name")?);
-    find(state, &topic, name)?;
+    if IgnoredSetting::named(name).is_none() {
+        find(state, &topic, name)?;
+    }
     let changes = BTreeMap::from([(name.to_owned(), value)]);
     state.broker.cluster().alter_topic(&topic, changes, state.deadline(None)?).await?;
     Ok(StatusCode::NO_CONTENT)

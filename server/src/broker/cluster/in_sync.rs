@@ -1,0 +1,130 @@
+//! The in-sync replicas of partitions, for requests that must be fast, such as Kafka's `Metadata`.
+//!
+//! Only a partition's leader knows which followers are in sync, so each leader is queried once per request. If it does not
+//! respond in time, the result is its last report without the brokers that are down.
+
+use super::{Cluster, GetStatus};
+use crate::broker::routing::{Call, Leaders, NotServed, Repeat, Serve, Target, plain_messages};
+use crate::metadata::{METADATA_GROUP, Placement};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use raft::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a request waits for the reports of other brokers.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Brokers by the Raft group of a partition.
+type BrokersByGroup = BTreeMap<GroupId, Vec<NodeId>>;
+
+/// Requests the in-sync replicas of those of `groups` that the broker leads. Needs feature level 2.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetInSync {
+    groups: Vec<GroupId>,
+}
+
+impl Call for GetInSync {
+    type Reply = BrokersByGroup;
+    const KIND: u8 = 30;
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ChangesNothing
+    }
+
+    fn is_abandoned(&self) -> bool {
+        true
+    }
+}
+
+plain_messages!(GetInSync, BrokersByGroup);
+
+/// The replicas that were out of sync in the last report. It has at most one entry per partition of the cluster.
+#[derive(Debug, Default)]
+pub(super) struct LaggingReplicas(Mutex<BrokersByGroup>);
+
+impl Cluster {
+    /// Returns the in-sync replicas of each partition that has a leader in `leaders`, in the order of its placement.
+    pub async fn in_sync_replicas(
+        &self,
+        placements: &[&Placement],
+        leaders: &Leaders,
+    ) -> BTreeMap<GroupId, Vec<NodeId>> {
+        let mut by_leader: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
+        for (group, (leader, _)) in leaders {
+            by_leader.entry(*leader).or_default().push(*group);
+        }
+        let reports = by_leader.into_iter().map(|(leader, groups)| self.report_of(leader, groups));
+        let reported: BrokersByGroup =
+            join_all(reports).await.into_iter().flatten().flatten().collect();
+
+        let image = self.image();
+        let mut lagging = self.lagging.0.lock();
+        lagging.retain(|group, _| image.placed(*group).is_some());
+        let mut in_sync = BrokersByGroup::new();
+        for Placement { group, replicas, .. } in placements {
+            let Some((leader, _)) = leaders.get(group) else { continue };
+            let is_in_sync = |node: &NodeId| match reported.get(group) {
+                Some(reported) => reported.contains(node),
+                None => {
+                    let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
+                    node == leader || (!lagged && self.is_alive(*node))
+                }
+            };
+            let (current, behind): (Vec<_>, Vec<_>) =
+                replicas.iter().copied().partition(is_in_sync);
+            if behind.is_empty() {
+                lagging.remove(group);
+            } else if reported.contains_key(group) {
+                lagging.insert(*group, behind);
+            }
+            in_sync.insert(*group, current);
+        }
+        in_sync
+    }
+
+    /// Queries a leader. Returns `None` if it does not respond in time.
+    async fn report_of(&self, leader: NodeId, groups: Vec<GroupId>) -> Option<BrokersByGroup> {
+        if leader == self.router.id() {
+            return Some(self.in_sync_here(&groups));
+        }
+        if self.router.node().is_silent(leader) {
+            return None;
+        }
+        let deadline = Instant::now() + REPORT_TIMEOUT;
+        if self.image().has_level(2) {
+            let call = GetInSync { groups };
+            return self.router.ask(leader, METADATA_GROUP, call, deadline).await.ok()?.ok();
+        }
+        // Older brokers can only report all partitions that they lead.
+        let call = GetStatus { groups: None };
+        let mut led =
+            self.router.ask(leader, METADATA_GROUP, call, deadline).await.ok()?.ok()?.groups;
+        led.retain(|status| groups.binary_search(&status.group).is_ok());
+        Some(led.into_iter().map(|status| (status.group, status.in_sync)).collect())
+    }
+
+    /// Returns the in-sync replicas of those of `groups` that this broker leads.
+    fn in_sync_here(&self, groups: &[GroupId]) -> BrokersByGroup {
+        let of_group = |id: &GroupId| {
+            let followers = self.router.node().group(*id)?.replicas()?;
+            let in_sync = followers.iter().filter(|follower| follower.in_sync);
+            let nodes = in_sync.map(|follower| follower.member.node).chain([self.router.id()]);
+            Some((*id, nodes.collect()))
+        };
+        groups.iter().filter_map(of_group).collect()
+    }
+}
+
+impl Serve<GetInSync> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: GetInSync,
+        _: Instant,
+    ) -> Result<BrokersByGroup, NotServed> {
+        Ok(self.in_sync_here(&call.groups))
+    }
+}

@@ -1,0 +1,187 @@
+//! Turns requests that create, grow or configure topics into metadata commands. These are pure functions of the image.
+
+use super::assignment::ReplicaAssignment;
+use super::changes::Plan;
+use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
+use super::room::PlacementCapacity;
+use super::summary;
+use crate::config::{Config, ConfigError, TopicSettings, check_live};
+use crate::error::{Error, ErrorKind};
+use crate::metadata::settings::{canonical_changes, canonical_values};
+use crate::metadata::{Command, Image, Settings, Topic};
+use protocol::api::TopicSummary;
+use protocol::{PARTITIONS_MAX, TopicName};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// The replication factor of a topic that does not say one, where there are as many brokers.
+const REPLICATION_FACTOR_DEFAULT: u32 = 3;
+
+/// Changes of settings by name; `None` resets a setting.
+type Changes = BTreeMap<String, Option<String>>;
+
+/// Validates changes of the cluster's settings, and returns them as they are stored.
+pub(super) fn cluster_settings(image: &Image, changes: &Changes) -> Result<Changes, Error> {
+    let refuse = |error: ConfigError| Error::new(ErrorKind::InvalidSettings, error.0);
+    let mut stored = changes.clone();
+    for (name, value) in &mut stored {
+        let defaults = check_live(name, value.as_deref()).map_err(refuse)?.new_topic_settings;
+        let canonical = topic_settings(image, &defaults.0)?;
+        Settings::of(canonical.clone()).check_consistent()?;
+        if canonical != defaults.0 {
+            *value = Some(TopicSettings(canonical).to_string());
+        }
+    }
+    Ok(stored)
+}
+
+/// Validates each of the settings of a new topic, and returns them as they are stored.
+pub(super) fn topic_settings(
+    image: &Image,
+    settings: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, Error> {
+    canonical_values(settings, |level, feature| image.require_level(level, feature))
+}
+
+/// Validates changes of a topic's settings, and returns them as they are stored.
+pub(super) fn topic_changes(
+    image: &Image,
+    name: &TopicName,
+    changes: &Changes,
+) -> Result<Changes, Error> {
+    let topic = image.topic(name)?;
+    let changes = canonical_changes(changes, |level, feature| image.require_level(level, feature))?;
+    topic.settings.with(&changes).check_consistent()?;
+    Ok(changes)
+}
+
+/// Returns the settings of a new topic: the requested ones on top of the cluster's defaults.
+pub(super) fn with_defaults(
+    image: &Image,
+    defaults: &Config,
+    requested: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, Error> {
+    // The defaults may come from this node's flags, which no other node has validated.
+    let mut settings = topic_settings(image, &defaults.new_topic_settings.0)?;
+    settings.extend(topic_settings(image, requested)?);
+    Settings::of(settings.clone()).check_consistent()?;
+    Ok(settings)
+}
+
+/// Plans a new topic. Without an assignment, the cluster places the replicas.
+pub(super) fn plan_create(
+    image: &Image,
+    room: &PlacementCapacity,
+    defaults: &Config,
+    new: &NewTopic,
+    assignment: Option<&ReplicaAssignment>,
+) -> Result<Plan, Error> {
+    let requested = topic_settings(image, &new.config)?;
+    if let Ok(topic) = image.topic(&new.name) {
+        let summary = summary(&new.name, topic);
+        return if has_shape(topic, new) && topic.settings.agrees_with(&requested) {
+            let groups = topic.partitions.iter().map(|placed| placed.group).collect();
+            Ok(Plan::Done { created: Some(Created::Existed(summary)), groups })
+        } else {
+            let message = format!(
+                "topic {} exists with {} partitions, {} replicas each, or with other settings",
+                new.name, summary.partitions, summary.replication_factor
+            );
+            Err(Error::new(ErrorKind::TopicExists, message))
+        };
+    }
+    let settings = with_defaults(image, defaults, &requested)?;
+    let partitions = new.partitions.unwrap_or(defaults.new_topic_partitions);
+    check_partitions(&new.name, partitions)?;
+    let factor = replication_factor(room.brokers(image), new)?;
+    let what = format!("topic {}", new.name);
+    let placement = match assignment {
+        Some(assignment) => {
+            assignment.check(image, 0..partitions, factor)?;
+            room.place_assigned(image, &what, assignment.replicas().to_vec())?
+        }
+        None => room.place(image, (&what, None), count(partitions), count(factor))?,
+    };
+    let id = Uuid::new_v4();
+    let created = Created::New(TopicSummary {
+        name: new.name.to_string(),
+        id,
+        partitions,
+        replication_factor: factor,
+    });
+    if new.validate_only {
+        return Ok(Plan::Done { created: Some(created), groups: Vec::new() });
+    }
+    let command = Command::CreateTopic {
+        name: new.name.clone(),
+        id,
+        placed_at: image.revision(),
+        placement,
+        settings,
+    };
+    Ok(Plan::Propose { command, created: Some(created) })
+}
+
+/// Plans the growth of a topic to `wanted` partitions. An assignment covers the new partitions only.
+pub(super) fn plan_growth(
+    image: &Image,
+    room: &PlacementCapacity,
+    name: &TopicName,
+    wanted: u32,
+    assignment: Option<&ReplicaAssignment>,
+) -> Result<Plan, Error> {
+    let topic = image.topic(name)?;
+    check_partitions(name, wanted)?;
+    let have = topic.partition_count();
+    if wanted <= have {
+        let message =
+            format!("topic {name} has {have} partitions; it can only grow, not to {wanted}");
+        return Err(Error::new(ErrorKind::InvalidSettings, message));
+    }
+    let (what, factor) = (format!("topic {name}"), topic.replication_factor());
+    let placement = match assignment {
+        Some(assignment) => {
+            assignment.check(image, have..wanted, factor)?;
+            room.place_assigned(image, &what, assignment.replicas().to_vec())?
+        }
+        None => room.place(image, (&what, Some(topic)), count(wanted - have), count(factor))?,
+    };
+    let command =
+        Command::AddPartitions { name: name.clone(), placed_at: image.revision(), placement };
+    Ok(Plan::Propose { command, created: None })
+}
+
+/// Returns whether a topic has the partition count and the replication factor that `new` specifies.
+fn has_shape(topic: &Topic, new: &NewTopic) -> bool {
+    new.partitions.is_none_or(|partitions| partitions == topic.partition_count())
+        && new.replication_factor.is_none_or(|factor| factor == topic.replication_factor())
+}
+
+fn check_partitions(name: &TopicName, partitions: u32) -> Result<(), Error> {
+    if (1..=PARTITIONS_MAX).contains(&partitions) {
+        return Ok(());
+    }
+    let message =
+        format!("topic {name}: {partitions} partitions; 1 to {PARTITIONS_MAX} are allowed");
+    Err(Error::new(ErrorKind::InvalidSettings, message))
+}
+
+fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {
+    let factor = new.replication_factor.unwrap_or_else(|| default_replication_factor(brokers));
+    let refuse = |why: String| {
+        let message = format!("topic {}: replication factor {factor}: {why}", new.name);
+        Err(Error::new(ErrorKind::InvalidReplicationFactor, message))
+    };
+    if !REPLICATION_FACTORS.contains(&factor) {
+        return refuse("1, 3 and 5 are allowed".into());
+    }
+    if count(factor) > brokers {
+        return refuse(format!("the cluster has {brokers} brokers"));
+    }
+    Ok(factor)
+}
+
+/// The replication factor of topics that specify none, and of the coordinators.
+pub(super) fn default_replication_factor(brokers: usize) -> u32 {
+    if brokers >= count(REPLICATION_FACTOR_DEFAULT) { REPLICATION_FACTOR_DEFAULT } else { 1 }
+}
