@@ -180,6 +180,33 @@ apis! {
         }
     }
 
+    /// Moves replicas between the log directories of a broker (KIP-113).
+    alter_replica_log_dirs = 34 AlterReplicaLogDirs 1..=2, flexible 2 => {
+        Request {
+            _ => dirs: Vec<Dir>,
+        }
+        Dir {
+            _ => path: String,
+            _ => topics: Vec<DirTopic>,
+        }
+        DirTopic {
+            _ => name: String,
+            _ => partitions: Vec<i32>,
+        }
+        Response {
+            _ => throttle_time_ms: i32,
+            _ => results: Vec<TopicResult>,
+        }
+        TopicResult {
+            _ => topic_name: String,
+            _ => partitions: Vec<PartitionResult>,
+        }
+        PartitionResult {
+            _ => partition_index: i32,
+            _ => error_code: i16,
+        }
+    }
+
     /// Gives partitions back to their preferred leaders (KIP-460).
     elect_leaders = 43 ElectLeaders 0..=2, flexible 2 => {
         Request {

@@ -98,6 +98,7 @@ table! {
     sasl_handshake sasl_authenticate create_acls delete_acls describe_user_scram_credentials
     alter_user_scram_credentials describe_client_quotas alter_client_quotas
     describe_cluster describe_producers consumer_group_heartbeat consumer_group_describe describe_topic_partitions
+    alter_replica_log_dirs list_config_resources
 }
 
 /// The API of a number.

@@ -191,4 +191,20 @@ apis! {
             _ => resource_name: String,
         }
     }
+
+    /// Lists the resources that have settings (KIP-1142). Version 0 lists client metrics subscriptions only.
+    list_config_resources = 74 ListConfigResources 0..=1, flexible 0 => {
+        Request {
+            1.. => resource_types: Vec<i8>,
+        }
+        Response {
+            _ => throttle_time_ms: i32,
+            _ => error_code: i16,
+            _ => config_resources: Vec<ConfigResource>,
+        }
+        ConfigResource {
+            _ => resource_name: String,
+            1.. => resource_type: i8 = 16,
+        }
+    }
 }
