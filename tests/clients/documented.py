@@ -129,7 +129,7 @@ def version_3():
              "configs": [{"name": "cleanup.policy", "value": "compact"}]}
     call("POST", f"{V3}/topics", 200, {**topic, "validate_only": True}, JSON)
     call("POST", f"{V3}/topics", 201, topic, JSON)
-    call("POST", f"{V3}/topics", 400, {"topic_name": "x", "replicas_assignments": [{"partition_id": 0, "broker_ids": [1]}]}, JSON)
+    call("POST", f"{V3}/topics", 400, {"topic_name": "x", "replicas_assignments": [{"partition_id": 0, "broker_ids": [1, 2]}]}, JSON)
     at = f"{V3}/topics/three"
     call("GET", at, 200)
     call("PATCH", at, 200, {"partitions_count": 3}, JSON)

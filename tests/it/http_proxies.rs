@@ -236,7 +236,7 @@ async fn what_v3_says_of_a_topic_is_honoured_or_refused() {
     let client = cluster.client(0);
     let id = client.json("/v1/cluster").await["cluster_id"].as_str().unwrap().to_owned();
     let path = |below: &str| format!("/v3/clusters/{id}{below}");
-    let assignments = json!([{ "partition_id": 0, "broker_ids": [1] }]);
+    let assignments = json!([{ "partition_id": 0, "broker_ids": [1, 2] }]);
     for (body, expected) in [
         (json!({ "topic_name": "a", "replicas_assignments": assignments }), 400),
         (json!({ "topic_name": "a", "partition_count": 3 }), 400),

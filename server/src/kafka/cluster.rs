@@ -7,18 +7,21 @@ use crate::broker::WantedLeader;
 use crate::security::Operation;
 use protocol::PartitionId;
 use protocol::kafka::{
-    ErrorCode, describe_cluster, describe_log_dirs, describe_quorum, elect_leaders,
+    ErrorCode, alter_replica_log_dirs, describe_cluster, describe_log_dirs, describe_quorum,
+    elect_leaders,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// What stands for the directory of a node: clients only show it.
-const LOG_DIR: &str = "/data";
+pub(super) const LOG_DIR: &str = "/data";
 /// The topic under which Kafka shows the cluster's metadata.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The endpoints of brokers, as `DescribeCluster` calls them.
 const BROKERS: i8 = 1;
+/// The endpoint type of controllers.
+const CONTROLLERS: i8 = 2;
 /// Between two looks at who leads.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -31,10 +34,18 @@ pub(super) async fn describe(
     let cluster = client.broker().cluster();
     let image = cluster.metadata();
     if version >= 1 && request.endpoint_type != BROKERS {
+        let (error, message) = match request.endpoint_type {
+            CONTROLLERS => (
+                ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+                "Ottla has no controller endpoints; use bootstrap.servers".to_owned(),
+            ),
+            other => {
+                (ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, format!("unknown endpoint type {other}"))
+            }
+        };
         return describe_cluster::Response {
-            error_code: ErrorCode::INVALID_REQUEST.0,
-            error_message: Some("brokers are the controllers here: ask for them".to_owned()),
-            endpoint_type: request.endpoint_type,
+            error_code: error.0,
+            error_message: Some(message),
             ..Default::default()
         };
     }
@@ -103,15 +114,58 @@ pub(super) async fn log_dirs(
     describe_log_dirs::Response { results: vec![result], ..Default::default() }
 }
 
+/// Handles `AlterReplicaLogDirs`. A broker has one log directory, so the only valid target is where a replica already is.
+pub(super) async fn alter_log_dirs(
+    client: &Client,
+    _: i16,
+    request: alter_replica_log_dirs::Request,
+) -> alter_replica_log_dirs::Response {
+    use alter_replica_log_dirs::{PartitionResult, Response, TopicResult};
+    let authorized = client.check_cluster(Operation::Alter);
+    let image = client.broker().cluster().metadata();
+    let check = |path: &str, topic: &str, partition: i32| {
+        authorized?;
+        if path != LOG_DIR {
+            return Err(ErrorCode::LOG_DIR_NOT_FOUND);
+        }
+        let topic = lookup::topic(&image, topic, uuid::Uuid::nil()).ok();
+        let placed = topic.as_ref().and_then(|it| it.topic.partition(lookup::partition(partition)));
+        let is_here = placed.is_some_and(|placed| placed.is_on(client.id()));
+        if is_here { Ok(()) } else { Err(ErrorCode::REPLICA_NOT_AVAILABLE) }
+    };
+    // If a partition is listed twice, the last entry counts.
+    let mut topics: BTreeMap<&str, BTreeMap<i32, i16>> = BTreeMap::new();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            for partition in &topic.partitions {
+                let error = check(&dir.path, &topic.name, *partition).err().map_or(0, |it| it.0);
+                topics.entry(&topic.name).or_default().insert(*partition, error);
+            }
+        }
+    }
+    let partition = |(partition_index, error_code)| PartitionResult { partition_index, error_code };
+    let results = topics.into_iter().map(|(name, partitions)| TopicResult {
+        topic_name: name.to_owned(),
+        partitions: partitions.into_iter().map(partition).collect(),
+    });
+    Response { results: results.collect(), ..Response::default() }
+}
+
 /// Answers `DescribeQuorum`.
 pub(super) async fn quorum(
     client: &Client,
     _: i16,
-    _: describe_quorum::Request,
+    request: describe_quorum::Request,
 ) -> describe_quorum::Response {
     use describe_quorum::{Listener, Node, ReplicaState, ResponsePartitionData, ResponseTopicData};
     if let Err(error) = client.check_cluster(Operation::Describe) {
         return describe_quorum::Response { error_code: error.0, ..Default::default() };
+    }
+    let is_metadata_log = matches!(request.topics.as_slice(), [topic]
+        if topic.topic_name == METADATA_TOPIC
+            && matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0));
+    if !is_metadata_log {
+        return unknown_quorums(request);
     }
     let quorum = client.broker().cluster().metadata_quorum();
     let image = client.broker().cluster().metadata();
@@ -147,6 +201,21 @@ pub(super) async fn quorum(
         nodes: nodes.collect(),
         ..Default::default()
     }
+}
+
+/// The response to a `DescribeQuorum` request for anything other than the one partition of the metadata log.
+fn unknown_quorums(request: describe_quorum::Request) -> describe_quorum::Response {
+    use describe_quorum::{PartitionData, Response, ResponsePartitionData, ResponseTopicData};
+    let partition = |partition: PartitionData| ResponsePartitionData {
+        partition_index: partition.partition_index,
+        error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+        ..ResponsePartitionData::default()
+    };
+    let topics = request.topics.into_iter().map(|topic| ResponseTopicData {
+        topic_name: topic.topic_name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    Response { topics: topics.collect(), ..Response::default() }
 }
 
 /// Answers `ElectLeaders`. Leaders go back to their preferred replicas by themselves: the request waits for that.

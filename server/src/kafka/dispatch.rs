@@ -6,8 +6,8 @@ use super::measure::Measured;
 use super::output::Pieces;
 use super::state::Client;
 use super::{
-    acls, cluster, configs, fetch, groups, metadata, offsets, produce, quotas, reassignments, sasl,
-    topics, versions,
+    acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
+    reassignments, sasl, topics, versions,
 };
 use crate::callers::{Share, timed};
 use bytes::Bytes;
@@ -139,6 +139,7 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> 
         describe_topic_partitions => metadata::describe_partitions,
         describe_cluster => cluster::describe,
         describe_log_dirs => cluster::log_dirs,
+        alter_replica_log_dirs => cluster::alter_log_dirs,
         describe_acls => acls::list,
         create_acls => acls::create,
         delete_acls => acls::delete,
@@ -153,7 +154,8 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> 
         create_topics => topics::create,
         delete_topics => topics::delete,
         create_partitions => topics::create_partitions,
-        describe_configs => configs::describe,
+        describe_configs => config_resources::describe,
+        list_config_resources => config_resources::list,
         alter_configs => configs::alter,
         incremental_alter_configs => configs::alter_incrementally,
         find_coordinator => groups::find_coordinator,

@@ -3,6 +3,7 @@
 use super::errors;
 use super::lookup::{self, Named};
 use super::state::Client;
+use super::topics::distinct;
 use crate::broker::{Leaders, NewTopic, Requester, WantedLeader};
 use crate::error::ErrorKind;
 use crate::metadata::{Image, Placement};
@@ -15,7 +16,7 @@ use protocol::kafka::metadata::{
     Request, RequestTopic, Response, ResponseBroker, ResponsePartition, ResponseTopic,
 };
 use protocol::kafka::{ErrorCode, Nullable};
-use raft::NodeId;
+use raft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +47,15 @@ pub(super) async fn metadata(client: &Client, version: i16, request: Request) ->
             };
             found.extend(image.topics().filter(is_seen).map(named).map(Ok));
         }
+        // Versions 10 and 11 have a field for topic ids, but Kafka implements them from version 12 on.
+        Some(asked)
+            if version < 12
+                && asked.iter().any(|it| it.name.is_none() || !it.topic_id.is_nil()) =>
+        {
+            return invalid_request(asked);
+        }
         Some(asked) => {
-            for topic in asked {
+            for topic in distinct(asked, |topic| (topic.name.clone(), topic.topic_id)) {
                 found.push(find_or_create(client, topic, auto_create).await);
             }
         }
@@ -55,10 +63,13 @@ pub(super) async fn metadata(client: &Client, version: i16, request: Request) ->
     let placed = found.iter().flatten().flat_map(|named| &named.topic.partitions);
     let placed: Vec<&Placement> = placed.collect();
     let leaders = client.broker().replicas().leaders(&placed, WantedLeader::Any).await;
+    let in_sync = cluster.in_sync_replicas(&placed, &leaders).await;
     let image = cluster.metadata();
     let described = found.into_iter().map(|found| {
-        let mut topic =
-            found.map_or_else(|failed| failed, |named| describe(client, &image, &leaders, &named));
+        let mut topic = found.map_or_else(
+            |failed| failed,
+            |named| describe(client, &image, &leaders, &in_sync, &named),
+        );
         let name = topic.name.as_deref().unwrap_or_default();
         topic.topic_authorized_operations =
             client.on_topic(request.include_topic_authorized_operations, name);
@@ -81,6 +92,17 @@ pub(super) async fn metadata(client: &Client, version: i16, request: Request) ->
             .on_cluster(request.include_cluster_authorized_operations),
         ..Response::default()
     }
+}
+
+/// The response to a request whose topics cannot be looked up in its version.
+fn invalid_request(topics: Vec<RequestTopic>) -> Response {
+    let topic = |RequestTopic { topic_id, name }| ResponseTopic {
+        error_code: ErrorCode::INVALID_REQUEST.0,
+        name: Some(name.unwrap_or_default()),
+        topic_id,
+        ..ResponseTopic::default()
+    };
+    Response { topics: topics.into_iter().map(topic).collect(), ..Response::default() }
 }
 
 /// A topic that is asked for, or what is answered instead.
@@ -137,19 +159,24 @@ async fn create(client: &Client, name: &str) -> Result<(), ErrorCode> {
     }
 }
 
-fn describe(client: &Client, image: &Image, leaders: &Leaders, named: &Named) -> ResponseTopic {
-    let alive = |node: &&NodeId| client.broker().cluster().answers(**node);
+fn describe(
+    client: &Client,
+    image: &Image,
+    leaders: &Leaders,
+    in_sync: &BTreeMap<GroupId, Vec<NodeId>>,
+    named: &Named,
+) -> ResponseTopic {
     let partitions = (0..).zip(&named.topic.partitions).map(|(number, placed)| {
         let (leader, epoch, error) = leader(client, image, leaders.get(&placed.group));
-        let (here, gone): (Vec<_>, Vec<_>) = placed.replicas.iter().partition(alive);
+        let in_sync = in_sync.get(&placed.group).map_or(&[][..], Vec::as_slice);
         ResponsePartition {
             error_code: error.0,
             partition_index: number,
             leader_id: leader,
             leader_epoch: epoch,
             replica_nodes: placed.replicas.iter().copied().map(lookup::node_id).collect(),
-            isr_nodes: here.into_iter().copied().map(lookup::node_id).collect(),
-            offline_replicas: gone.into_iter().copied().map(lookup::node_id).collect(),
+            isr_nodes: in_sync.iter().copied().map(lookup::node_id).collect(),
+            offline_replicas: offline(client, &placed.replicas, in_sync),
         }
     });
     ResponseTopic {
@@ -158,6 +185,13 @@ fn describe(client: &Client, image: &Image, leaders: &Leaders, named: &Named) ->
         partitions: partitions.collect(),
         ..ResponseTopic::default()
     }
+}
+
+/// Returns the replicas whose brokers are down. One that is in sync with its leader is up, even if this node cannot reach it.
+fn offline(client: &Client, replicas: &[NodeId], in_sync: &[NodeId]) -> Vec<i32> {
+    let is_down =
+        |node: &NodeId| !in_sync.contains(node) && !client.broker().cluster().answers(*node);
+    replicas.iter().copied().filter(is_down).map(lookup::node_id).collect()
 }
 
 /// The leader of a partition, if this client can reach it, and its epoch.
@@ -222,6 +256,11 @@ pub(super) async fn describe_partitions(
 async fn describe_one(client: &Client, name: String) -> partitions::ResponseTopic {
     let failed = |error: ErrorCode, name: String| partitions::ResponseTopic {
         error_code: error.0,
+        topic_authorized_operations: if error == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+            i32::MIN
+        } else {
+            client.on_topic(true, &name)
+        },
         name: Some(name),
         ..partitions::ResponseTopic::default()
     };
@@ -236,6 +275,7 @@ async fn describe_one(client: &Client, name: String) -> partitions::ResponseTopi
         Err(error) => return failed(errors::of_partition(&error), name),
     };
     let small = |id: u64| i32::try_from(id).unwrap_or(i32::MAX);
+    let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     let rows = view.partitions.into_iter().map(|row| partitions::ResponsePartition {
         error_code: if row.leader.is_some() { 0 } else { ErrorCode::LEADER_NOT_AVAILABLE.0 },
         partition_index: i32::try_from(row.partition).unwrap_or(i32::MAX),
@@ -246,7 +286,7 @@ async fn describe_one(client: &Client, name: String) -> partitions::ResponseTopi
         // Java's client does not take none.
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
-        ..partitions::ResponsePartition::default()
+        offline_replicas: offline(client, &nodes(&row.replicas), &nodes(&row.in_sync)),
     });
     partitions::ResponseTopic {
         topic_authorized_operations: client.on_topic(true, &name),

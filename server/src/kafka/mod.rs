@@ -6,7 +6,7 @@
 //!           └── dispatch ── by API and version
 //!                 ├── versions, metadata, cluster    who is there, and who leads what
 //!                 ├── produce, fetch, offsets        records, from the partitions that this node leads
-//!                 ├── topics, configs                administration
+//!                 ├── topics, configs, config_resources   administration
 //!                 └── groups                         classic groups, and what groups have stored
 //!   sasl    logins                                 acls      users and access rules
 //!   rights  what a client may do
@@ -23,6 +23,7 @@ mod audit;
 mod client_retries;
 mod closed;
 mod cluster;
+mod config_resources;
 mod configs;
 mod connection;
 mod dispatch;
@@ -46,11 +47,11 @@ mod pending_retries;
 mod produce;
 mod quotas;
 mod reassignments;
+mod record_errors;
 mod rights;
 mod sasl;
 mod state;
 mod topics;
-mod unneeded_settings;
 mod versions;
 
 use crate::broker::Broker;

@@ -4,6 +4,7 @@ use super::errors;
 use super::fetch::check_epoch;
 use super::lookup::{self, Named};
 use super::state::Client;
+use super::topics::repeated;
 use crate::broker::{NotServed, PartitionHere};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::security::Operation;
@@ -44,11 +45,18 @@ pub(super) async fn list_offsets(
 ) -> list_offsets::Response {
     use list_offsets::{PartitionResponse, Response, Topic, TopicResponse};
     let image = client.broker().cluster().metadata();
-    let topics = request.topics.into_iter().map(|Topic { name, partitions }| {
-        let named = client.topic(&image, (&name, uuid::Uuid::nil()), Operation::Describe);
+    let twice = &repeated(request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|asked| (topic.name.as_str(), asked.partition_index))
+    }));
+    let topics = request.topics.iter().map(|Topic { name, partitions }| {
+        let named = client.topic(&image, (name, uuid::Uuid::nil()), Operation::Describe);
         async move {
             let partitions = partitions.iter().map(|asked| async {
-                let found = find(client, version, named.as_ref(), asked).await;
+                let found = if twice.contains(&(name.as_str(), asked.partition_index)) {
+                    Err(ErrorCode::INVALID_REQUEST)
+                } else {
+                    find(client, version, named.as_ref(), asked).await
+                };
                 let error_code = found.as_ref().err().map_or(0, |error| error.0);
                 let Found { offset, timestamp, epoch } = found.unwrap_or(NOTHING);
                 PartitionResponse {
@@ -60,7 +68,7 @@ pub(super) async fn list_offsets(
                 }
             });
             let partitions = join_all(partitions.collect::<Vec<_>>()).await;
-            TopicResponse { name, partitions }
+            TopicResponse { name: name.clone(), partitions }
         }
     });
     let topics = join_all(topics.collect::<Vec<_>>()).await;

@@ -16,7 +16,8 @@ const ON_TOPIC: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 /// What can be done to a consumer group.
-const ON_GROUP: &[Operation] = &[Operation::Read, Operation::Delete, Operation::Describe];
+const ON_GROUP: &[Operation] =
+    &[Operation::Read, Operation::Delete, Operation::Describe, Operation::DescribeConfigs];
 /// What can be done to the cluster.
 const ON_CLUSTER: &[Operation] = &[
     Operation::Create,

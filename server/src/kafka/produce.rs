@@ -4,6 +4,7 @@
 use super::closed::Closed;
 use super::errors;
 use super::lookup::{self, Named};
+use super::record_errors::record_errors;
 use super::state::Client;
 use crate::broker::{AppendedHere, NotServed, PartitionHere, ProduceHere, WantedLeader};
 use crate::error::{Error, ErrorKind};
@@ -134,19 +135,26 @@ async fn to_topic(
             };
             let mut response = match named {
                 Ok((acks, named)) => {
+                    let batch = records.clone();
                     match to_partition(client, named, (index, records), (*acks, deadline), order)
                         .await
                     {
                         Ok((at, appended)) => answer(client, &at, &appended),
                         Err((at, why)) => {
                             let (error, message) = refusal(&why);
+                            let record_errors =
+                                record_errors(client, at.as_ref(), batch, &why).await;
                             let current_leader = match at {
                                 Some(at) if error == ErrorCode::NOT_LEADER_OR_FOLLOWER => {
                                     new_leader(client, &at).await
                                 }
                                 Some(_) | None => None,
                             };
-                            PartitionProduceResponse { current_leader, ..failed(error, message) }
+                            PartitionProduceResponse {
+                                record_errors,
+                                current_leader,
+                                ..failed(error, message)
+                            }
                         }
                     }
                 }

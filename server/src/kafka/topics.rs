@@ -1,9 +1,8 @@
 //! Creating, growing and deleting topics. Any broker takes these requests.
 
-use super::errors;
 use super::state::Client;
-use super::unneeded_settings;
-use crate::broker::{Created, NewTopic, Requester};
+use super::{errors, lookup};
+use crate::broker::{Created, NewTopic, ReplicaAssignment, Requester};
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::Measured;
 use crate::security::{Operation, ResourceKind, UserName};
@@ -12,6 +11,7 @@ use futures::stream::{self, StreamExt};
 use protocol::TopicName;
 use protocol::kafka::create_topics::CreatableTopic;
 use protocol::kafka::{ErrorCode, create_partitions, create_topics, delete_topics};
+use raft::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,9 +45,16 @@ fn refused_by(requester: Requester<'_>, error: &Error) -> Refused {
 }
 
 /// What comes more than once.
-fn repeated<T: Ord + Clone>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
+pub(super) fn repeated<T: Ord + Clone>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     all.filter(|one| !seen.insert(one.clone())).collect()
+}
+
+/// Keeps the first of the items that have the same key.
+pub(super) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
+    items
 }
 
 /// Topics of one request that are made at the same time.
@@ -63,10 +70,7 @@ pub(super) async fn create(
     let twice = repeated(request.topics.iter().map(|topic| topic.name.clone()));
     let user = client.login.user();
     let requester = requester(client, &user, version >= 6);
-    let mut refused = BTreeSet::new();
-    let is_first =
-        |it: &CreatableTopic| !twice.contains(&it.name) || refused.insert(it.name.clone());
-    let topics: Vec<CreatableTopic> = request.topics.into_iter().filter(is_first).collect();
+    let topics = distinct(request.topics, |topic| topic.name.clone());
     let create = async |topic: CreatableTopic| {
         if !twice.contains(&topic.name) {
             return create_one((client, requester), topic, validate_only, deadline).await;
@@ -104,9 +108,12 @@ async fn create_one(
             let message = format!("not allowed to create topic {:?}", topic.name);
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
         }
+        let assignment = assignment_of(client, &topic)?;
         let new = new_topic(topic, validate_only)?;
-        match client.broker().access().create_topic(requester, new, deadline).await {
-            Ok(Created::New(summary)) => Ok(summary),
+        let requested = new.config.clone();
+        let access = client.broker().access();
+        match access.create_assigned_topic(requester, new, assignment, deadline).await {
+            Ok(Created::New(summary)) => Ok((summary, requested)),
             Ok(Created::Existed(summary)) => {
                 let message = format!("topic {} exists", summary.name);
                 Err((ErrorCode::TOPIC_ALREADY_EXISTS, message))
@@ -115,13 +122,17 @@ async fn create_one(
         }
     };
     match made.await {
-        Ok(summary) => {
+        Ok((summary, requested)) => {
             result.topic_id = summary.id;
             result.num_partitions = i32::try_from(summary.partitions).unwrap_or(i32::MAX);
             result.replication_factor =
                 i16::try_from(summary.replication_factor).unwrap_or(i16::MAX);
             let name = TopicName::new(&summary.name).ok();
-            let settings = name.and_then(|name| cluster.settings(&name).ok()).unwrap_or_default();
+            let settings = name.and_then(|name| cluster.settings(&name).ok());
+            // After `validate_only` there is no topic.
+            let settings = settings
+                .or_else(|| cluster.new_topic_settings(&requested).ok())
+                .unwrap_or_default();
             let row = |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
                 config_source: if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC },
                 name: setting.name,
@@ -139,13 +150,48 @@ async fn create_one(
     result
 }
 
+/// Returns the manual assignment of a new topic, if it has one.
+fn assignment_of(
+    client: &Client,
+    topic: &CreatableTopic,
+) -> Result<Option<ReplicaAssignment>, Refused> {
+    if topic.assignments.is_empty() {
+        return Ok(None);
+    }
+    if (topic.num_partitions, topic.replication_factor) != (-1, -1) {
+        let message =
+            "with a replica assignment, the partition count and the replication factor must be -1";
+        return Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
+    }
+    let partitions = topic
+        .assignments
+        .iter()
+        .map(|row| Ok((lookup::partition(row.partition_index).0, brokers(&row.broker_ids)?)));
+    let assignment = ReplicaAssignment::numbered(partitions.collect::<Result<_, Refused>>()?)
+        .map_err(invalid_assignment)?;
+    let image = client.broker().cluster().metadata();
+    assignment
+        .check(&image, 0..assignment.partition_count(), assignment.replication_factor())
+        .map_err(invalid_assignment)?;
+    Ok(Some(assignment))
+}
+
+fn brokers(ids: &[i32]) -> Result<Vec<NodeId>, Refused> {
+    let broker = |id: &i32| {
+        u64::try_from(*id).map(NodeId).map_err(|_negative| {
+            (ErrorCode::INVALID_REPLICA_ASSIGNMENT, format!("there is no broker {id}"))
+        })
+    };
+    ids.iter().map(broker).collect()
+}
+
+fn invalid_assignment(error: Error) -> Refused {
+    (ErrorCode::INVALID_REPLICA_ASSIGNMENT, error.message)
+}
+
 fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Refused> {
     let name = TopicName::new(&topic.name)
         .map_err(|invalid| (ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message))?;
-    if !topic.assignments.is_empty() {
-        let message = "the cluster places replicas by itself: say how many, not where";
-        return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, message.to_owned()));
-    }
     let partitions = match topic.num_partitions {
         -1 => None,
         count => Some(u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
@@ -164,10 +210,7 @@ fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Ref
         let message = format!("{} has no value", empty.name);
         return Err((ErrorCode::INVALID_CONFIG, message));
     }
-    let config = topic.configs.into_iter().map(|config| (config.name, config.value)).collect();
-    let config =
-        unneeded_settings::left_of(config).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
-    let config = config.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let config = topic.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
     Ok(NewTopic { name, partitions, replication_factor, config, validate_only })
 }
 
@@ -182,6 +225,7 @@ pub(super) async fn delete(
     let all = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
     let all: Vec<delete_topics::DeleteTopicState> = all.collect();
     let twice = repeated(all.iter().map(|asked| (asked.name.clone(), asked.topic_id)));
+    let all = distinct(all, |asked| (asked.name.clone(), asked.topic_id));
     let is_clear = |asked: &delete_topics::DeleteTopicState| {
         // It has either a name or an id, and stands there once.
         asked.name.is_some() == asked.topic_id.is_nil()
@@ -236,7 +280,7 @@ pub(super) async fn create_partitions(
     let user = client.login.user();
     let requester = requester(client, &user, version >= 3);
     let twice = repeated(request.topics.iter().map(|topic| topic.name.clone()));
-    for topic in request.topics {
+    for topic in distinct(request.topics, |topic| topic.name.clone()) {
         let grown = if twice.contains(&topic.name) {
             Err((ErrorCode::INVALID_REQUEST, "the request names the topic twice".to_owned()))
         } else {
@@ -265,20 +309,27 @@ async fn grow(
     let named = client
         .topic(&image, (&topic.name, uuid::Uuid::nil()), Operation::Alter)
         .map_err(|code| (code, format!("no topic {:?}", topic.name)))?;
-    if topic.assignments.is_some() {
-        let message = "the cluster places replicas by itself: say how many, not where";
-        return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, message.to_owned()));
-    }
     let have = named.topic.partition_count();
     let count = u32::try_from(topic.count).ok().filter(|count| *count > have).ok_or_else(|| {
         let message =
             format!("{} partitions: topic {} has {have}, and only grows", topic.count, named.name);
         (ErrorCode::INVALID_PARTITIONS, message)
     })?;
+    let assignment = match &topic.assignments {
+        Some(rows) => {
+            let replicas = rows.iter().map(|row| brokers(&row.broker_ids));
+            let assignment = ReplicaAssignment::new(replicas.collect::<Result<_, _>>()?);
+            let factor = named.topic.replication_factor();
+            assignment.check(&image, have..count, factor).map_err(invalid_assignment)?;
+            Some(assignment)
+        }
+        None => None,
+    };
     if validate_only {
         return Ok(());
     }
     let access = client.broker().access();
-    let grown = access.add_partitions(requester, (&named.name, count), deadline).await;
+    let grown =
+        access.add_assigned_partitions(requester, &named.name, count, assignment, deadline).await;
     grown.map(drop).map_err(|error| refused_by(requester, &error))
 }

@@ -8,7 +8,7 @@ use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, f
 /// The APIs that are served, by number.
 pub(super) const SERVED: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33,
-    35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 68, 69, 75,
+    34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 68, 69, 74, 75,
 ];
 
 /// Answers in any version. A client that asks in a version to come is told those there are, in the first form of the

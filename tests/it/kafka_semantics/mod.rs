@@ -1,1 +1,10 @@
 //! Topics, records and administration behave as those of Kafka do.
+
+mod administration;
+mod assignments;
+mod compaction_lag;
+mod in_sync;
+mod large_records;
+mod records;
+mod requests;
+mod settings;

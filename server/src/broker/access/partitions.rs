@@ -1,7 +1,7 @@
 //! Topics that callers create, grow and delete, as fast as their quotas let them (KIP-599).
 
 use super::{Access, Meter};
-use crate::broker::cluster::{Created, NewTopic};
+use crate::broker::cluster::{Created, NewTopic, ReplicaAssignment};
 use crate::error::{Error, ErrorKind, WriteOutcome};
 use crate::security::quota::Measured;
 use protocol::TopicName;
@@ -28,10 +28,23 @@ impl Access {
         topic: NewTopic,
         deadline: Instant,
     ) -> Result<Created, Error> {
+        self.create_assigned_topic(by, topic, None, deadline).await
+    }
+
+    /// Creates a topic as [`Cluster::create_assigned_topic`](crate::broker::Cluster::create_assigned_topic) does.
+    pub async fn create_assigned_topic(
+        &self,
+        by: Requester<'_>,
+        topic: NewTopic,
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<Created, Error> {
+        let partitions =
+            assignment.as_ref().map(ReplicaAssignment::partition_count).or(topic.partitions);
         let default = || self.cluster.config().new_topic_partitions;
-        let count = if topic.validate_only { 0 } else { topic.partitions.unwrap_or_else(default) };
+        let count = if topic.validate_only { 0 } else { partitions.unwrap_or_else(default) };
         let claim = self.claim(by, count)?;
-        let created = self.cluster.create_topic(topic, deadline).await;
+        let created = self.cluster.create_assigned_topic(topic, assignment, deadline).await;
         claim.settle(&created, |created| matches!(created, Created::New(_)));
         created
     }
@@ -56,8 +69,20 @@ impl Access {
         (name, count): (&TopicName, u32),
         deadline: Instant,
     ) -> Result<TopicSummary, Error> {
+        self.add_assigned_partitions(by, name, count, None, deadline).await
+    }
+
+    /// Grows a topic as [`Cluster::add_assigned_partitions`](crate::broker::Cluster::add_assigned_partitions) does.
+    pub async fn add_assigned_partitions(
+        &self,
+        by: Requester<'_>,
+        name: &TopicName,
+        count: u32,
+        assignment: Option<ReplicaAssignment>,
+        deadline: Instant,
+    ) -> Result<TopicSummary, Error> {
         let claim = self.claim(by, count.saturating_sub(self.partitions_of(name)))?;
-        let grown = self.cluster.add_partitions(name, count, deadline).await;
+        let grown = self.cluster.add_assigned_partitions(name, count, assignment, deadline).await;
         claim.settle(&grown, |_grown| true);
         grown
     }

@@ -1,7 +1,7 @@
 //! `/v3/clusters/{cluster}/topics` and `…/topics/{topic}`.
 
 use super::link::Links;
-use crate::broker::{Created, NewTopic};
+use crate::broker::{self, Created, NewTopic};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::AtTopic;
@@ -15,6 +15,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use protocol::TopicName;
 use protocol::api::TopicSummary;
+use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -31,9 +32,9 @@ pub(super) struct CreateTopicRequest {
     /// 1, 3 or 5.
     #[schema(minimum = 1, maximum = 5)]
     replication_factor: Option<u32>,
-    /// Not offered: the cluster places replicas itself, on racks and by load. Empty is taken.
+    /// The brokers of each partition from 0 on: 1, 3 or 5, the preferred leader first. If this is empty or missing, the
+    /// cluster places the replicas.
     #[serde(default)]
-    #[schema(max_items = 0)]
     replicas_assignments: Vec<ReplicaAssignment>,
     #[serde(default)]
     configs: Vec<ConfigValue>,
@@ -52,7 +53,7 @@ struct ConfigValue {
     value: Scalar,
 }
 
-/// Where a partition's replicas were to be.
+/// The brokers of one partition.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ReplicaAssignment {
@@ -118,11 +119,13 @@ pub(super) async fn create(
     Document(wanted): Document<CreateTopicRequest>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Error> {
     who.check_create(&wanted.topic_name)?;
-    if !wanted.replicas_assignments.is_empty() {
-        let message = "replicas_assignments is not offered: the cluster places replicas itself; say \
-                       partitions_count and replication_factor";
-        return Err(Error::new(ErrorKind::InvalidSettings, message));
-    }
+    let partition = |row: ReplicaAssignment| {
+        (row.partition_id, row.broker_ids.into_iter().map(NodeId).collect())
+    };
+    let assigned: Vec<_> = wanted.replicas_assignments.into_iter().map(partition).collect();
+    let assignment = (!assigned.is_empty())
+        .then(|| broker::ReplicaAssignment::numbered(assigned))
+        .transpose()?;
     let mut config = BTreeMap::new();
     for ConfigValue { name, value: Scalar(value) } in wanted.configs {
         if config.insert(name.clone(), value).is_some() {
@@ -138,7 +141,11 @@ pub(super) async fn create(
         validate_only: wanted.validate_only,
     };
     let deadline = state.deadline(None)?;
-    let created = state.broker.access().create_topic(who.requester(), topic, deadline).await;
+    let created = state
+        .broker
+        .access()
+        .create_assigned_topic(who.requester(), topic, assignment, deadline)
+        .await;
     match created.map_err(in_body)? {
         Created::New(summary) if wanted.validate_only => {
             Ok((StatusCode::OK, HeaderMap::new(), Json(thing(&links, &summary))))

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a member of a new group waits for the first assignment.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 /// How often a member is to be heard; its session lasts much longer.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
+pub(in crate::kafka) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 /// What a member says as its epoch that leaves, and a static one that will come back.
 const LEAVES: i32 = -1;
 const PAUSES: i32 = -2;
