@@ -2,9 +2,14 @@
 
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::{Quota, QuotaOwner};
-use crate::security::{Password, Rule, Token, TokenHash, UserName};
+use crate::security::{
+    Operation, Password, Permission, ResourceKind, Rule, Token, TokenHash, UserName,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of user deletions that are remembered. Beyond it, the oldest is forgotten.
+const DELETED_USERS_MAX: usize = 10_000;
 
 /// A user as the cluster knows him.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,9 +52,86 @@ pub struct AccessTable {
     rules: BTreeSet<Rule>,
     quotas: BTreeMap<QuotaOwner, Quota>,
     tokens: BTreeMap<TokenHash, Token>,
+    /// When each name was last deleted, in milliseconds since the Unix epoch. The cluster does not store certificates or
+    /// signed tokens, so this is what revokes them. The image encodes it separately.
+    #[serde(skip)]
+    deleted: BTreeMap<UserName, i64>,
 }
 
 impl AccessTable {
+    /// Returns when a user of this name was last deleted, in milliseconds since the Unix epoch.
+    pub fn deleted_at(&self, name: &UserName) -> Option<i64> {
+        self.deleted.get(name).copied()
+    }
+
+    /// Returns whether the user was deleted, and has been neither created nor granted a permission since.
+    pub fn is_deleted(&self, name: &UserName) -> bool {
+        self.deleted.contains_key(name)
+            && !self.users.contains_key(name)
+            && !self.rules_of(name).any(Rule::allows)
+    }
+
+    /// Returns whether a user, an ACL or a quota has this name.
+    pub fn mentions(&self, name: &UserName) -> bool {
+        self.users.contains_key(name)
+            || self.rules_of(name).next().is_some()
+            || self.quotas.keys().any(|owner| owner.user.as_deref() == Some(name.as_str()))
+    }
+
+    /// Returns the ACLs that name this user, without those of its roles and of `User:*`.
+    pub fn rules_of(&self, name: &UserName) -> impl Iterator<Item = &Rule> {
+        let principal = name.principal();
+        // Rules sort by principal and then by host, and no stored rule has an empty host.
+        let first = Rule {
+            principal: principal.clone(),
+            host: String::new(),
+            permission: Permission::Deny,
+            operation: Operation::All,
+            resource: ResourceKind::Topic,
+            name: String::new(),
+            is_prefix: false,
+        };
+        self.rules.range(first..).take_while(move |rule| rule.principal == principal)
+    }
+
+    /// Returns whether exactly this ACL is stored.
+    pub fn has_rule(&self, rule: &Rule) -> bool {
+        self.rules.contains(rule)
+    }
+
+    /// Returns whether any user is an administrator.
+    pub fn has_admin(&self) -> bool {
+        self.users.values().any(|user| user.is_admin)
+    }
+
+    /// Deletes a user with its tokens, ACLs and quotas, and records when. Returns whether the table changed.
+    pub(super) fn delete_user(&mut self, name: UserName, at_ms: i64) -> Result<bool, Error> {
+        if !self.mentions(&name) {
+            return Ok(false);
+        }
+        self.set_user(name.clone(), None)?;
+        let principal = name.principal();
+        self.rules.retain(|rule| rule.principal != principal);
+        self.quotas.retain(|owner, _| owner.user.as_deref() != Some(name.as_str()));
+        let deleted_at = self.deleted.entry(name).or_insert(at_ms);
+        *deleted_at = at_ms.max(*deleted_at);
+        if self.deleted.len() > DELETED_USERS_MAX
+            && let Some((oldest, _)) = self.deleted.iter().min_by_key(|(_, at_ms)| **at_ms)
+        {
+            let oldest = oldest.clone();
+            self.deleted.remove(&oldest);
+        }
+        Ok(true)
+    }
+
+    pub(super) fn deleted_users(&self) -> &BTreeMap<UserName, i64> {
+        &self.deleted
+    }
+
+    pub(super) fn restore_deleted_users(&mut self, deleted: BTreeMap<UserName, i64>) {
+        self.deleted = deleted;
+    }
+
     /// Every token, by what it is recognised by.
     pub fn tokens(&self) -> impl Iterator<Item = (&TokenHash, &Token)> {
         self.tokens.iter()
@@ -129,7 +211,8 @@ impl AccessTable {
         let users: usize = self.users.iter().map(|(name, user)| user_bytes(name, user)).sum();
         let quotas: usize = self.quotas.keys().map(QuotaOwner::bytes).sum();
         let tokens: usize = self.tokens.values().map(Token::bytes).sum();
-        users + self.rules.iter().map(Rule::bytes).sum::<usize>() + quotas + tokens
+        let deleted: usize = self.deleted.keys().map(|name| name.as_str().len() + 2 * 9).sum();
+        users + self.rules.iter().map(Rule::bytes).sum::<usize>() + quotas + tokens + deleted
     }
 
     /// Sets or removes a user; whether that is new. Somebody stays who may do everything.
@@ -188,6 +271,45 @@ mod tests {
         assert_eq!(table.set_user(name("b"), admin(true)), Ok(true));
         assert_eq!(table.set_user(name("a"), None), Ok(true));
         assert_eq!(table.users().count(), 1);
+    }
+
+    fn allow(user: &str) -> Rule {
+        Rule {
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            permission: Permission::Allow,
+            operation: Operation::Read,
+            resource: ResourceKind::Topic,
+            name: "t".to_owned(),
+            is_prefix: false,
+        }
+    }
+
+    #[test]
+    fn a_deleted_user_stays_deleted_until_it_is_granted_access_again() {
+        let bob = UserName::new("bob").unwrap();
+        let mut table = AccessTable::default();
+        table.change_rules(["bo", "bob", "bobby", "*"].map(allow).to_vec(), &[]);
+        let owner = QuotaOwner { user: Some("bob".to_owned()), ..QuotaOwner::default() };
+        table.set_quota(owner, Quota { request_percentage: Some(1), ..Quota::default() });
+        assert_eq!(table.delete_user(bob.clone(), 7), Ok(true));
+        assert_eq!(table.delete_user(bob.clone(), 9), Ok(false), "a retry changes nothing");
+        assert!(table.rules().eq(&["*", "bo", "bobby"].map(allow)) && !table.has_quotas());
+        table.change_rules(vec![Rule { permission: Permission::Deny, ..allow("bob") }], &[]);
+        assert!(table.is_deleted(&bob));
+        table.change_rules(vec![allow("bob")], &[]);
+        assert_eq!((table.is_deleted(&bob), table.deleted_at(&bob)), (false, Some(7)));
+    }
+
+    #[test]
+    fn only_the_oldest_deletion_is_forgotten_at_the_limit() {
+        let name = |number: i64| UserName::new(&number.to_string()).unwrap();
+        let mut table = AccessTable::default();
+        for number in (0..).take(DELETED_USERS_MAX + 1) {
+            table.set_user(name(number), Some(User::default())).unwrap();
+            table.delete_user(name(number), number).unwrap();
+        }
+        assert!(!table.is_deleted(&name(0)) && table.is_deleted(&name(1)));
     }
 
     #[test]

@@ -192,6 +192,13 @@ pub enum Command {
         /// Name to value.
         changes: BTreeMap<String, Option<String>>,
     },
+    /// Deletes a user with its tokens, ACLs and quotas, and records the deletion. Requires feature level 2.
+    DeleteUser {
+        /// The name of the user.
+        name: UserName,
+        /// The proposer's time, in milliseconds since the Unix epoch.
+        at_ms: i64,
+    },
 }
 
 /// Why a committed command changed nothing.
@@ -266,6 +273,10 @@ mod tests {
             (
                 Command::SetUser { name: UserName::new("a").unwrap(), user: Some(User::default()) },
                 "\\x01\\x10\\x01a\\x01\\x00\\x00\\x00\\x00",
+            ),
+            (
+                Command::DeleteUser { name: UserName::new("a").unwrap(), at_ms: 3 },
+                "\\x01\\x15\\x01a\\x06",
             ),
             (
                 Command::ChangeRules { add: vec![rule], remove: Vec::new() },

@@ -115,6 +115,8 @@ pub struct Image {
 
 /// The form of an image with replicas that were given up; `forms` has those before it.
 const FORM: u8 = 7;
+/// [`FORM`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
+const FORM_WITH_DELETED_USERS: u8 = 8;
 
 /// Whose log a group's is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -378,6 +380,10 @@ impl Image {
             Command::SetUser { name, user } => {
                 Arc::make_mut(&mut self.access).set_user(name, user).map_err(Refusal::Rejected)?
             }
+            Command::DeleteUser { name, at_ms } => {
+                let access = Arc::make_mut(&mut self.access);
+                access.delete_user(name, at_ms).map_err(Refusal::Rejected)?
+            }
             Command::ChangeRules { add, remove } => {
                 Arc::make_mut(&mut self.access).change_rules(add, &remove)
             }
@@ -404,7 +410,10 @@ impl Image {
 
     /// The image as it stands in checkpoints.
     pub fn encode(&self) -> Vec<u8> {
-        storage::codec::encode_versioned(FORM, self)
+        match self.access.deleted_users() {
+            none if none.is_empty() => storage::codec::encode_versioned(FORM, self),
+            deleted => storage::codec::encode_versioned(FORM_WITH_DELETED_USERS, &(self, deleted)),
+        }
     }
 
     /// Reads an image of this form or of an earlier one.
@@ -413,9 +422,15 @@ impl Image {
         let mut image = match Self::decode_earlier(form, bytes)? {
             Some(image) => image,
             None if form == FORM => storage::codec::decode(bytes)?,
+            None if form == FORM_WITH_DELETED_USERS => {
+                let (mut image, deleted): (Self, _) = storage::codec::decode(bytes)?;
+                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
+                image
+            }
             None => {
-                let why =
-                    format!("the metadata has form {form}; this version knows forms up to {FORM}");
+                let why = format!(
+                    "the metadata has form {form}; this version knows forms up to {FORM_WITH_DELETED_USERS}"
+                );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
         };

@@ -232,7 +232,7 @@ fn checkpoints_of_earlier_forms_are_still_read() {
     assert_eq!(Image::decode(&storage::codec::encode_versioned(5, &fifth)).unwrap(), image);
     let sixth = (fifth, &image.settings);
     assert_eq!(Image::decode(&storage::codec::encode_versioned(6, &sixth)).unwrap(), image);
-    let later = storage::codec::encode_versioned(FORM + 1, &image);
+    let later = storage::codec::encode_versioned(FORM_WITH_DELETED_USERS + 1, &image);
     assert_eq!(Image::decode(&later).unwrap_err().kind(), io::ErrorKind::Unsupported);
 }
 
@@ -324,4 +324,22 @@ fn too_many_coordinators_are_refused() {
     let mut image = three_brokers();
     let answer = image.apply(create_coordinators(&image, 257));
     assert_eq!(kind(answer), ErrorKind::InvalidSettings);
+}
+
+#[test]
+fn deleted_users_are_appended_to_the_checkpoint_only_if_there_are_any() {
+    let name = crate::security::UserName::new("bob").unwrap();
+    let user = Some(crate::metadata::User::default());
+    let (mut removed, mut deleted) = (Image::default(), Image::default());
+    for (image, command) in [
+        (&mut removed, Command::SetUser { name: name.clone(), user: None }),
+        (&mut deleted, Command::DeleteUser { name: name.clone(), at_ms: 3 }),
+    ] {
+        image.apply(Command::SetUser { name: name.clone(), user: user.clone() }).unwrap();
+        image.apply(command).unwrap();
+    }
+    let without = removed.encode();
+    assert_eq!(without[0], 7);
+    assert_eq!(deleted.encode(), [b"\x08", &without[1..], b"\x01\x03bob\x06"].concat());
+    assert_eq!(Image::decode(&deleted.encode()).unwrap(), deleted);
 }

@@ -107,8 +107,10 @@ fn growth(command: &Command) -> usize {
         Command::ChangeRules { add, .. } => add.iter().map(Rule::bytes).sum(),
         Command::SetToken { token, .. } => token.as_ref().map_or(0, Token::bytes),
         Command::SetQuota { owner, .. } => owner.bytes(),
+        // Revoking access must always succeed. The number of recorded deletions has a limit of its own.
+        Command::DeleteUser { .. }
         // A broker that moved must not be shut out. There are few, and the codec has room for them.
-        Command::Register(_)
+        | Command::Register(_)
         | Command::Found { .. }
         | Command::DeleteTopic { .. }
         | Command::ReserveProducerIds

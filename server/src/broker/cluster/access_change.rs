@@ -42,6 +42,9 @@ impl AccessChange {
     /// The command that makes it.
     pub(super) fn command(&self, image: &Image) -> Command {
         match self.clone() {
+            Self::SetUser { name, change: None } if image.has_level(2) => {
+                Command::DeleteUser { name, at_ms: jiff::Timestamp::now().as_millisecond() }
+            }
             Self::SetUser { name, change } => {
                 let before = image.access().user(&name).cloned().unwrap_or_default();
                 Command::SetUser { name, user: change.map(|change| before.with(&change)) }

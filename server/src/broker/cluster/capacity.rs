@@ -77,6 +77,7 @@ fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
         | Command::DeleteTopic { .. }
         | Command::ReserveProducerIds
         | Command::SetUser { .. }
+        | Command::DeleteUser { .. }
         | Command::ChangeRules { .. }
         | Command::SetToken { .. }
         | Command::SetQuota { .. }

@@ -181,8 +181,9 @@ impl Cluster {
             return;
         }
         if let Some((name, password)) = &self.origin.founding.admin
-            && image.access().users().next().is_none()
+            && !image.access().has_admin()
         {
+            // This replaces a user of that name that was created while the cluster was unsecured.
             let user = Some(User { password: password.clone(), is_admin: true, ..User::default() });
             match self.propose(&Command::SetUser { name: name.clone(), user }, deadline).await {
                 Ok(_) => tracing::info!(user = ?name.as_str(), "the first administrator was made"),
