@@ -1,6 +1,7 @@
 //! How much a caller may do in a second: write, read, keep a node busy, create and delete partitions, connect. A limit is a
 //! bucket that can go into debt: what is larger than a second's worth passes once, and is waited for after.
 
+use super::user::UserName;
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -196,6 +197,12 @@ impl Quota {
     /// Refuses limits that nobody could live with, and those that its owner does not have.
     pub fn check(&self, owner: &QuotaOwner) -> Result<(), Error> {
         let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+        // Removing a quota stays possible under any name.
+        if let Some(user) = owner.user.as_deref().filter(|user| *user != EACH)
+            && *self != Self::default()
+        {
+            UserName::referenced(user)?;
+        }
         for measured in Measured::ALL {
             let Some(limit) = self.of(measured) else { continue };
             let (name, least) = (measured.kafka_name(), measured.least());

@@ -199,9 +199,10 @@ impl Rights {
         self.may(operation, ResourceKind::Cluster, CLUSTER)
     }
 
-    /// Whether he may make a topic of this name.
+    /// Returns whether the caller may create this topic. A denial on the topic overrides a permission on the cluster.
     pub fn may_create_topic(&self, name: &str) -> bool {
-        self.may_cluster(Operation::Create)
+        let is_denied = self.topics.decided(name).denied & bit(Operation::Create) != 0;
+        (self.may_cluster(Operation::Create) && !is_denied)
             || self.may(Operation::Create, ResourceKind::Topic, name)
     }
 

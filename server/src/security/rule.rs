@@ -1,12 +1,12 @@
 //! Access rules as Kafka has them: who may, or may not, do what, to what, from where.
 
+use super::user::UserName;
 use crate::error::{Error, ErrorKind};
+use protocol::TopicName;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use utoipa::ToSchema;
 
-/// What a rule can be about.
-const PRINCIPALS: [&str; 2] = ["User:", "Role:"];
 /// Every user, in a rule.
 const EVERY_USER: &str = "User:*";
 /// Every name, and every host.
@@ -99,6 +99,32 @@ numbered! {
     }
 }
 
+impl ResourceKind {
+    /// Returns the operations that Kafka defines for this resource type, besides [`Operation::All`].
+    fn operations(self) -> &'static [Operation] {
+        use Operation::{
+            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+            IdempotentWrite, Read, Write,
+        };
+        match self {
+            Self::Topic => {
+                &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
+            }
+            Self::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Self::Cluster => &[
+                Create,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
+            Self::TransactionalId => &[Write, Describe],
+        }
+    }
+}
+
 numbered! {
     /// Whether a rule allows or forbids.
     Permission {
@@ -132,7 +158,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Refuses a rule that could not mean anything.
+    /// Rejects an ACL that could never match a request. Only new ACLs are checked, so stored ones always load.
     pub fn check(&self) -> Result<(), Error> {
         let refuse = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
         let texts = [&self.principal, &self.host, &self.name];
@@ -143,20 +169,62 @@ impl Rule {
                 "{text:?}: a rule names things with 1 to {TEXT_BYTES_MAX} bytes"
             ));
         }
-        let mut kinds = PRINCIPALS.iter();
-        if !kinds.any(|kind| self.principal.strip_prefix(kind).is_some_and(|name| !name.is_empty()))
-        {
-            let principal = &self.principal;
-            return refuse(format!("principal {principal:?} is neither User:NAME nor Role:NAME"));
-        }
-        if self.host != EVERY && Network::read(&self.host).is_none() {
-            let host = &self.host;
+        self.check_principal()?;
+        let host = &self.host;
+        if host != EVERY && Network::read(host).is_none() {
             return refuse(format!("host {host:?} is no address, no network and not *"));
         }
-        if self.resource == ResourceKind::Cluster && (self.name != CLUSTER || self.is_prefix) {
-            return refuse(format!("the cluster is called {CLUSTER:?}, not {:?}", self.name));
+        if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+            return refuse(format!("no client connects from host {host}; use * for all hosts"));
         }
-        Ok(())
+        let (operation, applicable) = (self.operation, self.resource.operations());
+        if operation != Operation::All && !applicable.contains(&operation) {
+            let kind = self.resource;
+            return refuse(format!(
+                "operation {operation:?} does not apply to resource type {kind:?}; use All or one of {applicable:?}"
+            ));
+        }
+        self.check_resource_name()
+    }
+
+    fn check_principal(&self) -> Result<(), Error> {
+        let principal = &self.principal;
+        let checked = match principal.split_once(':') {
+            Some(("User", EVERY)) => return Ok(()),
+            Some(("User", name)) => UserName::referenced(name).map_err(|error| error.message),
+            Some(("Role", name)) => UserName::new(name)
+                .and_then(|_| UserName::referenced(name))
+                .map_err(|error| error.message.replacen("user", "role", 1)),
+            _ => Err("it is neither User:NAME nor Role:NAME".to_owned()),
+        };
+        checked.map(drop).map_err(|why| {
+            Error::new(ErrorKind::InvalidRequest, format!("principal {principal:?}: {why}"))
+        })
+    }
+
+    fn check_resource_name(&self) -> Result<(), Error> {
+        let refuse = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        let name = &self.name;
+        match self.resource {
+            ResourceKind::Cluster if name == CLUSTER && !self.is_prefix => Ok(()),
+            ResourceKind::Cluster => {
+                refuse(format!("the cluster is called {CLUSTER:?}, not {name:?}"))
+            }
+            _ if name == EVERY && !self.is_prefix => Ok(()),
+            _ if name.contains(EVERY) => refuse(format!(
+                "resource name {name:?}: an ACL matches one name, all names (a literal *), or a \
+                 prefix; * is not a wildcard within a name or a prefix"
+            )),
+            // These are not topic names, but topic names can start with them.
+            ResourceKind::Topic if self.is_prefix && [".", ".."].contains(&name.as_str()) => Ok(()),
+            ResourceKind::Topic => TopicName::new(name)
+                .map(drop)
+                .or_else(|invalid| refuse(format!("no topic can match: {}", invalid.message))),
+            ResourceKind::Group if name.contains(char::is_control) => {
+                refuse(format!("no group can match {name:?}: it has a control character"))
+            }
+            ResourceKind::Group | ResourceKind::TransactionalId => Ok(()),
+        }
     }
 
     /// Whether it is about somebody who is called so: his name and his roles.
@@ -254,9 +322,36 @@ mod tests {
     #[test]
     fn a_rule_means_something() {
         rule("t").check().unwrap();
-        let cluster = Rule { resource: ResourceKind::Cluster, ..rule(CLUSTER) };
+        let cluster =
+            Rule { resource: ResourceKind::Cluster, operation: Operation::Alter, ..rule(CLUSTER) };
         cluster.check().unwrap();
+        let of = |principal: &str| Rule { principal: principal.to_owned(), ..rule("t") };
+        let group = |name: &str| Rule { resource: ResourceKind::Group, ..rule(name) };
+        for right in [
+            of("User:*"),
+            of("Role:ops"),
+            of("User:system:serviceaccount:shop:api"),
+            rule("*"),
+            Rule { is_prefix: true, ..rule(".") },
+            group("a b/c"),
+        ] {
+            assert_eq!(right.check(), Ok(()), "{right:?}");
+        }
         for wrong in [
+            of("User:User:bob"),
+            of("User:team-*"),
+            of("User:CN=bob,O=shop"),
+            of("Role:*"),
+            of("Role:a,b"),
+            rule("*-us"),
+            rule("orders-*"),
+            rule("a,b"),
+            group("billing-*"),
+            Rule { is_prefix: true, ..rule("*") },
+            Rule { host: "0.0.0.0".to_owned(), ..rule("t") },
+            Rule { operation: Operation::Write, ..group("g") },
+            Rule { operation: Operation::IdempotentWrite, ..rule("t") },
+            Rule { operation: Operation::Read, ..cluster.clone() },
             Rule { principal: "alice".to_owned(), ..rule("t") },
             Rule { principal: "User:".to_owned(), ..rule("t") },
             Rule { principal: "Group:a".to_owned(), ..rule("t") },

@@ -34,6 +34,38 @@ impl UserName {
         Ok(Self(name.to_owned()))
     }
 
+    /// Checks a name from a certificate or an identity provider, such as `system:serviceaccount:shop:api`.
+    ///
+    /// Such a name is never sent with a password, so it may contain the characters that [`UserName::new`] rejects for that
+    /// reason.
+    pub fn external(name: &str) -> Result<Self, Error> {
+        let why = if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            "a name has 1 to 255 bytes"
+        } else if name.contains(char::is_control) || name == "*" {
+            "a name has no control character and is not *"
+        } else {
+            return Ok(Self(name.to_owned()));
+        };
+        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {why}")))
+    }
+
+    /// Checks the name by which an ACL or a quota refers to a user, and rejects common mistakes that would match no client.
+    pub fn referenced(name: &str) -> Result<Self, Error> {
+        let kind = name.split_once(':').map(|(kind, _)| kind.to_ascii_lowercase());
+        let why = if matches!(kind.as_deref(), Some("user" | "role" | "group")) {
+            "a user name cannot start with a principal type"
+        } else if name.contains('*') {
+            "* matches all users and cannot be part of a name; use a role for several users"
+        } else if name.trim() != name {
+            "the name starts or ends with whitespace"
+        } else if name.split(',').any(|part| part.trim_start().starts_with("CN=")) {
+            "a certificate's user is its common name, or the result of --certificate-names, not its whole subject"
+        } else {
+            return Self::external(name);
+        };
+        Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {why}")))
+    }
+
     /// Who has shown nothing.
     pub fn anonymous() -> Self {
         Self(ANONYMOUS.to_owned())
@@ -64,6 +96,16 @@ impl fmt::Display for UserName {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn acls_can_name_the_subjects_of_identity_providers() {
+        for name in ["system:serviceaccount:shop:api", "f:8c1e:alice", "auth0|17", "YQ==", "bob"] {
+            assert_eq!(UserName::referenced(name).unwrap().as_str(), name);
+        }
+        for wrong in ["", "*", "a\nb", "User:bob", "role:ops", "team-*", "bob ", "O=a, CN=bob"] {
+            assert!(UserName::referenced(wrong).is_err(), "{wrong:?}");
+        }
+    }
 
     #[test]
     fn a_name_can_be_sent_by_every_client() {
