@@ -19,6 +19,10 @@ use serde_json::{Map, Value};
 const BYTES_MAX: usize = 16 << 10;
 /// How much the clock of the provider may differ, in seconds.
 const SKEW_MAX: i64 = 30;
+/// The values of the `typ` header that an access token may have (RFC 7519 section 5.1, RFC 9068 section 2.1).
+const ACCESS_TOKEN_TYPES: [&str; 3] = ["jwt", "at+jwt", "jose"];
+/// The values of the `typ` claim by which Keycloak marks tokens that grant no access.
+const OTHER_KEYCLOAK_TYPES: [&str; 3] = ["Refresh", "Offline", "Logout"];
 
 /// What a token has to say.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +69,7 @@ struct Key {
 struct Header {
     alg: String,
     kid: Option<String>,
+    typ: Option<String>,
     /// Extensions that have to be understood: none is.
     crit: Option<Value>,
 }
@@ -91,12 +96,18 @@ pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result
     let (Some(header), Some(claims), Some(signature), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
-        return refuse("it has not three parts");
+        return refuse("it is not a JWT");
     };
     let message = text.get(..header.len() + 1 + claims.len()).unwrap_or_default();
     let header: Header = decoded(header)?;
     if header.crit.is_some() {
         return refuse("it needs extensions");
+    }
+    if let Some(kind) = &header.typ {
+        let media_type = kind.to_ascii_lowercase();
+        if !ACCESS_TOKEN_TYPES.contains(&media_type.trim_start_matches("application/")) {
+            return refuse("its typ header is not that of an access token (JWT or at+jwt)");
+        }
     }
     let signature = bytes(signature)?;
     let mut of_name = keys.keys.iter().filter(|key| key.fits(&header)).peekable();
@@ -121,7 +132,13 @@ fn decoded<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T, Invalid> {
 fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result<Signed, Invalid> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     if text("iss") != Some(&expected.issuer) {
-        return refuse("another issuer has signed it");
+        return refuse(format!("its iss claim is not {:?}", expected.issuer));
+    }
+    // Logout tokens and other security events need no `typ` header, but they have `events` (RFC 8417).
+    if claims.contains_key("events")
+        || text("typ").is_some_and(|kind| OTHER_KEYCLOAK_TYPES.contains(&kind))
+    {
+        return refuse("it is not an access token");
     }
     let is_for_us = match claims.get("aud") {
         Some(Value::String(audience)) => *audience == expected.audience,
@@ -129,7 +146,7 @@ fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result
         Some(_) | None => false,
     };
     if !is_for_us {
-        return refuse("it is for others");
+        return refuse(format!("its aud claim does not include {:?}", expected.audience));
     }
     let second = |name: &str| match claims.get(name) {
         None => Ok(None),
@@ -139,16 +156,21 @@ fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result
             None => refuse(format!("{name} is no time")),
         },
     };
-    let Some(until) = second("exp")? else { return refuse("it has no end") };
-    if now > until.saturating_add(SKEW_MAX) {
-        return refuse("it has ended");
+    let Some(expires) = second("exp")? else { return refuse("it has no exp claim") };
+    // A token that is accepted only because clocks may differ needs that allowance for its session too.
+    let until = if now < expires { expires } else { expires.saturating_add(SKEW_MAX) };
+    if now > until {
+        return refuse("it has expired");
     }
     if second("nbf")?.is_some_and(|from| now.saturating_add(SKEW_MAX) < from) {
-        return refuse("it does not count yet");
+        return refuse("it is not valid yet");
     }
     let claim = &expected.user_claim;
-    let Some(user) = text(claim) else { return refuse(format!("it has no {claim}")) };
-    let user = UserName::new(user).or_else(|error| refuse(error.message))?;
+    let Some(user) = text(claim) else { return refuse(format!("it has no {claim} claim")) };
+    let user = UserName::external(user).or_else(|error| refuse(error.message))?;
+    if user.is_anonymous() {
+        return refuse(format!("the name {user} is reserved for unauthenticated clients"));
+    }
     Ok(Signed { user, until })
 }
 
@@ -169,19 +191,29 @@ impl Key {
     }
 
     fn has_signed(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
-        let part = |text: &Option<String>| text.as_deref().and_then(|it| BASE64.decode(it).ok());
+        let part =
+            |text: &Option<String>| BASE64.decode(text.as_deref()?.trim_end_matches('=')).ok();
+        // RFC 7518 fixes the length of each number, but providers add a sign byte or drop leading zeros.
+        let number = |text: &Option<String>| {
+            Some(part(text)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>())
+        };
         let rsa = |parameters: &RsaParameters| {
-            let (Some(n), Some(e)) = (part(&self.n), part(&self.e)) else { return false };
+            let (Some(n), Some(e)) = (number(&self.n), number(&self.e)) else { return false };
             let key = RsaPublicKeyComponents { n, e };
             self.kty == "RSA" && key.verify(parameters, message, signature).is_ok()
         };
         let curve = |algorithm: &'static EcdsaVerificationAlgorithm, name: &str, bytes: usize| {
-            let (Some(x), Some(y)) = (part(&self.x), part(&self.y)) else { return false };
+            let coordinate = |text: &Option<String>| {
+                let digits = number(text)?;
+                Some([vec![0; bytes.checked_sub(digits.len())?], digits].concat())
+            };
+            let (Some(x), Some(y)) = (coordinate(&self.x), coordinate(&self.y)) else {
+                return false;
+            };
             // An uncompressed point (SEC 1, section 2.3.3).
             let point = [&[4][..], &x, &y].concat();
             self.kty == "EC"
                 && self.crv.as_deref() == Some(name)
-                && (x.len(), y.len()) == (bytes, bytes)
                 && UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
         };
         match algorithm {
@@ -285,6 +317,27 @@ mod tests {
     }
 
     #[test]
+    fn access_token_types_and_padded_keys_are_accepted() {
+        let provider = Provider::new();
+        let mut keys = provider.keys();
+        let x = BASE64.decode(keys.keys[0].x.as_ref().unwrap()).unwrap();
+        keys.keys[0].x = Some(BASE64.encode([&[0][..], &x].concat()));
+        keys.keys[0].y.as_mut().unwrap().push('=');
+        for kind in ["JWT", "at+jwt", "application/at+JWT"] {
+            let token = provider.sign(&json!({ "alg": "ES256", "typ": kind }), &claims());
+            assert!(check(&token, &keys, &expected(), NOW).is_ok(), "{kind}");
+        }
+    }
+
+    #[test]
+    fn a_token_within_the_clock_allowance_gets_a_session() {
+        let provider = Provider::new();
+        let token = provider.sign(&json!({ "alg": "ES256" }), &claims());
+        let until = |now| check(&token, &provider.keys(), &expected(), now).unwrap().until;
+        assert_eq!([until(NOW + 59), until(NOW + 70)], [NOW + 60, NOW + 60 + SKEW_MAX]);
+    }
+
+    #[test]
     fn whatever_else_a_token_says_it_does_not_count() {
         let provider = Provider::new();
         let (keys, right) = (provider.keys(), json!({ "alg": "ES256", "kid": "e" }));
@@ -297,6 +350,7 @@ mod tests {
             json!({ "alg": "ES384", "kid": "e" }),
             json!({ "alg": "RS256", "kid": "e" }),
             json!({ "alg": "ES256", "kid": "e", "crit": ["exp"] }),
+            json!({ "alg": "ES256", "kid": "e", "typ": "logout+jwt" }),
         ] {
             assert!(matches!(refused(&header, &claims()), Invalid::Refused(_)), "{header}");
         }
@@ -315,7 +369,10 @@ mod tests {
             ("nbf", json!(NOW + SKEW_MAX + 1)),
             ("nbf", json!("soon")),
             ("sub", Value::Null),
-            ("sub", json!("a:b")),
+            ("sub", json!("a\nb")),
+            ("sub", json!("ANONYMOUS")),
+            ("typ", json!("Refresh")),
+            ("events", json!({})),
         ] {
             let mut claims = claims();
             claims[claim] = value;
