@@ -27,6 +27,9 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 /// How such URIs begin.
 const SCHEME: &str = "ottla://";
+/// The prefix of the URI in which a user's certificate states when it was issued, in milliseconds since the Unix epoch.
+/// `notBefore` cannot serve, because it is backdated for clocks that are behind.
+const ISSUED: &str = "ottla://issued/";
 /// The kind of all keys. To sign with it takes 21 µs; with the next larger one, P-384, 520 µs, which each handshake pays.
 static KEYS: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 /// How long an authority is trusted.
@@ -74,7 +77,7 @@ impl Holder {
         let cluster = cluster.parse().ok()?;
         match rest.split_once('/')? {
             ("node", id) => Some(Self::Node(cluster, NodeId(id.parse().ok()?))),
-            ("user", name) => Some(Self::User(cluster, UserName::new(name).ok()?)),
+            ("user", name) => Some(Self::User(cluster, UserName::external(name).ok()?)),
             _ => None,
         }
     }
@@ -97,6 +100,21 @@ pub fn read(der: &[u8]) -> Result<Certified, String> {
     let holder = said.unwrap_or_else(|| Holder::Other(common_name()));
     let subject = subject(certificate.subject());
     Ok(Certified { holder, expires: certificate.validity().not_after.timestamp(), subject })
+}
+
+/// Returns when a certificate was issued, in milliseconds since the Unix epoch.
+///
+/// For a certificate that does not state this, it is the end of the first second of its validity.
+pub(crate) fn issued_at(der: &[u8]) -> Option<i64> {
+    let (_, certificate) = parse_x509_certificate(der).ok()?;
+    let names = certificate.subject_alternative_name().ok().flatten();
+    let stated = names.iter().flat_map(|names| &names.value.general_names).find_map(|name| {
+        let GeneralName::URI(uri) = name else { return None };
+        uri.strip_prefix(ISSUED)?.parse().ok()
+    });
+    stated.or_else(|| {
+        certificate.validity().not_before.timestamp().checked_mul(1000)?.checked_add(999)
+    })
 }
 
 fn subject(name: &X509Name<'_>) -> String {
@@ -237,6 +255,10 @@ impl Authority {
     ) -> Result<Issued, rcgen::Error> {
         let mut params = params(name, HOLDER_YEARS);
         params.subject_alt_names.push(SanType::URI(holder.to_string().try_into()?));
+        if matches!(holder, Holder::User(..)) {
+            let issued = format!("{ISSUED}{}", Timestamp::now().as_millisecond());
+            params.subject_alt_names.push(SanType::URI(issued.try_into()?));
+        }
         for host in hosts {
             let name = match host.parse::<IpAddr>() {
                 Ok(address) => SanType::IpAddress(address),

@@ -7,6 +7,7 @@
 //!     ca.crt node.crt node.key    what it believes, and what it shows
 //!     admin.json                  what the first administrator is recognised by
 //!     ca.crl                      certificates that count no more, once there are some
+//!     public.crt public.key       optional: a certificate of another CA for clients
 //! ```
 
 use super::certificate::{Authority, Issued};
@@ -30,6 +31,10 @@ const AUTHORITY_KEY: &str = "ca.key";
 pub const CERTIFICATE: &str = "node.crt";
 /// The key to that.
 pub const KEY: &str = "node.key";
+/// An optional second certificate chain, for clients that connect by one of its names.
+pub const PUBLIC_CERTIFICATE: &str = "public.crt";
+/// The private key of [`PUBLIC_CERTIFICATE`].
+pub const PUBLIC_CERTIFICATE_KEY: &str = "public.key";
 /// The certificates that count no more.
 pub const REVOKED: &str = "ca.crl";
 /// The name and the password of the first administrator.

@@ -12,6 +12,8 @@
 //!   mapping      names of users in certificates of other authorities
 //!   folder       the files of a cluster, laid out
 //!   tls          the files of a node: loaded, and loaded again when they change
+//!   server_certificates  the certificate that a node presents to each client
+//!   terminal     escaping of untrusted text for terminals and logs
 //! ```
 
 pub mod certificate;
@@ -22,7 +24,9 @@ pub mod quota;
 pub mod rights;
 pub mod rule;
 pub mod scram;
+mod server_certificates;
 pub mod signed;
+pub mod terminal;
 pub mod tls;
 mod token;
 mod user;

@@ -2,22 +2,27 @@
 //! when they change, for new connections.
 
 use super::certificate::{self, Holder};
-use super::folder::{AUTHORITY, CERTIFICATE, KEY, REVOKED};
+use super::folder::{
+    AUTHORITY, CERTIFICATE, KEY, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY, REVOKED,
+};
 use super::mapping::NameMapping;
 use super::quota::{Bucket, Rate};
+use super::server_certificates::{ServerCertificates, has_name, read_chain, with_key};
 use super::user::UserName;
 use crate::tasks::in_background;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::NodeId;
-use raft::transport::{PeerTls, Secured};
+use raft::transport::{NODE_NAME, PeerTls, Secured};
+use reqwest::Url;
 use reqwest::redirect::Policy;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use std::fs;
@@ -31,10 +36,16 @@ use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use uuid::Uuid;
 
-/// The files, in the order in which they are read. The last one need not be there.
-const FILES: [&str; 4] = [AUTHORITY, CERTIFICATE, KEY, REVOKED];
+/// The files of a node, in the order in which they are read.
+const FILES: [&str; 6] =
+    [AUTHORITY, CERTIFICATE, KEY, REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
+/// The files that may be missing.
+const OPTIONAL: [&str; 3] = [REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
 /// Handshakes of clients that are made beside the requests, which is about 2 % of a core.
 const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
+
+/// The contents of [`FILES`].
+type Files = [Vec<u8>; FILES.len()];
 
 /// The least that a connection has to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +73,7 @@ pub struct Tls {
 /// What new connections get.
 #[derive(Debug)]
 struct Current {
-    files: [Vec<u8>; 4],
+    files: Files,
     expires: i64,
     /// Checks the certificates of clients.
     clients: Arc<dyn ClientCertVerifier>,
@@ -137,7 +148,7 @@ impl Tls {
     {
         let handshake = Box::pin(Secured::accept(acceptor, socket));
         let is_calm = self.handshakes.lock().claim(1, HANDSHAKES, Instant::now()).is_ok();
-        if is_calm { handshake.await } else { in_background(handshake).await? }
+        if is_calm { handshake.await } else { in_background(handshake).await? }.map_err(explained)
     }
 
     /// The user whose certificate this is; nobody if it is that of a node or of another cluster. Users of other authorities
@@ -146,7 +157,9 @@ impl Tls {
         let certified = certificate::read(certificate).ok()?;
         match certified.holder {
             Holder::User(cluster, user) if cluster == self.cluster => Some(user),
-            Holder::Other(name) => UserName::new(&self.names.name(&certified.subject, &name)?).ok(),
+            Holder::Other(name) => {
+                UserName::external(&self.names.name(&certified.subject, &name)?).ok()
+            }
             Holder::User(..) | Holder::Node(..) => None,
         }
     }
@@ -202,25 +215,41 @@ impl PeerTls for Tls {
 }
 
 impl Current {
-    fn of(files: [Vec<u8>; 4], node: NodeId, required: Required) -> Result<(Uuid, Self), String> {
-        let [authority, certificate, key, revoked] = &files;
-        let certificates = |pem: &[u8], name: &str| {
-            let read: Result<Vec<CertificateDer<'static>>, _> =
-                CertificateDer::pem_slice_iter(pem).collect();
-            let read = read.map_err(|error| format!("{name}: {error}"))?;
-            if read.is_empty() { Err(format!("{name}: no certificate")) } else { Ok(read) }
-        };
-        let own = certificates(certificate, CERTIFICATE)?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("{KEY}: {error}"))?;
-        let certified = own.first().map_or(Err(String::new()), |own| certificate::read(own))?;
+    fn of(files: Files, node: NodeId, required: Required) -> Result<(Uuid, Self), String> {
+        let [authority, certificate, key, revoked, public, public_key] = &files;
+        let own = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
+        let certified = certificate::read(own.end_entity_cert().map_err(said)?)?;
         let cluster = match certified.holder {
             Holder::Node(cluster, holder) if holder == node => cluster,
-            other @ (Holder::Node(..) | Holder::User(..) | Holder::Other(_)) => {
+            other @ (Holder::Node(..) | Holder::User(..)) => {
                 return Err(format!("{CERTIFICATE} is of {other}, and this is node {node}"));
             }
+            Holder::Other(_) => {
+                return Err(format!(
+                    "{CERTIFICATE} does not identify a node: it needs the subject alternative names \
+                     URI:ottla://CLUSTER_ID/node/{node} and DNS:{NODE_NAME}. To serve clients with a \
+                     certificate that lacks them, install it as {PUBLIC_CERTIFICATE} and {PUBLIC_CERTIFICATE_KEY}"
+                ));
+            }
         };
+        // A cluster of one node works without this name.
+        if !has_name(&own, NODE_NAME) {
+            tracing::warn!(
+                "{CERTIFICATE} lacks the subject alternative name DNS:{NODE_NAME}, so other nodes cannot connect"
+            );
+        }
+        let (public, expires) = if public.is_empty() {
+            (None, certified.expires)
+        } else {
+            let chain = read_chain(PUBLIC_CERTIFICATE, public)?;
+            let public = with_key(chain, PUBLIC_CERTIFICATE_KEY, public_key, &provider())?;
+            let expires = certificate::read(public.end_entity_cert().map_err(said)?)?.expires;
+            (Some(public), expires.min(certified.expires))
+        };
+        let for_clients = Arc::new(ServerCertificates { node: Arc::clone(&own), public });
+        let own = Arc::new(SingleCertAndKey::from(own));
         let mut roots = RootCertStore::empty();
-        for root in certificates(authority, AUTHORITY)? {
+        for root in read_chain(AUTHORITY, authority)? {
             roots.add(root).map_err(|error| format!("{AUTHORITY}: {error}"))?;
         }
         let revoked: Result<Vec<CertificateRevocationListDer<'static>>, _> =
@@ -230,7 +259,8 @@ impl Current {
         let (clients, peers) =
             (believed.callers(required)?, believed.callers(Required::Certificate)?);
         let of_clients = |protocols: &[&[u8]]| {
-            let mut config = server(Arc::clone(&clients), (&own, &key), &[&TLS13, &TLS12])?;
+            let mut config =
+                server(Arc::clone(&clients), Arc::clone(&for_clients), &[&TLS13, &TLS12])?;
             config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
             Ok::<_, String>(Arc::new(config))
         };
@@ -238,13 +268,12 @@ impl Current {
             .with_protocol_versions(&[&TLS13])
             .map_err(said)?
             .with_webpki_verifier(believed.servers()?)
-            .with_client_auth_cert(own.clone(), key.clone_key())
-            .map_err(said)?;
+            .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
         let current = Self {
-            expires: certified.expires,
+            expires,
             http: of_clients(&[b"h2", b"http/1.1"])?,
             kafka: of_clients(&[])?,
-            peers: Arc::new(server(peers, (&own, &key), &[&TLS13])?),
+            peers: Arc::new(server(peers, own, &[&TLS13])?),
             dialled: Arc::new(dialled),
             clients,
             files,
@@ -288,19 +317,17 @@ impl Believed {
 
 fn server(
     callers: Arc<dyn ClientCertVerifier>,
-    (own, key): (&[CertificateDer<'static>], &PrivateKeyDer<'static>),
+    certificates: Arc<impl ResolvesServerCert + 'static>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
     // rustls agrees on keys by P-384 whenever a client can, whatever either side prefers, and that
     // costs several times as much. Every client has P-256 (RFC 8446 §9.1), most have X25519.
     let mut provider = Arc::unwrap_or_clone(provider());
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
-    ServerConfig::builder_with_provider(Arc::new(provider))
+    let config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
-        .map_err(said)?
-        .with_client_cert_verifier(callers)
-        .with_single_cert(own.to_vec(), key.clone_key())
-        .map_err(said)
+        .map_err(said)?;
+    Ok(config.with_client_cert_verifier(callers).with_cert_resolver(certificates))
 }
 
 /// The one implementation of cryptography.
@@ -317,12 +344,44 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// A client for what a node asks of other systems. It trusts the system's authorities, and follows no redirect.
+/// Returns an HTTP client for requests to other systems. It trusts the system's root certificates and follows no redirect.
+///
+/// On a machine without root certificates, the client serves plain HTTP and fails every HTTPS request.
 pub fn https_client(timeout: Duration) -> reqwest::Client {
+    client_builder(timeout).build().unwrap_or_else(|_no_roots| client_without_roots(timeout))
+}
+
+/// Returns an HTTP client for requests to `url`, or explains why this machine cannot verify that server.
+pub(crate) fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client, String> {
+    match client_builder(timeout).build() {
+        Ok(client) => Ok(client),
+        Err(_no_roots) if Url::parse(url).is_ok_and(|url| url.scheme() == "http") => {
+            Ok(client_without_roots(timeout))
+        }
+        Err(_no_roots) => Err("this machine has no root certificates to verify an HTTPS server; \
+             install the ca-certificates package, or set SSL_CERT_FILE to a CA certificate"
+            .to_owned()),
+    }
+}
+
+fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
     // Another part of the program may have installed a provider, which is as good.
     drop(Arc::unwrap_or_clone(provider()).install_default());
-    let client = reqwest::Client::builder().timeout(timeout).redirect(Policy::none()).build();
-    client.expect("the system's certificates can be read")
+    reqwest::Client::builder().timeout(timeout).redirect(Policy::none())
+}
+
+fn client_without_roots(timeout: Duration) -> reqwest::Client {
+    let client = client_builder(timeout).tls_certs_only([]).build();
+    client.expect("a client without root certificates reads no files")
+}
+
+/// Adds the remedy to a handshake error whose own text does not suggest one.
+fn explained(error: io::Error) -> io::Error {
+    if !error.to_string().contains("UnsupportedCertVersion") {
+        return error;
+    }
+    let why = "the client certificate is not X.509 version 3; issue it with an extension, such as extendedKeyUsage=clientAuth";
+    io::Error::new(error.kind(), why)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]
@@ -330,11 +389,11 @@ fn said(error: rustls::Error) -> String {
     error.to_string()
 }
 
-fn read(folder: &Path) -> io::Result<[Vec<u8>; 4]> {
-    let [authority, certificate, key, revoked] = FILES.map(|name| {
+fn read(folder: &Path) -> io::Result<Files> {
+    let [authority, certificate, key, revoked, public, public_key] = FILES.map(|name| {
         let path = folder.join(name);
         match fs::read(&path) {
-            Err(error) if name == REVOKED && error.kind() == io::ErrorKind::NotFound => {
+            Err(error) if OPTIONAL.contains(&name) && error.kind() == io::ErrorKind::NotFound => {
                 Ok(Vec::new())
             }
             read => read.map_err(|error| {
@@ -344,7 +403,8 @@ fn read(folder: &Path) -> io::Result<[Vec<u8>; 4]> {
         }
     });
     check_private(&folder.join(KEY))?;
-    Ok([authority?, certificate?, key?, revoked?])
+    check_private(&folder.join(PUBLIC_CERTIFICATE_KEY))?;
+    Ok([authority?, certificate?, key?, revoked?, public?, public_key?])
 }
 
 /// Refuses a secret that others than its owner can read.

@@ -6,7 +6,7 @@ mod otlp;
 
 use super::slow::RequestView;
 use crate::config::LiveConfig;
-use crate::security::tls::https_client;
+use crate::security::tls::client_for;
 use crate::stages::{Part, Stages, Trace};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -180,7 +180,7 @@ impl Traces {
         stopping: &CancellationToken,
         name_of: impl Fn(GroupId) -> String,
     ) {
-        let (mut http, mut told) = (None, None::<Instant>);
+        let (mut http, mut told) = (None::<(String, Client)>, None::<Instant>);
         while let Some(together) = gather(&mut waiting, stopping).await {
             let to = self.live.now().trace_url.clone();
             // It was turned off meanwhile.
@@ -189,8 +189,17 @@ impl Traces {
             let count = u64::try_from(requests.count()).unwrap_or(u64::MAX);
             let body = otlp::request(self.node, &together, &name_of);
             // Made once there is something to send: reading the system's certificates takes a moment.
-            let http = http.get_or_insert_with(|| https_client(PATIENCE));
-            match post(http, address, body).await {
+            let client = match http.take() {
+                Some((created_for, client)) if created_for == address => Ok(client),
+                Some(_) | None => client_for(address, PATIENCE),
+            };
+            let posted = match client {
+                Ok(client) => {
+                    post(&http.insert((address.to_owned(), client)).1, address, body).await
+                }
+                Err(why) => Err(why),
+            };
+            match posted {
                 Ok(()) => self.sent.fetch_add(count, Ordering::Relaxed),
                 Err(why) => {
                     if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
