@@ -165,6 +165,13 @@ pub struct Config {
     #[arg(long, env = "OTTLA_OIDC_USER_CLAIM", value_name = "CLAIM", default_value = "sub")]
     #[arg(hide_short_help = true)]
     pub oidc_user_claim: String,
+    /// Prefix for the identity provider's user names, such as sso:, to keep them apart from local users
+    #[arg(long, env = "OTTLA_OIDC_USER_PREFIX", value_name = "PREFIX", hide_short_help = true)]
+    pub oidc_user_prefix: Option<String>,
+    /// A user of the identity provider that is an administrator; repeatable [default: none]
+    #[arg(long = "oidc-admin", env = "OTTLA_OIDC_ADMIN", value_name = "USER")]
+    #[arg(value_delimiter = ',', hide_short_help = true)]
+    pub oidc_admins: Vec<String>,
     /// Writes who changed what, who was refused, and from where, to this file: a JSON object a line
     #[arg(long, env = "OTTLA_AUDIT_FILE", value_name = "PATH", hide_short_help = true)]
     pub audit_file: Option<PathBuf>,
@@ -471,6 +478,11 @@ impl Config {
         }
         if self.oidc_issuer.is_some() && self.secure.is_none() {
             return refuse("oidc-issuer is for nodes that have secure: others ask nobody".into());
+        }
+        if self.oidc_issuer.is_none()
+            && (self.oidc_user_prefix.is_some() || !self.oidc_admins.is_empty())
+        {
+            return refuse("oidc-admin and oidc-user-prefix require oidc-issuer".into());
         }
         if !self.initial.is_empty() && !self.join.is_empty() {
             let why = "initial and join exclude each other: a node founds a cluster or joins one";

@@ -5,6 +5,7 @@ use crate::broker::cluster::{Cluster, NewTopic};
 use crate::broker::replicas::{AppendTerms, Idempotence, NewRecord, Replicas};
 use crate::error::Error;
 use crate::security::UserName;
+use crate::security::terminal::escape_json;
 use crate::tasks::{Tasks, blocking};
 use jiff::Timestamp;
 use protocol::TopicName;
@@ -84,6 +85,13 @@ pub(super) struct Audit(Vec<Queue>);
 struct Queue {
     lines: mpsc::Sender<Line>,
     left_out: Arc<AtomicU64>,
+}
+
+impl Line {
+    /// Serializes the line so that it is safe to print to a terminal.
+    fn to_json(&self) -> String {
+        escape_json(&serde_json::to_string(self).expect("plain data")).into_owned()
+    }
 }
 
 impl Audit {
@@ -173,7 +181,7 @@ async fn produce(
     }
     let mut append = replicas.append(name.clone(), None, Compression::None, Idempotence::None)?;
     for line in lines {
-        let value = serde_json::to_vec(line).expect("plain data");
+        let value = line.to_json().into_bytes();
         let (key, value) = (Some(line.user.as_bytes()), Some(value.as_slice()));
         append.push(
             NewRecord { partition: None, timestamp: None, key, value },
@@ -197,7 +205,7 @@ fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
     }
     let mut text = Vec::new();
     for line in lines {
-        serde_json::to_writer(&mut text, line)?;
+        text.extend_from_slice(line.to_json().as_bytes());
         text.push(b'\n');
     }
     open(path)?.write_all(&text)

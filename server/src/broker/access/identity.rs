@@ -1,8 +1,10 @@
 //! The identity of a caller and the credential that proved it. Access lasts as long as that credential is valid.
 
 use crate::metadata::AccessTable;
-use crate::security::{Password, TokenHash, UserName};
+use crate::security::certificate::issued_at;
+use crate::security::{Password, Tls, TokenHash, UserName};
 use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 
 /// A caller who was recognised, or has shown nothing.
@@ -28,6 +30,11 @@ pub enum Proof {
         /// The last second in which it counts.
         until: i64,
     },
+    /// By a client certificate.
+    Certificate {
+        /// When the certificate was issued, in milliseconds since the Unix epoch.
+        issued_ms: i64,
+    },
 }
 
 fn now() -> i64 {
@@ -41,32 +48,48 @@ impl Identity {
         Self { user, proof: Proof::Connection }
     }
 
-    /// Whether it still counts.
+    /// Returns the identity that a verified client certificate proves, if it names a user.
+    pub(crate) fn of_certificate(tls: &Tls, certificate: &CertificateDer<'_>) -> Option<Self> {
+        let proof = Proof::Certificate { issued_ms: issued_at(certificate)? };
+        Some(Self { user: tls.user_of(certificate)?, proof })
+    }
+
+    /// Returns whether the credential is neither revoked nor expired.
     pub fn counts(&self, table: &AccessTable) -> bool {
-        let is_known = || {
-            // Whom another authority has named is known by the rules about him.
-            table.user(&self.user).is_some()
-                || table.rules().any(|rule| rule.principal == self.user.principal())
-        };
+        !self.is_revoked(table) && self.last_second(table).is_none_or(|last| now() <= last)
+    }
+
+    /// Returns whether the user or the token was deleted, or the password was changed.
+    pub fn is_revoked(&self, table: &AccessTable) -> bool {
         match &self.proof {
-            Proof::Connection => self.user.is_anonymous() || is_known(),
-            Proof::Password(password) => {
-                table.user(&self.user).is_some_and(|user| user.password == *password)
+            Proof::Connection => !self.user.is_anonymous() && !table.mentions(&self.user),
+            Proof::Certificate { issued_ms } => {
+                table.is_deleted(&self.user)
+                    || table.deleted_at(&self.user).is_some_and(|at_ms| *issued_ms <= at_ms)
             }
-            Proof::Token(hash) => table.token(hash).is_some_and(|token| token.counts(now())),
-            Proof::Signed { until } => now() <= *until,
+            Proof::Password(password) => {
+                table.user(&self.user).is_none_or(|user| user.password != *password)
+            }
+            Proof::Token(hash) => table.token(hash).is_none(),
+            Proof::Signed { .. } => table.is_deleted(&self.user),
         }
     }
 
     /// How long it counts from now on, if it ends by itself.
     pub fn ends_in(&self, table: &AccessTable) -> Option<Duration> {
-        let until = match &self.proof {
-            Proof::Connection | Proof::Password(_) => None,
+        // The last second counts whole.
+        let end_ms = self.last_second(table)?.saturating_add(1).saturating_mul(1000);
+        let left_ms = end_ms.saturating_sub(Timestamp::now().as_millisecond());
+        Some(Duration::from_millis(u64::try_from(left_ms).unwrap_or(0)))
+    }
+
+    /// The listeners watch the expiry of certificates, so it does not appear here.
+    fn last_second(&self, table: &AccessTable) -> Option<i64> {
+        match &self.proof {
+            Proof::Connection | Proof::Certificate { .. } | Proof::Password(_) => None,
             Proof::Token(hash) => table.token(hash).and_then(|token| token.expires),
             Proof::Signed { until } => Some(*until),
-        };
-        // The last second counts whole.
-        until.map(|until| Duration::from_secs(u64::try_from(until + 1 - now()).unwrap_or(0)))
+        }
     }
 }
 

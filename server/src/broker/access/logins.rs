@@ -36,6 +36,8 @@ pub(super) struct Logins {
     turns: Arc<Semaphore>,
     right: Mutex<HashMap<Fingerprint, (Verifier, Instant)>>,
     failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
+    /// When a rejected token was last logged as a warning.
+    warned: Mutex<Option<Instant>>,
 }
 
 impl Logins {
@@ -46,6 +48,7 @@ impl Logins {
             turns: Arc::new(Semaphore::new((processors / 2).max(1))),
             right: Mutex::default(),
             failures: Mutex::default(),
+            warned: Mutex::default(),
         }
     }
 
@@ -76,11 +79,11 @@ impl Logins {
             .clone()
             .unwrap_or_else(|| (Mechanism::Sha256, self.of_nobody(Mechanism::Sha256, name)));
         let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let checking = blocking(move || {
-            let _turn = turn;
-            verifier.is_of(mechanism, &password)
-        });
-        let is_right = checking.await.unwrap_or(false);
+        // Other logins from this address may have failed during the wait.
+        self.check_patience(host)?;
+        let checking = blocking(move || (verifier.is_of(mechanism, &password), turn));
+        // The permit is held until a failure is counted.
+        let (is_right, _turn) = checking.await.map_or((false, None), |(it, turn)| (it, Some(turn)));
         match (user, known) {
             (Some(user), Some((_, verifier))) if is_right => {
                 let mut right = self.right.lock();
@@ -106,6 +109,17 @@ impl Logins {
             return Err(error.with_retry_after(FAILURES_WINDOW));
         }
         Ok(())
+    }
+
+    /// Logs why a token was rejected, as a warning at most once per [`FAILURES_WINDOW`].
+    pub(super) fn log_rejected_token(&self, host: IpAddr, why: &str) {
+        let mut warned = self.warned.lock();
+        if warned.is_some_and(|at| at.elapsed() < FAILURES_WINDOW) {
+            tracing::debug!(from = %host, "rejected a token: {why}");
+        } else {
+            *warned = Some(Instant::now());
+            tracing::warn!(from = %host, "rejected a token: {why}");
+        }
     }
 
     pub(super) fn note_failure(&self, host: IpAddr) {

@@ -24,7 +24,7 @@ use super::routing::Router;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{AccessTable, Image, UserChange};
 use crate::security::quota::{Measured, Quota, QuotaOwner};
-use crate::security::signed::Expected;
+use crate::security::signed::{Expected, Signed};
 use crate::security::{Mechanism, Password, Rights, Rule, Token, TokenHash, UserName, Verifier};
 use crate::tasks::{Tasks, blocking};
 use audit::{Audit, Sink};
@@ -32,7 +32,7 @@ use jiff::Timestamp;
 use logins::Logins;
 use parking_lot::Mutex;
 use protocol::TopicName;
-use provider::Provider;
+use provider::{Provider, TokenError};
 use quotas::Quotas;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -84,6 +84,9 @@ pub struct Access {
     public_metrics: bool,
     logins: Logins,
     provider: Option<Provider>,
+    /// The users of the identity provider that are administrators.
+    oidc_admins: Vec<String>,
+    oidc_user_prefix: Option<String>,
     compiled: Mutex<Compiled>,
     quotas: Arc<Quotas>,
     audit: Audit,
@@ -100,6 +103,7 @@ struct Compiled {
 }
 
 impl Compiled {
+    /// Returns the permissions that ACLs give the user.
     fn rights(&mut self, table: &Arc<AccessTable>, user: &UserName, host: IpAddr) -> Arc<Rights> {
         if !Arc::ptr_eq(&self.table, table) || self.callers >= COMPILED_MAX {
             *self = Self { table: Arc::clone(table), rights: HashMap::new(), callers: 0 };
@@ -107,11 +111,10 @@ impl Compiled {
         if let Some(rights) = self.rights.get(&host).and_then(|users| users.get(user)) {
             return Arc::clone(rights);
         }
-        let rights = if table.user(user).is_some_and(|user| user.is_admin) {
-            Arc::clone(&ADMIN)
-        } else {
-            Arc::new(Rights::of(&table.principals(user), host, table.rules()))
-        };
+        // An administrator's name gets here only in a signed token, which inherits nothing from that account.
+        let is_admin = table.user(user).is_some_and(|user| user.is_admin);
+        let principals = if is_admin { vec![user.principal()] } else { table.principals(user) };
+        let rights = Arc::new(Rights::of(&principals, host, table.rules()));
         self.rights.entry(host).or_default().insert(user.clone(), Arc::clone(&rights));
         self.callers += 1;
         rights
@@ -134,7 +137,10 @@ impl Access {
         if let Some(provider) = provider.clone() {
             tasks.spawn("identity provider", provider.keep_fresh());
         }
+        let config = cluster.config();
         Self {
+            oidc_admins: config.oidc_admins.clone(),
+            oidc_user_prefix: config.oidc_user_prefix.clone(),
             router,
             cluster,
             policy: options.logins,
@@ -217,6 +223,24 @@ impl Access {
             return Arc::clone(&ADMIN);
         }
         let image = self.router.image();
+        if image.access().user(user).is_some_and(|user| user.is_admin) {
+            return Arc::clone(&ADMIN);
+        }
+        self.compiled.lock().rights(image.access(), user, host)
+    }
+
+    /// Returns the current permissions of an authenticated client.
+    ///
+    /// Users of an identity provider may be able to choose their names, so only `--oidc-admin` makes them administrators.
+    pub fn rights_of(&self, identity: &Identity, host: IpAddr) -> Arc<Rights> {
+        let Identity { user, proof } = identity;
+        if !matches!(proof, Proof::Signed { .. }) {
+            return self.rights(user, host);
+        }
+        if self.oidc_admins.iter().any(|admin| admin == user.as_str()) {
+            return Arc::clone(&ADMIN);
+        }
+        let image = self.router.image();
         self.compiled.lock().rights(image.access(), user, host)
     }
 
@@ -246,33 +270,43 @@ impl Access {
         Ok(Identity { user, proof: Proof::Password(password) })
     }
 
-    /// Checks a token: one of ours, or one that the identity provider signed.
+    /// Checks an API token, or a token that the identity provider signed.
+    ///
+    /// Tokens cannot be guessed, so a valid one is accepted even while logins from its address are throttled.
     pub async fn bearer(&self, token: &str, host: IpAddr) -> Result<Identity, Error> {
-        self.check_patience(host)?;
-        let refused = match (TokenHash::of(token), &self.provider) {
-            (Some(hash), _) => {
-                let table = self.table();
-                let now = Timestamp::now().as_second();
-                match table.token(&hash).filter(|token| token.counts(now)) {
-                    Some(token) => {
-                        let (user, proof) = (token.user.clone(), Proof::Token(hash));
-                        return Ok(Identity { user, proof });
-                    }
-                    None => "there is no such token, or no more".to_owned(),
-                }
+        let why = match self.verify_token(token).await {
+            Ok(identity) => return Ok(identity),
+            Err(TokenError::Invalid(why)) => why,
+            Err(TokenError::ProviderUnavailable) => {
+                let message = "this node cannot fetch the identity provider's keys to verify the token; its log has the cause";
+                return Err(Error::new(ErrorKind::NotReady, message));
             }
-            (None, Some(provider)) => match provider.check(token).await {
-                Ok(signed) => {
-                    let proof = Proof::Signed { until: signed.until };
-                    return Ok(Identity { user: signed.user, proof });
-                }
-                Err(why) => why,
-            },
-            (None, None) => "no identity provider is set".to_owned(),
         };
+        self.check_patience(host)?;
         self.note_failure(host);
-        tracing::debug!(from = %host, "a token was refused: {refused}");
-        Err(Error::new(ErrorKind::Unauthenticated, "the token does not count here"))
+        self.logins.log_rejected_token(host, &why);
+        Err(Error::new(ErrorKind::Unauthenticated, format!("the token is invalid: {why}")))
+    }
+
+    async fn verify_token(&self, token: &str) -> Result<Identity, TokenError> {
+        let invalid = |why: &str| TokenError::Invalid(why.to_owned());
+        if let Some(hash) = TokenHash::of(token) {
+            let (table, now) = (self.table(), Timestamp::now().as_second());
+            let token = table.token(&hash).filter(|token| token.counts(now));
+            let token = token.ok_or_else(|| invalid("it is unknown, deleted or expired"))?;
+            return Ok(Identity { user: token.user.clone(), proof: Proof::Token(hash) });
+        }
+        let provider = self.provider.as_ref();
+        let provider = provider.ok_or_else(|| invalid("no identity provider is configured"))?;
+        let Signed { user, until } = provider.check(token).await?;
+        let prefix = self.oidc_user_prefix.as_deref().unwrap_or_default();
+        let user = UserName::external(&format!("{prefix}{user}"));
+        let user = user.map_err(|error| TokenError::Invalid(error.message))?;
+        let identity = Identity { user, proof: Proof::Signed { until } };
+        if identity.is_revoked(&self.table()) {
+            return Err(TokenError::Invalid(format!("user {} was deleted", identity.user)));
+        }
+        Ok(identity)
     }
 
     /// What the login of a user is checked with, whether or not there is one.
@@ -327,12 +361,21 @@ impl Access {
         self.change(AccessChange::SetToken { hash: *hash, token: None }, deadline).await
     }
 
-    /// Removes a user. The rules about him stay, for who comes under that name.
+    /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The user may exist in ACLs or quotas only.
+    ///
+    /// Below feature level 2 the cluster cannot revoke certificates, so the denials and quotas that restrict them stay.
     pub async fn remove_user(&self, name: UserName, deadline: Instant) -> Result<(), Error> {
-        if self.table().user(&name).is_none() {
+        if !self.table().mentions(&name) {
             return Err(Error::new(ErrorKind::NotFound, format!("no user {name}")));
         }
-        self.change(AccessChange::SetUser { name, change: None }, deadline).await
+        self.change(AccessChange::SetUser { name: name.clone(), change: None }, deadline).await?;
+        // These remain only if the leader could not propose `DeleteUser`.
+        let remove: Vec<Rule> =
+            self.table().rules_of(&name).filter(|rule| rule.allows()).cloned().collect();
+        if remove.is_empty() {
+            return Ok(());
+        }
+        self.change(AccessChange::AlterRules { add: Vec::new(), remove }, deadline).await
     }
 
     /// Adds rules, and removes others.
@@ -342,7 +385,8 @@ impl Access {
         remove: Vec<Rule>,
         deadline: Instant,
     ) -> Result<(), Error> {
-        add.iter().try_for_each(Rule::check)?;
+        let table = self.table();
+        add.iter().filter(|rule| !table.has_rule(rule)).try_for_each(Rule::check)?;
         self.change(AccessChange::AlterRules { add, remove }, deadline).await
     }
 

@@ -2,21 +2,27 @@
 //! hour, and at once when a token names one that is not known. While it cannot be reached the last ones count.
 
 use crate::security::signed::{self, Expected, Invalid, KeySet, Signed};
-use crate::security::tls::https_client;
+use crate::security::tls::client_for;
+use crate::tasks::blocking;
 use jiff::Timestamp;
 use parking_lot::RwLock;
-use reqwest::{Client, Url};
+use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// How old the keys become.
+/// The interval between key refreshes.
 const FETCH_EVERY: Duration = Duration::from_hours(1);
-/// Between two fetches because of unknown keys: anybody can name one.
+/// The interval between refreshes while the provider is unavailable.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+/// The least time between two fetches that unknown keys trigger, because any client can name an unknown key.
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// The least time between a failed fetch and one that a login triggers. The login waits for it.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long the provider may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest answer that is taken.
@@ -26,10 +32,28 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(super) struct Provider {
     expected: Expected,
-    http: Client,
     keys: Arc<RwLock<KeySet>>,
-    /// When they were asked for last.
-    asked: Arc<Mutex<Option<Instant>>>,
+    /// Locked during a fetch, so that concurrent logins share one.
+    fetches: Arc<Mutex<Fetches>>,
+}
+
+/// The recent attempts to fetch the keys.
+#[derive(Default)]
+struct Fetches {
+    /// When the last fetch ended.
+    ended: Option<Instant>,
+    /// Why the last fetch failed, if it did.
+    failure: Option<String>,
+    /// When a token with an unknown key last triggered a fetch.
+    triggered: Option<Instant>,
+}
+
+/// Why a token was not accepted.
+pub(super) enum TokenError {
+    /// The token is invalid, for this reason.
+    Invalid(String),
+    /// The token's key is unknown and the provider is unavailable, so the token may be valid.
+    ProviderUnavailable,
 }
 
 /// What a provider says of itself, as far as it is needed.
@@ -48,51 +72,57 @@ pub(crate) fn is_private(address: &str) -> bool {
 
 impl Provider {
     pub(super) fn new(expected: Expected) -> Self {
-        let http = https_client(PATIENCE);
-        Self { expected, http, keys: Arc::default(), asked: Arc::default() }
+        Self { expected, keys: Arc::default(), fetches: Arc::default() }
     }
 
-    /// Who a token is of.
-    pub(super) async fn check(&self, token: &str) -> Result<Signed, String> {
+    /// Verifies a token, and fetches the keys again if it names an unknown one.
+    pub(super) async fn check(&self, token: &str) -> Result<Signed, TokenError> {
         let check = || {
             let now = Timestamp::now().as_second();
             signed::check(token, &self.keys.read(), &self.expected, now)
         };
-        let checked = match check() {
-            Err(Invalid::UnknownKey) if self.fetch_if_due().await => check(),
-            checked => checked,
-        };
+        let mut checked = check();
+        if checked == Err(Invalid::UnknownKey) {
+            self.refresh_for_login().await?;
+            checked = check();
+        }
         checked.map_err(|invalid| match invalid {
-            Invalid::UnknownKey => "it is signed with an unknown key".to_owned(),
-            Invalid::Refused(why) => why,
+            Invalid::UnknownKey => TokenError::Invalid("it is signed with an unknown key".into()),
+            Invalid::Refused(why) => TokenError::Invalid(why),
         })
     }
 
-    /// Whether the keys are new now.
-    async fn fetch_if_due(&self) -> bool {
-        let before = Instant::now();
-        let mut asked = self.asked.lock().await;
-        // Somebody else has asked meanwhile.
-        if asked.is_some_and(|asked| asked >= before) {
-            return true;
-        }
-        if asked.is_some_and(|asked| asked.elapsed() < FETCH_AGAIN_AFTER) {
-            return false;
-        }
-        *asked = Some(Instant::now());
-        match self.fetch().await {
-            Ok(keys) => {
-                *self.keys.write() = keys;
-                true
+    /// Fetches the keys if the rate limits allow it. Fails if the latest fetch failed.
+    async fn refresh_for_login(&self) -> Result<(), TokenError> {
+        let began = Instant::now();
+        let mut fetches = self.fetches.lock().await;
+        match fetches.ended {
+            // A fetch ended while this login waited for the lock.
+            Some(ended) if ended >= began => {}
+            Some(ended) if fetches.failure.is_some() => {
+                sleep_until(ended + RETRY_AFTER).await;
+                self.refresh(&mut fetches).await;
             }
-            Err(why) => {
-                let issuer = &self.expected.issuer;
-                tracing::warn!(
-                    "the keys of the identity provider {issuer} stay as they were: {why}"
-                );
-                false
+            _ if fetches.triggered.is_some_and(|at| at.elapsed() < FETCH_AGAIN_AFTER) => {}
+            _ => {
+                fetches.triggered = Some(Instant::now());
+                self.refresh(&mut fetches).await;
             }
         }
+        if fetches.failure.is_some() { Err(TokenError::ProviderUnavailable) } else { Ok(()) }
+    }
+
+    async fn refresh(&self, fetches: &mut Fetches) {
+        let failure = self.fetch().await.map(|keys| *self.keys.write() = keys).err();
+        let issuer = &self.expected.issuer;
+        match &failure {
+            _ if failure == fetches.failure => {}
+            Some(why) => {
+                tracing::warn!("cannot fetch the keys of the identity provider {issuer}: {why}");
+            }
+            None => tracing::info!("fetched the keys of the identity provider {issuer}"),
+        }
+        (fetches.ended, fetches.failure) = (Some(Instant::now()), failure);
     }
 
     async fn fetch(&self) -> Result<KeySet, String> {
@@ -109,8 +139,16 @@ impl Provider {
     }
 
     async fn get<T: DeserializeOwned>(&self, address: &str) -> Result<T, String> {
-        let wrong = |error: reqwest::Error| format!("{address}: {}", error.without_url());
-        let answer = self.http.get(address).send().await.map_err(wrong)?;
+        let wrong = |error: reqwest::Error| {
+            let error = error.without_url();
+            let causes = successors(Some::<&dyn std::error::Error>(&error), |it| (*it).source());
+            causes.fold(address.to_owned(), |why, cause| format!("{why}: {cause}"))
+        };
+        // Fetches are rare, and a new client picks up root certificates that were installed since the last one.
+        let url = address.to_owned();
+        let http = blocking(move || client_for(&url, PATIENCE)).await;
+        let http = http.map_err(|error| error.to_string())??;
+        let answer = http.get(address).send().await.map_err(wrong)?;
         let mut answer = answer.error_for_status().map_err(wrong)?;
         let mut body = Vec::new();
         while let Some(part) = answer.chunk().await.map_err(wrong)? {
@@ -124,11 +162,12 @@ impl Provider {
 
     /// Fetches the keys again and again. Runs as long as the broker.
     pub(super) async fn keep_fresh(self) {
-        let mut rounds = interval(FETCH_EVERY);
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            rounds.tick().await;
-            self.fetch_if_due().await;
+            let mut fetches = self.fetches.lock().await;
+            self.refresh(&mut fetches).await;
+            let pause = if fetches.failure.is_some() { RETRY_EVERY } else { FETCH_EVERY };
+            drop(fetches);
+            sleep(pause).await;
         }
     }
 }
