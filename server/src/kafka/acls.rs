@@ -227,6 +227,22 @@ pub(super) async fn describe_users(
     describe::Response { results: named.into_iter().map(row).collect(), ..Default::default() }
 }
 
+/// Lets an unsecured node store passwords for the time when the cluster is secured, except those of administrators.
+fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), Refused> {
+    if client.broker().access().policy() != LoginPolicy::Open {
+        return Ok(());
+    }
+    let image = client.broker().cluster().metadata();
+    // Earlier releases create the first administrator only in a cluster without any user.
+    let level = image.require_level(2, "creating users on an unsecured cluster");
+    level.map_err(|message| (ErrorCode::SECURITY_DISABLED, message))?;
+    if image.access().user(user).is_some_and(|user| user.is_admin) {
+        let message = format!("only a node with --secure can change administrator {user}");
+        return Err((ErrorCode::SECURITY_DISABLED, message));
+    }
+    Ok(())
+}
+
 /// Answers `AlterUserScramCredentials`. What comes is hashed: the node never sees the password.
 pub(super) async fn alter_users(
     client: &Client,
@@ -240,8 +256,9 @@ pub(super) async fn alter_users(
     let mut results = Vec::new();
     for (name, number, credential) in removed.chain(set).collect::<Vec<_>>() {
         let altered = async {
-            check(client, Operation::Alter)?;
+            client.check_cluster(Operation::Alter).map_err(|it| (it, "not allowed".to_owned()))?;
             let user = UserName::new(&name).map_err(|error| refused(&error))?;
+            check_unsecured_change(client, &user)?;
             let unacceptable = |why: &str| (ErrorCode::UNACCEPTABLE_CREDENTIAL, why.to_owned());
             let mechanism = mechanism(number).ok_or_else(|| {
                 (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "no such mechanism".to_owned())

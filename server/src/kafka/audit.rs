@@ -44,8 +44,8 @@ impl Client {
 
     /// Notes a step of a login.
     pub(super) fn audit_login(&self) {
-        let outcome =
-            if self.login.has_failed() { AuditOutcome::Denied } else { AuditOutcome::Done };
+        let has_failed = self.login.has_failed() || self.login.is_postponed();
+        let outcome = if has_failed { AuditOutcome::Denied } else { AuditOutcome::Done };
         self.audit(api::sasl_authenticate::Request::NAME.to_owned(), outcome);
     }
 

@@ -22,6 +22,10 @@ pub(super) enum Closed {
     Unserved { key: i16, version: i16 },
     #[error("its client has not logged in")]
     NotLoggedIn,
+    #[error("the credentials of its client have expired or were revoked")]
+    Revoked,
+    #[error("the login of its client cannot be checked at the moment")]
+    LoginPostponed,
     #[error("the certificate of its client counts no more: {0}")]
     Certificate(String),
     #[error("this node has started and does not know yet who may do what")]

@@ -5,17 +5,22 @@
 //! - any other request begins once all before it are answered, and ends before the next one begins.
 //!
 //! One request is read ahead, so that a client that is gone is noticed whatever it waited for.
+//!
+//! When the client's credentials are revoked, the connection closes at once if it is idle or waiting. Other requests in
+//! flight get their responses first, because they may have taken effect.
 
 use super::closed::Closed;
 use super::dispatch::{self, Answer};
 use super::frames::{Frame, Frames};
 use super::output::Pieces;
+use super::sasl;
 use super::state::Client;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use protocol::kafka::{Request, RequestHeader, produce};
+use protocol::kafka::{Request, RequestHeader, fetch, join_group, produce, sync_group};
+use std::pin::pin;
 use std::time::Duration;
 use storage::planted;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,6 +35,9 @@ const PRODUCES_MAX: usize = 32;
 const QUIET: Duration = Duration::from_millis(250);
 /// After that time a connection is closed as soon as all its requests are answered.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
+
+/// The requests that wait for records or for other clients.
+const WAITING: [i16; 3] = [fetch::Request::KEY, join_group::Request::KEY, sync_group::Request::KEY];
 
 type Pending<'a> = FuturesOrdered<BoxFuture<'a, Result<Answer, Closed>>>;
 
@@ -49,8 +57,13 @@ pub(super) async fn serve(
     let mut placed: Option<oneshot::Receiver<()>> = None;
     let mut output = Pieces::default();
     let mut ends_by = None;
+    let mut revocation = pin!(client.until_revoked());
+    let (mut is_revoked, mut is_waiting) = (false, false);
     loop {
-        if let Some((header, ..)) = &next {
+        if is_revoked && (pending.is_empty() || is_waiting) {
+            return Err(Closed::Revoked);
+        }
+        if let Some((header, ..)) = next.as_ref().filter(|_| !is_revoked) {
             let is_produce = header.key == produce::Request::KEY;
             let may_begin = if is_produce {
                 !is_alone && pending.len() < PRODUCES_MAX
@@ -58,7 +71,8 @@ pub(super) async fn serve(
                 pending.is_empty()
             };
             if may_begin && let Some((header, body, frame)) = next.take() {
-                is_alone = !is_produce;
+                client.check_login(header.key)?;
+                (is_alone, is_waiting) = (!is_produce, WAITING.contains(&header.key));
                 let (order, now_placed) = oneshot::channel();
                 let before = placed.replace(now_placed);
                 let answer = dispatch::answer(client, header, (body, frame), (before, order));
@@ -68,7 +82,11 @@ pub(super) async fn serve(
         }
         tokio::select! {
             biased;
+            () = &mut revocation, if !is_revoked => is_revoked = true,
             Some(answer) = pending.next() => {
+                if is_alone && client.login.is_postponed() {
+                    return Err(Closed::LoginPostponed);
+                }
                 if planted!(AnswersOvertake) && let Some(overtakes) = pending.next().await {
                     overtakes?.write(&mut output);
                 }
@@ -84,8 +102,13 @@ pub(super) async fn serve(
                 let Some(frame) = frame? else {
                     return last_answers(pending, is_alone, output, &mut write).await;
                 };
+                if pending.is_empty() && client.login.expects_unframed() {
+                    let response = Box::pin(sasl::authenticate_unframed(client, &frame.bytes));
+                    output.extend(response.await?, None);
+                    output.write_to(&mut write).await?;
+                    continue;
+                }
                 let (header, body) = dispatch::read_header(&frame.bytes)?;
-                client.check_login(header.key)?;
                 next = Some((header, body, frame));
             }
             () = until_quiet(&client.state.stopping, &mut ends_by),

@@ -30,15 +30,17 @@ enum Place {
     Fails(ErrorCode, Option<PartitionHere>),
 }
 
-/// Answers `Fetch`.
-pub(super) async fn fetch(client: &Client, version: i16, request: Request) -> Response {
-    if request.session_epoch > 0 {
-        let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
-        return Response { error_code, ..Response::default() };
-    }
+/// The partitions of a request, and what was found in those that were read.
+struct Read {
+    places: Vec<Place>,
+    reads: Vec<ReadHere>,
+    found: Vec<Result<Fetched, NotServed>>,
+}
+
+/// Reads the requested partitions. Returns `None` if the client lost the permission to read one of them while it waited.
+async fn read(client: &Client, request: &Request) -> Option<Read> {
     let image = client.broker().cluster().metadata();
-    let mut reads = Vec::new();
-    let mut places = Vec::new();
+    let (mut reads, mut places, mut topics) = (Vec::new(), Vec::new(), Vec::new());
     for Topic { topic, topic_id, partitions } in &request.topics {
         let named = client.topic(&image, (topic, *topic_id), Operation::Read);
         for partition in partitions {
@@ -50,19 +52,39 @@ pub(super) async fn fetch(client: &Client, version: i16, request: Request) -> Re
                 Err((error, at)) => Place::Fails(error, at),
             });
         }
+        topics.extend(named.map(|named| named.name));
     }
     let has_error = places.iter().any(|place| matches!(place, Place::Fails(..)));
     let positive = |number: i32| usize::try_from(number).unwrap_or(0);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let wait_max = client.session_left().map_or(WAIT_MAX, |left| left.min(WAIT_MAX));
     let limits = ReadLimits {
         bytes_max: positive(request.max_bytes).min(BYTES_MAX),
         bytes_min: positive(request.min_bytes),
         // A client is told of an error at once.
-        wait: if has_error { Duration::ZERO } else { wait.min(WAIT_MAX) },
+        wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
     };
-    let found = match client.broker().replicas().fetch_here(&reads, limits).await {
-        Ok(found) => found,
-        Err(busy) => reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect(),
+    let found = tokio::select! {
+        biased;
+        () = client.until_unreadable(&image, &topics) => return None,
+        found = client.broker().replicas().fetch_here(&reads, limits) => found,
+    };
+    let found = found.unwrap_or_else(|busy| {
+        reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
+    });
+    Some(Read { places, reads, found })
+}
+
+/// Answers `Fetch`.
+pub(super) async fn fetch(client: &Client, version: i16, request: Request) -> Response {
+    if request.session_epoch > 0 {
+        let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
+        return Response { error_code, ..Response::default() };
+    }
+    let Read { places, reads, found } = loop {
+        if let Some(read) = read(client, &request).await {
+            break read;
+        }
     };
     let mut found = found.into_iter();
     let mut places = places.iter();

@@ -5,7 +5,7 @@ use super::connection;
 use super::login::Login;
 use super::pending_retries::PendingRetries;
 use super::state::{Client, KafkaState};
-use crate::broker::LoginPolicy;
+use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;
 use crate::security::tls::until_invalid;
 use parking_lot::Mutex;
@@ -121,8 +121,9 @@ async fn serve_caller(
         Err(_elapsed) => return,
     };
     let tls = state.options.tls.as_ref();
-    let certified = stream.certificate().zip(tls).and_then(|(it, tls)| tls.user_of(it));
-    if certified.is_some() {
+    let certified =
+        stream.certificate().zip(tls).and_then(|(it, tls)| Identity::of_certificate(tls, it));
+    if certified.as_ref().is_some_and(|it| it.counts(&state.broker.access().table())) {
         caller.admit();
     }
     let client = Client {

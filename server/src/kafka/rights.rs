@@ -2,10 +2,12 @@
 
 use super::lookup::{self, Named};
 use super::state::Client;
+use crate::broker::LoginPolicy;
 use crate::coordinator::GroupName;
 use crate::metadata::Image;
 use crate::security::rule::CLUSTER;
-use crate::security::{Operation, ResourceKind, Rights};
+use crate::security::{Operation, ResourceKind, Rights, UserName};
+use protocol::TopicName;
 use protocol::kafka::ErrorCode;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -13,7 +15,28 @@ use uuid::Uuid;
 impl Client {
     /// What it may do, as of now.
     pub(super) fn rights(&self) -> Arc<Rights> {
-        self.broker().access().rights(&self.login.user(), self.ip)
+        let access = self.broker().access();
+        let rights = self.login.with_identity(|identity| access.rights_of(identity, self.ip));
+        rights.unwrap_or_else(|| access.rights(&UserName::anonymous(), self.ip))
+    }
+
+    /// Waits until the ACLs differ from those in `image` and no longer let the client read all of `topics`.
+    pub(super) async fn until_unreadable(&self, image: &Image, topics: &[TopicName]) {
+        let access = self.broker().access();
+        let mut table = Arc::clone(image.access());
+        while access.policy() != LoginPolicy::Open
+            && let Some(changed) = access.changed(&table).await
+        {
+            let rights = self.rights();
+            if !topics
+                .iter()
+                .all(|it| rights.may(Operation::Read, ResourceKind::Topic, it.as_str()))
+            {
+                return;
+            }
+            table = changed;
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Whether a list shows it this topic or group.

@@ -1,39 +1,76 @@
 //! Logins: `SaslHandshake` names the mechanism, `SaslAuthenticate` carries its messages. Until they are over nothing else is
 //! served but the question for versions. Why a login failed stays in the node's log.
+//!
+//! Clients treat `SASL_AUTHENTICATION_FAILED` as fatal, so only wrong credentials get it. A login that is throttled, or whose
+//! identity provider is unavailable, waits; if that takes too long, the connection closes and the client retries.
 
 use super::closed::Closed;
 use super::login::Step;
 use super::state::Client;
 use crate::broker::{Identity, LoginPolicy, Proof};
+use crate::error::{Error, ErrorKind};
 use crate::security::scram::{Exchange, FirstMessage};
-use crate::security::{Mechanism, UserName};
+use crate::security::{Mechanism, Password, UserName};
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, api_versions, sasl_authenticate, sasl_handshake};
+use std::future::{pending, ready};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const PLAIN: &str = "PLAIN";
 const BEARER: &str = "OAUTHBEARER";
 /// How long the answer to a failed login takes: who guesses gets it no sooner.
 const FAILED_AFTER: Duration = Duration::from_millis(100);
+/// How long a login waits for a temporary obstacle to pass. Java clients allow 10 s to set up a connection.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
+/// The longest pause between two attempts meanwhile. Pauses are random, so that waiting logins take turns.
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
 
 impl Client {
     /// Refuses a request before the login, and everything after one that failed.
+    ///
+    /// A client whose session has expired may still re-authenticate: Java clients do so only when they next send (KIP-368).
     pub(super) fn check_login(&self, api: i16) -> Result<(), Closed> {
         const BEFORE: [i16; 3] = [
             api_versions::Request::KEY,
             sasl_handshake::Request::KEY,
             sasl_authenticate::Request::KEY,
         ];
-        self.broker().access().check_current().map_err(|_not_yet| Closed::Starting)?;
-        let has_to = self.broker().access().policy() == LoginPolicy::Required;
-        if self.login.has_failed()
-            || self.login.is_over(&self.broker().access().table())
-            || (has_to && self.login.user().is_anonymous() && !BEFORE.contains(&api))
-        {
+        let access = self.broker().access();
+        access.check_current().map_err(|_not_yet| Closed::Starting)?;
+        if self.login.has_failed() {
             return Err(Closed::NotLoggedIn);
         }
-        Ok(())
+        let is_required = access.policy() == LoginPolicy::Required;
+        let checked = self.login.with_identity(|identity| {
+            (identity.user.is_anonymous(), identity.counts(&access.table()))
+        });
+        match checked {
+            _ if BEFORE.contains(&api) => Ok(()),
+            Some((_, false)) => Err(Closed::Revoked),
+            Some((true, _)) | None if is_required => Err(Closed::NotLoggedIn),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Waits until the client's user or token is deleted, or its password changes.
+    pub(super) async fn until_revoked(&self) {
+        let access = self.broker().access();
+        let mut table = access.table();
+        while access.policy() != LoginPolicy::Open
+            && let Some(changed) = access.changed(&table).await
+        {
+            if self.login.with_identity(|identity| identity.is_revoked(&changed)) == Some(true) {
+                return;
+            }
+            table = changed;
+        }
+        pending::<()>().await;
+    }
+
+    /// Returns the time until the client's token expires, if it has one that does.
+    pub(super) fn session_left(&self) -> Option<Duration> {
+        self.login.with_identity(|identity| identity.ends_in(&self.broker().access().table()))?
     }
 
     /// A password or a token is sent as it is only where nobody else can read it.
@@ -56,13 +93,13 @@ pub(super) async fn handshake(
     if client.broker().access().policy() == LoginPolicy::Open {
         return answer(ErrorCode::ILLEGAL_SASL_STATE, Vec::new());
     }
-    // After version 0 messages would come without a frame.
-    if version == 0 || !mechanisms.contains(&request.mechanism) {
+    if !mechanisms.contains(&request.mechanism) {
         return answer(ErrorCode::UNSUPPORTED_SASL_MECHANISM, mechanisms);
     }
     let scram = Mechanism::ALL.into_iter().find(|it| it.name() == request.mechanism);
     let plain = if request.mechanism == BEARER { Step::Bearer } else { Step::Plain };
     client.login.turn(scram.map_or(plain, Step::Scram));
+    client.login.set_unframed(version == 0);
     answer(ErrorCode::NONE, mechanisms)
 }
 
@@ -72,60 +109,114 @@ pub(super) async fn authenticate(
     _: i16,
     request: sasl_authenticate::Request,
 ) -> sasl_authenticate::Response {
-    let answer = |bytes: &str| sasl_authenticate::Response {
-        auth_bytes: Bytes::copy_from_slice(bytes.as_bytes()),
+    let failed = |error: ErrorCode, message: &str| sasl_authenticate::Response {
+        error_code: error.0,
+        error_message: Some(message.to_owned()),
         ..Default::default()
     };
-    let message = &request.auth_bytes;
-    let table = client.broker().access().table();
-    let identity = match client.login.turn(Step::Idle) {
-        Step::Idle | Step::Failed => {
-            let error_code = ErrorCode::ILLEGAL_SASL_STATE.0;
-            return sasl_authenticate::Response { error_code, ..Default::default() };
-        }
-        Step::Plain => plain(client, message).await.map(|identity| (identity, String::new())),
-        Step::Bearer => bearer(client, message).await.map(|identity| (identity, String::new())),
-        Step::Scram(mechanism) => match begin(client, mechanism, message) {
-            Some(exchange) => {
-                let response = answer(exchange.challenge());
-                client.login.turn(Step::Challenged(Box::new(exchange)));
-                return response;
-            }
-            None => None,
-        },
-        Step::Challenged(exchange) => {
-            let answer = exchange.finish(message, client.is_private);
-            answer.and_then(|answer| {
-                let user = UserName::new(exchange.name()).ok()?;
-                let proof = Proof::Password(table.user(&user)?.password.clone());
-                Some((Identity { user, proof }, answer))
-            })
-        }
+    let step = client.login.turn(Step::Idle);
+    if matches!(step, Step::Idle | Step::Failed | Step::Postponed) {
+        return failed(ErrorCode::ILLEGAL_SASL_STATE, "SaslHandshake must come first");
+    }
+    let Some(auth_bytes) = exchange(client, step, &request.auth_bytes).await else {
+        return failed(ErrorCode::SASL_AUTHENTICATION_FAILED, "authentication failed");
     };
-    if let Some((identity, last)) = identity.filter(|(it, _)| client.login.take(it)) {
-        client.caller.admit();
-        // A client logs in again before that (KIP-368).
-        let session_lifetime_ms = identity
-            .ends_in(&table)
-            .map_or(0, |left| i64::try_from(left.as_millis()).unwrap_or(i64::MAX));
-        return sasl_authenticate::Response { session_lifetime_ms, ..answer(&last) };
-    }
-    client.broker().access().note_failure(client.ip);
-    if client.state.callers.may_tell() {
-        tracing::warn!(from = %client.ip, "a login by Kafka's protocol failed");
-    }
-    client.login.turn(Step::Failed);
-    sleep(FAILED_AFTER).await;
-    sasl_authenticate::Response {
-        error_code: ErrorCode::SASL_AUTHENTICATION_FAILED.0,
-        error_message: Some("authentication failed".to_owned()),
-        ..Default::default()
-    }
+    // A client logs in again before that (KIP-368). Zero would mean that the session never expires.
+    let session_lifetime_ms = client
+        .session_left()
+        .map_or(0, |left| i64::try_from(left.as_millis()).unwrap_or(i64::MAX).max(1));
+    sasl_authenticate::Response { auth_bytes, session_lifetime_ms, ..Default::default() }
 }
 
-async fn plain(client: &Client, message: &[u8]) -> Option<Identity> {
-    let (name, password) = read_plain(message)?;
-    client.broker().access().log_in(name, password.to_owned(), client.ip).await.ok()
+/// Handles a SASL message that follows `SaslHandshake` version 0, and returns the length-prefixed response.
+///
+/// This format has no error codes, so a failure closes the connection.
+pub(super) async fn authenticate_unframed(
+    client: &Client,
+    message: &[u8],
+) -> Result<Vec<Bytes>, Closed> {
+    let response = exchange(client, client.login.turn(Step::Idle), message).await;
+    if client.login.is_postponed() {
+        return Err(Closed::LoginPostponed);
+    }
+    client.audit_login();
+    let response = response.ok_or(Closed::NotLoggedIn)?;
+    let length = u32::try_from(response.len()).expect("a SASL response is short");
+    Ok(vec![Bytes::copy_from_slice(&length.to_be_bytes()), response])
+}
+
+/// Advances the SASL exchange by one client message. Returns the server's message, or `None` if the login cannot continue.
+async fn exchange(client: &Client, step: Step, message: &[u8]) -> Option<Bytes> {
+    let access = client.broker().access();
+    let verified = match step {
+        Step::Idle | Step::Failed | Step::Postponed => Err(rejected(client, "no SASL handshake")),
+        Step::Plain => retrying(|| plain(client, message)).await.map(|it| (it, String::new())),
+        Step::Bearer => retrying(|| bearer(client, message)).await.map(|it| (it, String::new())),
+        Step::Scram(mechanism) => match begin(client, mechanism, message) {
+            Some(begun) => {
+                let challenge = Bytes::copy_from_slice(begun.0.challenge().as_bytes());
+                client.login.turn(Step::Challenged(Box::new(begun)));
+                return Some(challenge);
+            }
+            None => Err(rejected(client, "the SCRAM message is malformed")),
+        },
+        Step::Challenged(begun) => {
+            let allowed = retrying(|| ready(access.check_patience(client.ip))).await;
+            allowed.and_then(|()| finish(client, *begun, message))
+        }
+    };
+    let error = match verified {
+        Ok((identity, _)) if identity.is_revoked(&access.table()) => {
+            rejected(client, "the credentials were revoked during the login")
+        }
+        Ok((identity, last)) if client.login.take(&identity) => {
+            client.caller.admit();
+            return Some(last.into());
+        }
+        Ok(_) => rejected(client, "re-authentication cannot change the user"),
+        Err(error) => error,
+    };
+    if client.state.callers.may_tell() {
+        tracing::warn!(from = %client.ip, "a login by Kafka's protocol failed: {error}");
+    }
+    if error.row().retriable {
+        client.login.turn(Step::Postponed);
+    } else {
+        client.login.turn(Step::Failed);
+        sleep(FAILED_AFTER).await;
+    }
+    None
+}
+
+/// Repeats `attempt` while it fails with a retriable error, for up to [`LOGIN_TIMEOUT`].
+async fn retrying<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut last = Error::new(ErrorKind::NotReady, "the credentials were not checked in time");
+    let attempts = async {
+        loop {
+            match attempt().await {
+                Err(error) if error.row().retriable => last = error,
+                result => return result,
+            }
+            sleep(RETRY_AFTER_MAX.mul_f64(rand::random())).await;
+        }
+    };
+    let result = timeout(LOGIN_TIMEOUT, attempts).await;
+    result.unwrap_or(Err(last))
+}
+
+/// Counts a failed login against the client's address, and returns its error.
+fn rejected(client: &Client, why: &str) -> Error {
+    client.broker().access().note_failure(client.ip);
+    Error::new(ErrorKind::Unauthenticated, why)
+}
+
+async fn plain(client: &Client, message: &[u8]) -> Result<Identity, Error> {
+    let (name, password) =
+        read_plain(message).ok_or_else(|| rejected(client, "the PLAIN message is malformed"))?;
+    client.broker().access().log_in(name, password.to_owned(), client.ip).await
 }
 
 /// Name and password of `[whom to act as] NUL name NUL password` (RFC 4616). Nobody acts as somebody else.
@@ -136,11 +227,14 @@ pub(super) fn read_plain(message: &[u8]) -> Option<(&str, &str)> {
     (fields.next().is_none() && is_himself).then_some((name, password))
 }
 
-async fn bearer(client: &Client, message: &[u8]) -> Option<Identity> {
-    let (acts_as, token) = read_bearer(message)?;
-    let identity = client.broker().access().bearer(token, client.ip).await.ok()?;
-    let is_himself = acts_as.is_empty() || acts_as == format!("a={}", identity.user);
-    is_himself.then_some(identity)
+async fn bearer(client: &Client, message: &[u8]) -> Result<Identity, Error> {
+    let (acts_as, token) = read_bearer(message)
+        .ok_or_else(|| rejected(client, "the OAUTHBEARER message is malformed"))?;
+    let identity = client.broker().access().bearer(token, client.ip).await?;
+    if acts_as.is_empty() || acts_as == format!("a={}", identity.user) {
+        return Ok(identity);
+    }
+    Err(rejected(client, "the authorization id is not the token's user"))
 }
 
 /// The token, and whom to act as, of `n,[a=whom to act as],` and then `key=value` fields, each before the byte 1 (RFC 7628).
@@ -153,10 +247,26 @@ pub(super) fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
     scheme.eq_ignore_ascii_case("bearer").then(|| (acts_as, token.trim()))
 }
 
-fn begin(client: &Client, mechanism: Mechanism, message: &[u8]) -> Option<Exchange> {
+/// Starts a SCRAM exchange. The session is bound to the password as it is now, in case it changes before the exchange ends.
+fn begin(client: &Client, mechanism: Mechanism, message: &[u8]) -> Option<(Exchange, Password)> {
     let access = client.broker().access();
-    access.check_patience(client.ip).ok()?;
     let first = FirstMessage::read(message)?;
-    let verifier = access.verifier(mechanism, &first.name);
-    Some(Exchange::begin(mechanism, first, verifier))
+    let table = access.table();
+    let user = UserName::new(&first.name).ok().and_then(|name| table.user(&name));
+    let password = user.map(|user| user.password.clone()).unwrap_or_default();
+    let verifier = password.verifier(mechanism).cloned();
+    let verifier = verifier.unwrap_or_else(|| access.verifier(mechanism, &first.name));
+    Some((Exchange::begin(mechanism, first, verifier), password))
+}
+
+fn finish(
+    client: &Client,
+    (exchange, password): (Exchange, Password),
+    message: &[u8],
+) -> Result<(Identity, String), Error> {
+    let verified =
+        exchange.finish(message, client.is_private).zip(UserName::new(exchange.name()).ok());
+    let (last, user) =
+        verified.ok_or_else(|| rejected(client, "the name or the password is wrong"))?;
+    Ok((Identity { user, proof: Proof::Password(password) }, last))
 }
