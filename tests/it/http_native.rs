@@ -417,12 +417,12 @@ async fn a_followed_log_gives_each_record_once_and_ends_with_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_pages_are_for_ever_and_the_tail_is_not_stored() {
+async fn full_pages_are_revalidated_and_the_tail_is_not_stored() {
     let (cluster, client) = one_node("t", 1).await;
     let path = "/v1/topics/t/partitions/0/records";
     client.produce("t", &["a", "b", "c"]).await;
     let page = client.get(&format!("{path}?offset=0&max_records=2")).send().await.unwrap();
-    assert_eq!(header(&page, "cache-control"), "public, max-age=31536000, immutable");
+    assert_eq!(header(&page, "cache-control"), "private, no-cache");
     assert_eq!(header(&page, "next-offset"), "2");
     let tag = header(&page, "etag");
     let again = client.get(&format!("{path}?offset=0&max_records=2"));

@@ -2,13 +2,15 @@
 //! heads, rendering of errors, latency metrics, and recovery from a handler's panic.
 
 use super::console;
+use super::event_source::EventSource;
 use super::left::Left;
 use super::measure::Measured;
 use super::need;
 use super::pages::Page;
+use super::permit;
 use super::response::Asked;
 use super::state::HttpState;
-use super::who;
+use super::who::{self, Connected};
 use crate::callers::timed;
 use crate::error::{Error, ErrorKind};
 use crate::security::UserName;
@@ -58,6 +60,8 @@ async fn guarded(
     let counted = state.metrics.request();
     let is_bad = request.extensions().get::<BadHead>().is_some();
     let is_of_console = request.headers().contains_key(console::MARK);
+    let event_source = EventSource::of(&request);
+    let is_tls = request.extensions().get::<Connected>().is_some_and(|it| it.is_tls);
     let (request, left) = Left::watch(request);
     let admitted = admit(state, &page, &request);
     let refused = match &admitted {
@@ -72,13 +76,16 @@ async fn guarded(
             drop(request);
             refused
         }
-        None => match who::admit(state, request).await {
+        None => match permit::admit(state, request).await {
             Ok((request, permit)) => {
                 user = permit.as_ref().map(|permit| permit.user().clone());
-                let (response, busy) = timed(pin!(answer(&asked, request, next))).await;
+                let handler = pin!(answer(&asked, request, next));
                 match permit {
-                    Some(permit) => permit.follow(state, &method, (response, busy)),
-                    None => response,
+                    Some(permit) => {
+                        let handled = timed(pin!(permit.supervise(&method, handler))).await;
+                        permit.follow(&method, handled)
+                    }
+                    None => handler.await,
                 }
             }
             Err(error) => error.into_response(),
@@ -89,7 +96,19 @@ async fn guarded(
     if let Some(not_yet) = error.and_then(|error| state.broker.cluster().not_known_yet(error)) {
         response = not_yet.into_response();
     }
+    // The metrics count the failure, whatever status an `EventSource` needs.
+    let status = response.status();
+    let failed = event_source.as_ref().zip(response.extensions().get::<Error>());
+    if let Some(retry) = failed.and_then(|(source, error)| source.retry(error)) {
+        response = retry;
+    }
     asked.render(&mut response);
+    // Without this header a cache may store a response for as long as it sees fit (RFC 9111, section 4.2.2).
+    let cache_control = response.headers_mut().entry(header::CACHE_CONTROL);
+    cache_control.or_insert(HeaderValue::from_static("no-store"));
+    if is_tls {
+        state.link_leader_by_tls(response.headers_mut());
+    }
     page.mark(response.headers_mut());
     left.tell(&mut response).await;
     if is_bad {
@@ -103,7 +122,7 @@ async fn guarded(
     }
     drop(counted);
     let route = route.as_ref().map_or("other", MatchedPath::as_str);
-    state.metrics.answered(route, &method, response.status().as_u16(), began.elapsed());
+    state.metrics.answered(route, &method, status.as_u16(), began.elapsed());
     (response, user)
 }
 

@@ -8,7 +8,7 @@ use super::socket::{Patience, Socket};
 use super::state::HttpState;
 use super::who::Connected;
 use super::wire::{Watched, Wire};
-use crate::broker::LoginPolicy;
+use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;
 use crate::security::tls::until_invalid;
 use axum::Router;
@@ -127,6 +127,13 @@ async fn serve_one(
     let securing = tokio::time::timeout(limits.head_time_max, secured(stream, &state));
     let (wire, stream) = match evicted.run_until_cancelled(Box::pin(securing)).await {
         Some(Ok(Ok(secured))) => secured,
+        // The client sees only a TLS alert, so the operator needs the reason.
+        Some(Ok(Err(error)))
+            if error.to_string().contains("certificate") && state.callers.may_tell() =>
+        {
+            tracing::warn!(%from, "a TLS handshake failed: {error}");
+            return;
+        }
         Some(Ok(Err(error))) => {
             tracing::debug!(%from, %error, "a connection was not begun");
             return;
@@ -152,8 +159,10 @@ async fn serve_requests(
 ) {
     let limits = &state.limits;
     let certified = stream.certificate().zip(state.tls.as_ref());
-    let certified = certified.and_then(|(certificate, tls)| tls.user_of(certificate));
-    let connected = Connected { ip: from.ip().to_canonical(), certified };
+    let certified =
+        certified.and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
+    let is_tls = stream.is_private();
+    let connected = Connected { ip: from.ip().to_canonical(), certified, is_tls };
     let told = Arc::new(Told::default());
     let socket = Socket::new(stream, Patience::from(limits), Arc::clone(&told));
     let lanes = Lanes(Arc::new(Semaphore::new(limits.requests_per_connection_max)));

@@ -10,6 +10,8 @@
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                pages for a browser
 //!   who, need                              the caller's identity, and the permission a route needs
+//!   permit                                 admission of a request, and its end when access is revoked
+//!   event_source                           temporary failures, as an `EventSource` needs them
 //!   charged                                bodies that count in a caller's quota
 //!   media, offset, extract, body, document, idempotence   what a request says
 //!   records                                produce, fetch and poll, as the dialects share them
@@ -34,6 +36,7 @@ mod boxed;
 mod charged;
 mod console;
 mod document;
+mod event_source;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -56,6 +59,7 @@ mod openapi;
 mod options;
 mod origin;
 mod pages;
+mod permit;
 mod record;
 mod records;
 mod response;

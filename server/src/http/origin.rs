@@ -5,12 +5,13 @@
 //! |---|---|
 //! | RFC 7239 | `Forwarded: host=h;proto=https`, the first element |
 //! | most proxies | `X-Forwarded-Host`, `-Proto`, `-Port`, and `-Prefix` or `-Path`, the first of a list |
-//! | nobody | `Host`, http, no prefix |
+//! | nobody | `Host`, the scheme of the connection, no prefix |
 //!
 //! Anybody can send these headers: they decide about the links in the caller's own answer and about nothing
 //! else. What is not a host, a scheme, a port or a plain path is as if it were not there.
 
 use super::access;
+use super::who::Connected;
 use crate::error::Error;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -24,7 +25,7 @@ const PREFIX_BYTES_MAX: usize = 256;
 pub(super) struct Origin(pub(super) String);
 
 impl Origin {
-    fn of(uri: &Uri, headers: &HeaderMap) -> Self {
+    fn of(uri: &Uri, headers: &HeaderMap, is_tls: bool) -> Self {
         let (said_host, said_scheme) = forwarded(headers);
         let host = said_host
             .or_else(|| first(headers, "x-forwarded-host").and_then(host))
@@ -32,7 +33,7 @@ impl Origin {
             .unwrap_or_else(|| "localhost".to_owned());
         let scheme = said_scheme
             .or_else(|| first(headers, "x-forwarded-proto").and_then(scheme))
-            .unwrap_or("http");
+            .unwrap_or(if is_tls { "https" } else { "http" });
         let host = match first(headers, "x-forwarded-port").and_then(port) {
             Some(port) if !has_port(&host) && !is_usual(scheme, port) => format!("{host}:{port}"),
             _ => host,
@@ -118,7 +119,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Origin {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        Ok(Self::of(&parts.uri, &parts.headers))
+        let is_tls = parts.extensions.get::<Connected>().is_some_and(|it| it.is_tls);
+        Ok(Self::of(&parts.uri, &parts.headers, is_tls))
     }
 }
 
@@ -133,7 +135,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(()).unwrap();
-        Origin::of(request.uri(), request.headers()).0
+        Origin::of(request.uri(), request.headers(), false).0
     }
 
     #[test]

@@ -188,6 +188,17 @@ impl HttpState {
         headers.insert(LEADER_EPOCH, epoch.into());
     }
 
+    /// Keeps a TLS client on TLS when it follows the `Leader` header of a node that also accepts plain connections.
+    pub(super) fn link_leader_by_tls(&self, headers: &mut HeaderMap) {
+        if self.scheme() == "http"
+            && let Some(leader) = headers.get_mut(LEADER)
+            && let Ok(text) = leader.to_str()
+            && let Ok(encrypted) = text.replacen("\"http://", "\"https://", 1).parse()
+        {
+            *leader = encrypted;
+        }
+    }
+
     /// Tells of the ends of a partition and of its leader.
     pub(super) fn name_tail(&self, headers: &mut HeaderMap, tail: &LogEnds) {
         headers.insert(super::response::LOG_START_OFFSET, tail.log_start.into());

@@ -1,32 +1,21 @@
 //! Authentication of a request: by the certificate of its connection, or by a name and a password (RFC 7617).
 
-use super::charged::charged;
 use super::extract::Named;
-use super::media::goes_on;
-use super::need::{self, Need};
+use super::need::Need;
 use super::state::HttpState;
-use crate::broker::{AuditOutcome, Identity, LoginPolicy, Meter, Polled, Requester};
-use crate::callers::Caller;
+use crate::broker::{Identity, LoginPolicy, Polled, Proof, Requester};
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
-use crate::security::quota::Measured;
-use crate::security::{Operation, ResourceKind, Rights, UserName};
-use crate::stages::{self, Stage};
-use axum::body::Body;
-use axum::extract::{FromRequestParts, MatchedPath, Request};
+use crate::security::{Operation, ResourceKind, Rights};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, StatusCode, header};
-use axum::response::Response;
+use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use futures::StreamExt;
-use protocol::api::GroupView;
+use protocol::api::{GroupView, TopicView};
 use protocol::{TopicName, TopicPartition};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use storage::planted;
-use tokio::time::timeout;
 
 /// What a request is told that brought nothing.
 pub(super) const CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
@@ -41,18 +30,43 @@ const BEARER: &str = "bearer ";
 #[derive(Debug, Clone)]
 pub(super) struct Connected {
     pub(super) ip: IpAddr,
-    pub(super) certified: Option<UserName>,
+    pub(super) certified: Option<Identity>,
+    /// Whether the connection uses TLS.
+    pub(super) is_tls: bool,
 }
 
 /// Who makes a request, and what he may do.
 #[derive(Debug, Clone)]
 pub(super) struct Who {
-    identity: Identity,
-    ip: IpAddr,
+    pub(super) identity: Identity,
+    pub(super) ip: IpAddr,
     rights: Arc<Rights>,
 }
 
 impl Who {
+    /// Looks up the current permissions of an authenticated client.
+    pub(super) fn new(state: &HttpState, identity: Identity, ip: IpAddr) -> Self {
+        Self { rights: state.broker.access().rights_of(&identity, ip), identity, ip }
+    }
+
+    /// Returns the same client with the permissions that it has now.
+    pub(super) fn refreshed(&self, state: &HttpState) -> Self {
+        Self::new(state, self.identity.clone(), self.ip)
+    }
+
+    /// Describes a topic. Its settings are included only if the client has `DescribeConfigs` on it.
+    pub(super) async fn topic(
+        &self,
+        state: &HttpState,
+        name: &TopicName,
+    ) -> Result<TopicView, Error> {
+        let mut view = state.broker.cluster().describe(name).await?;
+        if !self.rights.may(Operation::DescribeConfigs, ResourceKind::Topic, name.as_str()) {
+            view.config.clear();
+        }
+        Ok(view)
+    }
+
     /// Whether he may see something.
     pub(super) fn sees(&self, resource: ResourceKind, name: &str) -> bool {
         self.rights.may(Operation::Describe, resource, name)
@@ -102,10 +116,9 @@ impl Who {
     /// Refuses a member's page to a caller who may not read all of the member's topics, by the rules as they are now. The check at
     /// the join is not enough: rules change, a pattern meets topics that are denied, and others may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
-        let rights = state.broker.access().rights(&self.identity.user, self.ip);
         let read = polled.partitions.iter().map(|partition| &partition.at);
         let partitions = read.chain(&polled.assignment.assigned);
-        Self { rights, ..self.clone() }.check_partitions(Operation::Read, partitions)
+        self.refreshed(state).check_partitions(Operation::Read, partitions)
     }
 
     /// Refuses a caller who may not read all topics that a member has.
@@ -139,7 +152,8 @@ impl Who {
         if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
     }
 
-    fn check(&self, need: Need, named: &Named) -> Result<(), Error> {
+    /// Checks the permission that a route requires.
+    pub(super) fn check(&self, need: Need, named: &Named) -> Result<(), Error> {
         let one = |operation, resource, what: &str| {
             let name = named.get(what)?;
             if self.rights.may(operation, resource, name) {
@@ -163,7 +177,12 @@ impl Who {
     /// The same words whether or not there is such a thing.
     fn refused(&self, operation: Operation, what: &str) -> Error {
         let verb = format!("{operation:?}").to_lowercase();
-        let message = format!("user {} is not allowed: {verb} on {what}", self.identity.user);
+        let hint = if matches!(self.identity.proof, Proof::Signed { .. }) {
+            "; users of the identity provider get permissions only from ACLs and --oidc-admin"
+        } else {
+            ""
+        };
+        let message = format!("user {} is not allowed: {verb} on {what}{hint}", self.identity.user);
         Error::new(ErrorKind::NotAllowed, message)
     }
 }
@@ -177,101 +196,8 @@ impl FromRequestParts<HttpState> for Who {
     }
 }
 
-/// The longest wait of a caller who has had too much; beyond it he is told when to come again.
-const THROTTLE_MAX: Duration = Duration::from_secs(1);
-
-/// When it is looked again whether a login still counts that does not end by itself.
-const FAR: Duration = Duration::from_hours(24);
-
-/// What a request was let in for.
-pub(super) struct Permit {
-    action: Option<String>,
-    meter: Option<Meter>,
-    /// Measures for how long he keeps a thread busy.
-    time: Option<Meter>,
-    identity: Identity,
-    ip: IpAddr,
-    need: Need,
-    named: Named,
-}
-
-/// Lets a request in whose maker may do what it needs.
-pub(super) async fn admit(
-    state: &HttpState,
-    request: Request,
-) -> Result<(Request, Option<Permit>), Error> {
-    let Some(route) = request.extensions().get::<MatchedPath>().cloned() else {
-        return Ok((request, None));
-    };
-    let (mut parts, body) = request.into_parts();
-    let need = need::of(&parts.method, route.as_str());
-    let need = need.ok_or_else(|| need::not_taken(&parts.uri, &parts.method))?;
-    let access = state.broker.access();
-    if need == Need::Nothing || (access.has_public_metrics() && route.as_str() == "/metrics") {
-        return Ok((Request::from_parts(parts, body), None));
-    }
-    let connected = parts.extensions.get::<Connected>().cloned();
-    let connected = connected.ok_or_else(|| {
-        Error::new(ErrorKind::Internal, "nobody knows where this request comes from")
-    })?;
-    let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
-    // Rules that may be out of date still let an operator see what is wrong with the cluster.
-    let current = access.check_current();
-    if !need.is_diagnosis(&parts.method) {
-        current.clone()?;
-    }
-    let denied = |parts: &Parts, user: &UserName, error: Error| {
-        access.note((user, connected.ip), "http", action(parts), AuditOutcome::Denied);
-        current.clone().err().unwrap_or(error)
-    };
-    let identity = identify(state, &parts.headers, &connected).await;
-    let identity = identity.map_err(|error| denied(&parts, &UserName::anonymous(), error))?;
-    if let Some(caller) = parts.extensions.get::<Caller>() {
-        caller.admit();
-    }
-    let named = Named::from_request_parts(&mut parts, &()).await?;
-    let who =
-        Who { rights: access.rights(&identity.user, connected.ip), identity, ip: connected.ip };
-    who.check(need, &named).map_err(|error| denied(&parts, &who.identity.user, error))?;
-    let measured = need.measured(&parts.method);
-    let metered = |measured| access.meter((who.identity.user.as_str(), ""), measured);
-    let (time, meter) = (metered(Measured::Busy), measured.and_then(metered));
-    let mut wait = Duration::ZERO;
-    for meter in time.iter().chain(&meter) {
-        wait = wait.max(throttle(meter)?);
-    }
-    let (body, meter) = match (meter, measured) {
-        (Some(meter), Some(Measured::Produced)) => (charged(body, meter, false), None),
-        (meter, _) => (body, meter),
-    };
-    if !wait.is_zero() {
-        let _held_back = stages::begin(Stage::Quota, None);
-        tokio::time::sleep(wait).await;
-    }
-    let permit = Permit {
-        action: access.is_audited().then(|| action(&parts)),
-        meter,
-        time,
-        identity: who.identity.clone(),
-        ip: connected.ip,
-        need,
-        named,
-    };
-    parts.extensions.insert(who);
-    Ok((Request::from_parts(parts, body), Some(permit)))
-}
-
-/// How long a caller waits who has had too much; if that is long, the error says when to come again.
-fn throttle(meter: &Meter) -> Result<Duration, Error> {
-    let owed = meter.owed();
-    if owed <= THROTTLE_MAX {
-        return Ok(owed);
-    }
-    let message = format!("this user has had more than the {} of his quota", meter.limit());
-    Err(Error::new(ErrorKind::Busy, message).with_retry_after(owed))
-}
-
-async fn identify(
+/// Authenticates a request. `Authorization` takes precedence over the client certificate, which may identify only a host.
+pub(super) async fn identify(
     state: &HttpState,
     headers: &HeaderMap,
     connected: &Connected,
@@ -289,13 +215,14 @@ async fn identify(
         Some(Err(_not_text)) => return Err(unreadable()),
         None => None,
     };
-    match (named, connected.certified.clone()) {
-        (Some(named), Some(certified)) if named.user != certified => {
-            let message = format!("the certificate is of {certified}, the login of {}", named.user);
-            Err(Error::new(ErrorKind::InvalidRequest, message))
-        }
+    match (named, &connected.certified) {
         (Some(identity), _) => Ok(identity),
-        (None, Some(user)) => Ok(Identity::of_connection(Some(user))),
+        (None, Some(certified)) if certified.is_revoked(&access.table()) => {
+            let user = &certified.user;
+            let message = format!("this certificate was revoked when user {user} was deleted");
+            Err(Error::new(ErrorKind::Unauthenticated, message))
+        }
+        (None, Some(certified)) => Ok(certified.clone()),
         (None, None) if access.policy() == LoginPolicy::Optional => {
             Ok(Identity::of_connection(None))
         }
@@ -323,68 +250,6 @@ fn basic(value: &str) -> Option<(String, String)> {
     let text = String::from_utf8(decoded).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
-}
-
-impl Permit {
-    /// Who was let in.
-    pub(super) fn user(&self) -> &UserName {
-        &self.identity.user
-    }
-
-    /// Notes what came of the request, has its answer count, and ends one that goes on for long once its reader may no longer
-    /// have it.
-    pub(super) fn follow(
-        mut self,
-        state: &HttpState,
-        method: &Method,
-        (mut response, busy): (Response, Duration),
-    ) -> Response {
-        if let Some(time) = &self.time {
-            time.take(usize::try_from(busy.as_micros()).unwrap_or(usize::MAX));
-        }
-        let outcome = match response.status() {
-            StatusCode::FORBIDDEN => Some(AuditOutcome::Denied),
-            _ if !self.need.is_audited(method) => None,
-            status if status.is_success() => Some(AuditOutcome::Done),
-            _ => Some(AuditOutcome::Failed),
-        };
-        if let Some((action, outcome)) = self.action.take().zip(outcome) {
-            state.broker.access().note((&self.identity.user, self.ip), "http", action, outcome);
-        }
-        let is_long = goes_on(&response);
-        if let Some(meter) = self.meter.take() {
-            response = response.map(|body| charged(body, meter, is_long));
-        }
-        if !is_long || method == Method::HEAD || state.broker.access().policy() == LoginPolicy::Open
-        {
-            return response;
-        }
-        let state = state.clone();
-        let revoked = async move {
-            let access = state.broker.access();
-            let (mut table, identity) = (access.table(), self.identity);
-            loop {
-                let left = identity.ends_in(&table).unwrap_or(FAR);
-                match timeout(left, access.changed(&table)).await {
-                    Ok(Some(changed)) => table = changed,
-                    Ok(None) => std::future::pending::<()>().await,
-                    Err(_elapsed) => {}
-                }
-                let rights = access.rights(&identity.user, self.ip);
-                let who = Who { identity: identity.clone(), ip: self.ip, rights };
-                if planted!(RightOutlives) {
-                    continue;
-                }
-                if !identity.counts(&table) || who.check(self.need, &self.named).is_err() {
-                    let user = identity.user.as_str();
-                    tracing::info!(?user, "a stream ended: not allowed any more");
-                    return;
-                }
-            }
-        };
-        response
-            .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked))))
-    }
 }
 
 #[cfg(test)]

@@ -10,12 +10,13 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::stream;
+use futures::stream::{self, StreamExt};
 use jiff::Timestamp;
 use protocol::api::{EventView, NodeActivity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::fmt;
 use std::time::Duration;
 use tokio::time::sleep;
 use utoipa::{IntoParams, ToSchema};
@@ -61,7 +62,7 @@ pub(super) struct Activity {
 /// Lists what happened: changes of leaders, brokers, topics, moves and disks.
 ///
 /// Each node remembers its last 10,000 events since its start. As `text/event-stream` or `application/x-ndjson` the answer does
-/// not end, and gives events as they come.
+/// not end, and gives events as they come; `Last-Event-ID` resumes it.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
@@ -84,14 +85,19 @@ pub(super) async fn events(
     };
     let place = budget.follow()?;
     let since_ms = asks.since_ms.unwrap_or_else(|| Timestamp::now().as_millisecond());
-    let told = Told { since_ms, last: BTreeMap::new() };
+    let mut told = Told { since_ms, last: BTreeMap::new() };
+    if let Some(id) = headers.get("last-event-id").and_then(|id| id.to_str().ok()) {
+        told.resume(&state, id).await;
+    }
+    // Without `since_ms`, a client that reconnects before its first event needs to know when its stream began.
+    let begin = asks.since_ms.is_none().then(|| framing.begin(&told)).filter(|it| !it.is_empty());
     let following =
         stream::unfold((state, told, place), move |(state, mut told, place)| async move {
             let stopping = state.stopping.clone();
             let chunk = stopping.run_until_cancelled(told.next(&state, framing)).await?;
             Some((Ok::<_, Infallible>(chunk), (state, told, place)))
         });
-    Ok(framing.answer(following))
+    Ok(framing.answer(stream::iter(begin.map(Ok)).chain(following)))
 }
 
 /// What a stream has told already.
@@ -101,10 +107,46 @@ struct Told {
     last: BTreeMap<u64, (i64, u64)>,
 }
 
+/// The position as an event id: `SINCE_MS,NODE:AT_MS:NUMBER,…`. Unlike an event's own id, it survives the restart of a node.
+impl fmt::Display for Told {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.since_ms)?;
+        self.last.iter().try_for_each(|(node, (at, number))| write!(f, ",{node}:{at}:{number}"))
+    }
+}
+
 impl Told {
+    fn parse(id: &str) -> Option<Self> {
+        let mut parts = id.split(',');
+        let since_ms = parts.next()?.parse().ok()?;
+        let last = parts.map(|part| {
+            let (node, rest) = part.split_once(':')?;
+            let (at, number) = rest.split_once(':')?;
+            Some((node.parse().ok()?, (at.parse().ok()?, number.parse().ok()?)))
+        });
+        Some(Self { since_ms, last: last.collect::<Option<_>>()? })
+    }
+
+    /// Continues after a position, or after the event with the id `NODE:NUMBER` if a node still remembers it.
+    async fn resume(&mut self, state: &HttpState, id: &str) {
+        if let Some(position) = Self::parse(id) {
+            *self = position;
+            return;
+        }
+        let events = state.broker.monitor().events(0, EVENTS).await;
+        let Some(at) = events.iter().position(|it| format!("{}:{}", it.node, it.number) == id)
+        else {
+            return;
+        };
+        for event in events.iter().take(at + 1) {
+            self.since_ms = self.since_ms.min(event.at_ms);
+            self.last.insert(event.node, (event.at_ms, event.number));
+        }
+    }
+
     async fn next(&mut self, state: &HttpState, framing: Framing) -> Bytes {
         for _ in 0..QUIET_LOOKS {
-            let from = self.last.values().map(|(at, _)| *at - SKEW_MS).min();
+            let from = self.last.values().map(|(at, _)| at.saturating_sub(SKEW_MS)).min();
             let since = from.map_or(self.since_ms, |from| from.max(self.since_ms));
             let mut events = state.broker.monitor().events(since, EVENTS).await;
             events.retain(|it| {
@@ -119,6 +161,7 @@ impl Told {
                 self.last.insert(event.node, (event.at_ms, event.number));
             }
             if !to.is_empty() {
+                to.extend_from_slice(&framing.begin(&*self));
                 return to.freeze();
             }
             sleep(LOOK_EVERY).await;

@@ -1,7 +1,7 @@
 //! `GET /v1/topics/{topic}/partitions/{partition}/records`.
 //!
-//! A page that ends below the high watermark because it is full is the same for ever, and says so to
-//! caches; one that ends at the tail, or is of a compacted topic, says `no-store`.
+//! A full page at a fixed offset may be kept by the client's own cache, which must revalidate it by its `ETag`: the topic may
+//! have been trimmed, compacted or recreated since. All other pages are `no-store`.
 
 use super::follow::{self, Wanted};
 use super::redirect;
@@ -23,16 +23,17 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use base64::Engine;
 use bytes::{BufMut, Bytes};
-use protocol::batch::RecordRef;
+use protocol::batch::{RecordBatch, RecordRef};
 use protocol::{PartitionId, TopicName};
 use serde::Deserialize;
+use std::hash::{DefaultHasher, Hasher};
 use std::io::Write;
 use std::time::Duration;
 use utoipa::IntoParams;
 
 const NEXT_OFFSET: HeaderName = HeaderName::from_static("next-offset");
 const BYTES_DEFAULT: usize = 1024 * 1024;
-const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
+const REVALIDATE: HeaderValue = HeaderValue::from_static("private, no-cache");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 /// What a partition's records come as.
@@ -172,11 +173,11 @@ pub(super) async fn fetch(
     QueryParams(asks): QueryParams<FetchParams>,
     head: Parts,
 ) -> Result<Response, Error> {
-    let (Parts { uri, headers, .. }, budget) = (&head, state.answers(&head.extensions));
+    let (Parts { headers, .. }, budget) = (&head, state.answers(&head.extensions));
     let media = Media::accepted(headers, OFFERED)?;
     let fetch = asks.fetch(&state, topic, partition)?;
     let (topic, from) = (fetch.topic.clone(), fetch.from);
-    if let Some(elsewhere) = redirect::wanted(&state, headers, uri, &topic, partition).await? {
+    if let Some(elsewhere) = redirect::wanted(&state, &head, &topic, partition).await? {
         return Ok(elsewhere);
     }
     if let Some(framing) = follow::asked(media, asks.follow)? {
@@ -201,8 +202,9 @@ pub(super) async fn fetch(
         return Ok(response);
     }
     let full = end.next < fetched.tail.high_watermark && matches!(from, FetchFrom::Offset(_));
-    to.insert(header::CACHE_CONTROL, if full { IMMUTABLE } else { NO_STORE });
-    let tag = format!("\"{}.{partition}.{}-{}.{media}\"", topic_now.id, fetched.from, end.next);
+    to.insert(header::CACHE_CONTROL, if full { REVALIDATE } else { NO_STORE });
+    let (id, digest) = (topic_now.id, digest(&fetched, end.next));
+    let tag = format!("\"{id}.{partition}.{}-{}.{digest:x}.{media}\"", fetched.from, end.next);
     let same = headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok());
     let same = same.is_some_and(|tags| tags.split(',').any(|each| each.trim() == tag));
     if let Ok(tag) = HeaderValue::from_str(&tag) {
@@ -221,6 +223,20 @@ impl FetchParams {
     pub(super) fn bounds_of_stream(&self) -> u64 {
         self.max_records.unwrap_or(u64::MAX)
     }
+}
+
+/// Identifies the records of a page that ends before `next`. Offsets alone do not: compaction and recovery change what they hold.
+fn digest(fetched: &Fetched, next: u64) -> u64 {
+    /// The bytes of a batch header up to and including the CRC of its records.
+    const THROUGH_CRC: usize = 21;
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u64(fetched.tail.log_start);
+    let is_in_page =
+        |batch: &&RecordBatch| u64::try_from(batch.base_offset()).is_ok_and(|it| it < next);
+    for batch in fetched.batches.iter().take_while(is_in_page) {
+        hasher.write(batch.bytes().get(..THROUGH_CRC).unwrap_or_default());
+    }
+    hasher.finish()
 }
 
 fn response_bytes(fetched: &Fetched) -> usize {

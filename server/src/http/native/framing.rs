@@ -30,7 +30,7 @@ const RETRY_MS: u32 = 1000;
 
 /// How a stream is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Framing {
+pub(in crate::http) enum Framing {
     /// Lines of JSON.
     Lines,
     /// Server-sent events, one for each record.
@@ -72,7 +72,7 @@ impl Framing {
     }
 
     /// The answer that streams.
-    pub(super) fn answer(
+    pub(in crate::http) fn answer(
         self,
         chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
     ) -> Response {
@@ -134,7 +134,7 @@ impl Framing {
     }
 
     /// The last word of a stream that went wrong.
-    pub(super) fn failed(self, error: &Error) -> Bytes {
+    pub(in crate::http) fn failed(self, error: &Error) -> Bytes {
         let row = error.row();
         let body = ErrorBody {
             error_code: row.code,

@@ -30,6 +30,8 @@ use super::boxed::routes;
 use super::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
 
+pub(super) use framing::Framing;
+
 /// All its routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()

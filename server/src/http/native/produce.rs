@@ -178,7 +178,7 @@ async fn produce(
     request: Request,
 ) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
-    let Parts { uri, headers, .. } = &head;
+    let Parts { headers, .. } = &head;
     let media = Media::of_body(headers, to.taken)?;
     let acks = read_acks(wishes.acks.as_deref())?;
     let expected_end = expected_end(headers)?;
@@ -188,7 +188,7 @@ async fn produce(
     }
     let terms = AppendTerms { acks, expected_end, deadline: state.deadline(wishes.timeout_ms)? };
     if let Some(partition) = to.partition
-        && let Some(elsewhere) = redirect::wanted(state, headers, uri, &to.topic, partition).await?
+        && let Some(elsewhere) = redirect::wanted(state, &head, &to.topic, partition).await?
     {
         return Ok(elsewhere);
     }

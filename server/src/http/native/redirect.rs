@@ -3,8 +3,10 @@
 use crate::broker::Freshness;
 use crate::error::Error;
 use crate::http::state::HttpState;
+use crate::http::who::Connected;
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use protocol::{PartitionId, TopicName};
 
@@ -14,8 +16,7 @@ const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-appli
 /// The redirect to the partition's leader, if the caller prefers one and the leader is elsewhere.
 pub(super) async fn wanted(
     state: &HttpState,
-    headers: &HeaderMap,
-    uri: &Uri,
+    Parts { headers, uri, extensions, .. }: &Parts,
     topic: &TopicName,
     partition: PartitionId,
 ) -> Result<Option<Response>, Error> {
@@ -32,8 +33,9 @@ pub(super) async fn wanted(
     }
     let Some(address) = state.broker.cluster().http_address(tail.leader) else { return Ok(None) };
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let Ok(location) = HeaderValue::from_str(&format!("{}://{address}{path}", state.scheme()))
-    else {
+    let is_tls = extensions.get::<Connected>().is_some_and(|it| it.is_tls);
+    let scheme = if is_tls { "https" } else { "http" };
+    let Ok(location) = HeaderValue::from_str(&format!("{scheme}://{address}{path}")) else {
         return Ok(None);
     };
     let mut response = Response::new(Body::empty());

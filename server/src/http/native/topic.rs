@@ -8,6 +8,7 @@ use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::http::who::Who;
+use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -59,6 +60,8 @@ pub(in crate::http) struct TimeParams {
 }
 
 /// Describes a topic.
+///
+/// `config` is empty unless the caller has `DescribeConfigs` on the topic.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$")),
@@ -66,9 +69,10 @@ pub(in crate::http) struct TimeParams {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
+    who: Who,
     AtTopic(topic): AtTopic,
 ) -> Result<Json<TopicView>, Error> {
-    state.broker.cluster().describe(&topic).await.map(Json)
+    who.topic(&state, &topic).await.map(Json)
 }
 
 /// Makes a topic.
@@ -118,6 +122,7 @@ pub(super) async fn alter(
 ) -> Result<Json<TopicSummary>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     if !change.config.is_empty() {
+        who.check_topics(Operation::AlterConfigs, [&name])?;
         let changes = plain(change.config);
         state.broker.cluster().alter_topic(&name, changes, deadline).await.map_err(in_body)?;
     }

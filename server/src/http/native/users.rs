@@ -7,7 +7,10 @@ use crate::http::document::Document;
 use crate::http::extract::{Named, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
-use crate::security::{Mechanism, Operation, ResourceKind, Rule, Token, TokenHash, UserName};
+use crate::security::rule::CLUSTER;
+use crate::security::{
+    Mechanism, Operation, Password, ResourceKind, Rule, Token, TokenHash, UserName,
+};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -35,6 +38,8 @@ pub(super) struct UserWanted {
     admin: Option<bool>,
     /// All his roles: access rules can be about `Role:NAME`.
     roles: Option<BTreeSet<String>>,
+    /// Leaves the user without a password, for clients that authenticate by a certificate or a token.
+    no_password: bool,
 }
 
 /// A token to make.
@@ -110,7 +115,7 @@ pub(super) struct Checked {
 const TOKEN_NAME_BYTES_MAX: usize = 255;
 
 fn user(named: &Named) -> Result<UserName, Error> {
-    UserName::new(named.get("user")?)
+    UserName::external(named.get("user")?)
 }
 
 /// Lists the users. Passwords are never told.
@@ -149,13 +154,20 @@ pub(super) async fn set(
 ) -> Result<StatusCode, Error> {
     state.check_secured()?;
     let (name, access) = (user(&named)?, state.broker.access());
-    if wanted.password.is_none() && access.table().user(&name).is_none() {
-        let message = format!("user {name} is new: say his password");
-        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    match (&wanted.password, wanted.no_password) {
+        (Some(_), true) => return refuse("password and no_password exclude each other".into()),
+        // A name that is sent with a password has stricter rules.
+        (Some(_), false) => drop(UserName::new(name.as_str())?),
+        (None, true) => drop(UserName::referenced(name.as_str())?),
+        (None, false) if access.table().user(&name).is_none() => {
+            return refuse(format!("user {name} is new: specify a password, or no_password"));
+        }
+        (None, false) => {}
     }
     let password = match wanted.password {
         Some(password) => Some(hashed(password).await?),
-        None => None,
+        None => wanted.no_password.then(Password::default),
     };
     for role in wanted.roles.iter().flatten() {
         // What names a user can name a role.
@@ -221,7 +233,7 @@ fn token_view((_, token): (&TokenHash, &Token)) -> TokenView {
     TokenView { name: token.name.clone(), expires: expires.map(|it| it.to_string()) }
 }
 
-/// Removes a user. The last administrator stays.
+/// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The last administrator cannot be deleted.
 #[utoipa::path(
     delete, path = "/v1/users/{user}", tag = "security",
     params(("user" = String, Path, description = "His name"), TimeParams),
@@ -275,13 +287,27 @@ pub(super) async fn check(
     QueryParams(asks): QueryParams<CheckParams>,
 ) -> Result<Json<Checked>, Error> {
     let CheckParams { user, operation, resource, name, host } = asks;
-    let (user, host) = (UserName::new(&user)?, host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+    let (user, host) =
+        (UserName::external(&user)?, host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     let access = state.broker.access();
     let rights = access.rights(&user, host);
     let table = access.table();
     let principals = table.principals(&user);
-    let decides = |rule: &&Rule| rule.decides(&principals, host, (operation, resource, &name));
-    let allowed = rights.may(operation, resource, &name);
+    let creates_topic = (operation, resource) == (Operation::Create, ResourceKind::Topic);
+    let on_cluster = (Operation::Create, ResourceKind::Cluster, CLUSTER);
+    let decides = |rule: &&Rule| {
+        rule.decides(&principals, host, (operation, resource, &name))
+            || (creates_topic && rule.decides(&principals, host, on_cluster))
+    };
+    // Clients with the certificate or the tokens of a deleted user cannot authenticate.
+    if table.is_deleted(&user) && !rights.is_admin() {
+        return Ok(Json(Checked { allowed: false, by: "default", rules: Vec::new() }));
+    }
+    let allowed = if creates_topic {
+        rights.may_create_topic(&name)
+    } else {
+        rights.may(operation, resource, &name)
+    };
     let rules = table.rules().filter(decides).cloned();
     // A denial counts more than whatever allows it.
     let mut rules: Vec<Rule> = rules.filter(|rule| rule.allows() == allowed).collect();

@@ -51,10 +51,11 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
+    who: Who,
     AtTopic(topic): AtTopic,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let view = state.broker.cluster().describe(&topic).await?;
+    let view = who.topic(&state, &topic).await?;
     let topic = Topic {
         name: view.name,
         configs: view.config.into_iter().map(|setting| (setting.name, setting.value)).collect(),

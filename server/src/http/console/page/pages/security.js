@@ -149,7 +149,7 @@ export default function Security() {
         ${
             shown?.user &&
             html`<${Action} title=${`Remove user ${shown.user}?`} action="Remove" danger name=${shown.user} run=${removeUser} close=${close}>
-            <p>What goes on by this login ends at once.</p></${Action}>`
+            <p>Its sessions end at once, and its tokens, ACLs and quotas are deleted too.</p></${Action}>`
         }
         ${
             shown?.rule &&

@@ -71,6 +71,7 @@ export default function Settings({ topic, changed }) {
     const [isSize, setSize] = useState(false);
     return html`
         ${mayWrite && html`<div class="bar"><button onClick=${() => setSize(true)}>Partitions and replicas …</button></div>`}
+        ${topic.config.length === 0 && html`<p class="notice">The settings are hidden: they require DescribeConfigs on the topic.</p>`}
         <${SettingsTable} settings=${topic.config} url=${`v1/topics/${path(topic.name)}/config`} changed=${changed} />
         ${isSize && html`<${Size} topic=${topic} close=${() => setSize(false)} changed=${changed} />`}`;
 }
