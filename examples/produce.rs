@@ -24,7 +24,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     ]});
 
     let url = format!("http://{server}/v1/topics/{topic}/records");
-    let answer = reqwest::Client::new().post(url).json(&records).send().await?;
+    // Plain HTTP needs no root certificates, and some machines have none.
+    let http = reqwest::Client::builder().tls_certs_only([]).build()?;
+    let answer = http.post(url).json(&records).send().await?;
     let status = answer.status();
     let answer: Value = answer.json().await?;
     if !status.is_success() {

@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 async fn main() -> Result<(), Box<dyn Error>> {
     let topic = std::env::args().nth(1).unwrap_or_else(|| "orders".to_owned());
     let server = std::env::var("OTTLA_SERVER").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());
-    let http = reqwest::Client::new();
+    // Plain HTTP needs no root certificates, and some machines have none.
+    let http = reqwest::Client::builder().tls_certs_only([]).build()?;
 
     // Any broker tells of all others.
     let list: Value = http.get(format!("http://{server}/v1/brokers")).send().await?.json().await?;

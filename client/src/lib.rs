@@ -68,7 +68,7 @@ pub use operate::{Reset, ResetTo};
 pub use producer::Producer;
 pub use protocol::batch::Compression;
 pub use protocol::{Assignor, PartitionId, TopicName, TopicPartition, WriteOutcome, api};
-pub use security::{Security, prepare_tls};
+pub use security::{Security, check_root_certificates, prepare_tls};
 pub use topics::{Acks, AppendAt, AppendDone, Ends, FetchAt, Fetched, NewTopic};
 
 pub use users::{AccessDecision, AccessRule, OwnedQuota, UserWanted};
@@ -105,6 +105,8 @@ pub struct Client {
     scheme: &'static str,
     /// Whether all may be sent over any connection: there is no password, it is encrypted, or the user wrote `http://`.
     may_be_read: bool,
+    /// Why no broker can be verified, on a machine without root certificates. Every call fails with it.
+    unverifiable: Option<String>,
 }
 
 impl Client {
@@ -127,12 +129,18 @@ impl Client {
         };
         let is_encrypted =
             security.authority.is_some() || security.certificate.is_some() || has_scheme("https:");
-        let builder = reqwest::Client::builder()
-            .no_proxy()
-            .tls_info(true)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")));
-        let http = security.apply(builder, is_encrypted)?.build();
+        let builder = || {
+            reqwest::Client::builder()
+                .no_proxy()
+                .tls_info(true)
+                .connect_timeout(CONNECT_TIMEOUT)
+                .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
+        };
+        let mut http = security.apply(builder(), is_encrypted)?.build();
+        let unverifiable = http.is_err().then(check_root_certificates).and_then(Result::err);
+        if unverifiable.is_some() {
+            http = security.apply(builder(), false)?.build();
+        }
         let http = http.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))?;
         // What is no address is told when it is asked.
         let bare = |server: &String| address(server).unwrap_or_else(|_wrong| server.clone());
@@ -144,6 +152,7 @@ impl Client {
             security: security.clone(),
             scheme: if is_encrypted { "https" } else { "http" },
             may_be_read: is_encrypted || security.user.is_none() || has_scheme("http:"),
+            unverifiable,
         })
     }
 
@@ -267,6 +276,9 @@ impl Client {
     /// Where a broker takes a call, if all that goes with it may be sent there.
     fn url(&self, broker: &str, target: &str) -> Result<Url, NoAnswer> {
         let address = address(broker)?;
+        if let Some(why) = self.unverifiable.clone() {
+            return Err(NoAnswer { why, obstacle: Some(Obstacle::Certificate), before: None });
+        }
         if !self.may_be_read && !address::is_loopback(&address) {
             let why = format!(
                 "the password would go to {address} over a connection that is not encrypted"

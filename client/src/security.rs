@@ -70,6 +70,21 @@ impl Security {
     }
 }
 
+/// Checks that this machine has root certificates, which HTTPS needs unless a CA is specified.
+///
+/// # Errors
+///
+/// Returns a message for the user that explains how to provide them.
+pub fn check_root_certificates() -> Result<(), String> {
+    prepare_tls();
+    // Loading the root certificates is the only step of a default build that can fail.
+    ClientBuilder::new().build().map(drop).map_err(|_no_roots| {
+        "this machine has no root certificates to verify an HTTPS server; install the \
+         ca-certificates package, or set SSL_CERT_FILE to a CA certificate"
+            .to_owned()
+    })
+}
+
 /// Has every HTTP client of this process use the implementation of cryptography that this one uses. Clients do so by
 /// themselves; a program calls it that makes a client of `reqwest` before, and has built that without TLS.
 #[expect(

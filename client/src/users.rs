@@ -101,6 +101,20 @@ impl Client {
         self.call(&call.repeatable()).await.map(drop)
     }
 
+    /// Creates or changes a user that has no password, because it authenticates by a certificate or a token.
+    pub async fn set_user_without_password(
+        &self,
+        name: &str,
+        wanted: &UserWanted,
+    ) -> Result<(), Error> {
+        let UserWanted { password, admin, roles } = wanted;
+        let body = serde_json::json!({
+            "password": password, "admin": admin, "roles": roles, "no_password": true,
+        });
+        let call = Call::new(Method::PUT, format!("/v1/users/{}", segment(name))).json(&body);
+        self.call(&call.repeatable()).await.map(drop)
+    }
+
     /// Makes a token for a user, good for so many seconds or for good; gives what it is, which nobody can read again.
     pub async fn make_token(
         &self,
@@ -120,7 +134,7 @@ impl Client {
         self.call(&Call::new(Method::DELETE, path)).await.map(drop)
     }
 
-    /// Removes a user.
+    /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates.
     pub async fn remove_user(&self, name: &str) -> Result<(), Error> {
         let call = Call::new(Method::DELETE, format!("/v1/users/{}", segment(name)));
         self.call(&call).await.map(drop)

@@ -5,11 +5,11 @@ use crate::failure::Failure;
 use bytes::Bytes;
 use clap::Args;
 use futures::TryStreamExt;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{ClientConfigKey, Error, ObjectMeta, ObjectStore, ObjectStoreExt};
 use std::fs;
 use std::sync::Arc;
 
@@ -67,7 +67,20 @@ impl Place {
     fn bucket(&self, rest: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         client::prepare_tls();
-        let store = AmazonS3Builder::from_env().with_bucket_name(bucket).build();
+        let builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
+        let mut store = builder.clone().build();
+        if store.is_err()
+            && let Err(why) = client::check_root_certificates()
+        {
+            let endpoint = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
+                .iter()
+                .find_map(|key| builder.get_config_value(key));
+            if !endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://")) {
+                return Err(Failure::new(Exit::Failed, format!("{}: {why}", self.place)));
+            }
+            let without_roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            store = builder.with_config(without_roots, "true").build();
+        }
         let store = store.map_err(|error| failure(&self.place, &error))?;
         Ok(match prefix.trim_matches('/') {
             "" => Arc::new(store),
