@@ -197,8 +197,7 @@ fn tell(health: &HealthView, output: &mut Output) -> io::Result<()> {
         return output.json(health);
     }
     let (colour, word) = if health.healthy { (GREEN, "healthy") } else { (RED, "not healthy") };
-    let word = output.paint(&io::stdout(), colour, word);
-    output.line(word)?;
+    output.painted_line(colour, word)?;
     for reason in &health.reasons {
         output.line(format!("  {reason}"))?;
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use client::Client;
 use jiff::Timestamp;
 use protocol::api::EventView;
+use server::security::terminal::escape_line;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -67,7 +68,7 @@ pub(super) async fn run(
 
 fn line(event: &EventView) -> String {
     let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
-    format!("{at:<24}  {:<15}  {}", event.kind, event.text)
+    format!("{at:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use client::producer::SendError;
 use client::{Error, Obstacle};
 use serde::Serialize;
 use server::error::WriteOutcome;
+use server::security::terminal::escape_line;
 use std::io;
 
 /// The end of a command that did not reach its goal.
@@ -75,7 +76,8 @@ impl From<io::Error> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let message = error.to_string();
+        // A server's message may quote what a client sent, line breaks included.
+        let message = escape_line(&error.to_string()).into_owned();
         let mut failure = match &error {
             Error::NotSent(_) | Error::Lost(_) => Self::new(Exit::Unavailable, message),
             Error::Unreachable { why, .. } => {
@@ -122,7 +124,7 @@ fn way_around(obstacle: Option<Obstacle>) -> &'static str {
 /// A record that was not acknowledged, with what is known of it over all attempts.
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
-        let message = error.to_string();
+        let message = escape_line(&error.to_string()).into_owned();
         let mut failure = Self::from(error.error);
         (failure.message, failure.outcome) = (message, Some(error.outcome));
         failure

@@ -1,4 +1,8 @@
 //! The one place that writes: results to standard output, notes and errors to standard error.
+//!
+//! Clients choose much of the text that commands print, so everything except [`Output::bytes`] is escaped on its way out.
+
+pub(crate) mod log;
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -7,6 +11,7 @@ use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::fs::{FileType, fstat};
 use serde::Serialize;
+use server::security::terminal::{escape_json, escape_line, escape_text};
 use std::future::Future;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use std::time::Duration;
@@ -50,6 +55,7 @@ pub enum Notes {
 #[derive(Debug)]
 pub struct Output {
     stdout: BufWriter<Stdout>,
+    is_terminal: bool,
     format: Format,
     colour: Colour,
     notes: Notes,
@@ -59,12 +65,17 @@ impl Output {
     /// Standard output and standard error.
     pub fn new(format: Format, colour: Colour, notes: Notes) -> Self {
         let stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
-        Self { stdout, format, colour, notes }
+        Self { stdout, is_terminal: io::stdout().is_terminal(), format, colour, notes }
     }
 
     /// Whether results are text or JSON.
     pub fn format(&self) -> Format {
         self.format
+    }
+
+    /// Returns whether standard output is a terminal.
+    pub fn is_terminal(&self) -> bool {
+        self.is_terminal
     }
 
     /// Whether a person watches standard error and wants to see progress.
@@ -80,7 +91,7 @@ impl Output {
         let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
         let bar = ProgressBar::new_spinner()
             .with_style(style.expect("a fixed template"))
-            .with_message(what.to_owned());
+            .with_message(escape_line(what).into_owned());
         bar.enable_steady_tick(TICK);
         bar
     }
@@ -100,14 +111,20 @@ impl Output {
         if is_file { self.spinner(what) } else { ProgressBar::hidden() }
     }
 
-    /// A result, raw.
+    /// Writes bytes unchanged. The caller escapes untrusted data if [`Output::is_terminal`].
     pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stdout.write_all(bytes)
     }
 
     /// A result, for people.
     pub fn line(&mut self, line: impl AsRef<str>) -> io::Result<()> {
-        writeln!(self.stdout, "{}", line.as_ref())
+        writeln!(self.stdout, "{}", escape_text(line.as_ref()))
+    }
+
+    /// Writes a line in a colour (an ANSI number), where colours are wanted.
+    pub fn painted_line(&mut self, ansi: u8, line: &str) -> io::Result<()> {
+        let painted = self.paint(&io::stdout(), ansi, &escape_text(line));
+        writeln!(self.stdout, "{painted}")
     }
 
     /// What a deletion deleted, if anything.
@@ -121,7 +138,8 @@ impl Output {
 
     /// A result, for programs: one line.
     pub fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
-        serde_json::to_writer(&mut self.stdout, value)?;
+        let json = serde_json::to_string(value)?;
+        self.stdout.write_all(escape_json(&json).as_bytes())?;
         self.stdout.write_all(b"\n")
     }
 
@@ -152,7 +170,7 @@ impl Output {
     /// A remark that is not part of the result.
     pub fn note(&self, note: impl AsRef<str>) {
         if self.notes == Notes::Shown {
-            Self::stderr(note.as_ref());
+            Self::stderr(&escape_text(note.as_ref()));
         }
     }
 
@@ -166,7 +184,7 @@ impl Output {
         if yes || !self.can_ask() {
             return Ok(());
         }
-        drop(write!(io::stderr(), "{question} [y/N] "));
+        drop(write!(io::stderr(), "{} [y/N] ", escape_text(question)));
         let mut answer = String::new();
         BufReader::new(tokio::io::stdin()).read_line(&mut answer).await?;
         match answer.trim().to_ascii_lowercase().as_str() {
@@ -207,11 +225,11 @@ impl Output {
     fn told(&self, failure: &Failure) -> String {
         if self.format == Format::Json {
             let error = serde_json::json!({ "error": failure, "exit_code": failure.exit.code() });
-            return error.to_string();
+            return escape_json(&error.to_string()).into_owned();
         }
-        let mut told =
-            format!("{} {}", self.paint(&io::stderr(), RED, "error:"), failure.message.trim_end());
-        if let Some(hint) = &failure.hint {
+        let message = escape_text(failure.message.trim_end());
+        let mut told = format!("{} {message}", self.paint(&io::stderr(), RED, "error:"));
+        if let Some(hint) = failure.hint.as_deref().map(escape_text) {
             told.push_str("\n  hint: ");
             // Commands in a hint work as they stand.
             told.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));

@@ -1,6 +1,7 @@
 //! `ottla server`: one broker, until a signal, its parent's end, or a failure it cannot live with.
 
 use super::exit::Exit;
+use super::output::log::{JsonStderr, escaped_fields};
 use super::output::{Colour, Format, Notes, Output};
 use super::{coloured_stderr, systemd, words};
 use clap::FromArgMatches;
@@ -244,8 +245,8 @@ fn log(config: &Config) -> Result<Filter, String> {
     let (filter, handle) = reload::Layer::new(targets(&config.log_level)?);
     let lines = fmt::layer().with_writer(io::stderr).with_ansi(coloured_stderr());
     let lines = match config.log_format {
-        LogFormat::Text => lines.with_target(false).boxed(),
-        LogFormat::Json => lines.json().flatten_event(true).boxed(),
+        LogFormat::Text => lines.with_target(false).fmt_fields(escaped_fields()).boxed(),
+        LogFormat::Json => lines.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
     };
     let set = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init();
     // Only a process that embeds us has one already; then it is the one to use.

@@ -1,6 +1,7 @@
 //! A table for people: aligned columns, no frame, so that `awk` reads it too.
 
 use comfy_table::{CellAlignment, presets};
+use server::security::terminal::escape_line;
 
 /// A table that grows row by row.
 pub(super) struct Table(comfy_table::Table);
@@ -26,9 +27,9 @@ impl Table {
         self
     }
 
-    /// Adds a row.
+    /// Adds a row. Control characters are escaped, so that a cell can neither start a row nor command the terminal.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.0.add_row(cells);
+        self.0.add_row(cells.map(|cell| escape_line(&cell).into_owned()));
     }
 
     /// The lines, without blanks at their ends.

@@ -161,11 +161,7 @@ fn print(records: &[Record], shape: &Shape, output: &mut Output) -> io::Result<(
     for record in records {
         match output.format() {
             Format::Json => output.json(&Object(record))?,
-            Format::Text => {
-                let mut bytes = Vec::new();
-                shape.write(&mut bytes, record);
-                output.bytes(&bytes)?;
-            }
+            Format::Text => shape.print(record, output)?,
         }
     }
     // Only what has left counts as printed.

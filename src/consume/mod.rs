@@ -254,11 +254,7 @@ impl Printing {
         let record = InBatch { topic: &self.topic, partition, record };
         match output.format() {
             Format::Json => output.json(&Object(&record))?,
-            Format::Text => {
-                let mut bytes = Vec::new();
-                self.shape.write(&mut bytes, &record);
-                output.bytes(&bytes)?;
-            }
+            Format::Text => self.shape.print(&record, output)?,
         }
         Ok(())
     }

@@ -2,8 +2,11 @@
 
 use super::clock;
 use crate::escapes;
+use crate::output::Output;
 use crate::record::Printed;
-use std::io::Write as _;
+use server::security::terminal::{escape_bytes, escape_line, escape_text};
+use std::borrow::Cow;
+use std::io::{self, Write as _};
 use std::str::FromStr;
 
 /// A format that was read.
@@ -70,21 +73,35 @@ fn escape(letter: Option<char>) -> Result<Piece, String> {
 }
 
 impl Shape {
+    /// Prints a record: byte for byte into a file or a pipe, and escaped on a terminal.
+    pub(super) fn print(&self, record: &impl Printed, output: &mut Output) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        self.write(&mut bytes, record, output.is_terminal());
+        output.bytes(&bytes)
+    }
+
     /// Appends a record to `to`. A key or value that is not there is printed as nothing.
-    pub(super) fn write(&self, to: &mut Vec<u8>, record: &impl Printed) {
+    fn write(&self, to: &mut Vec<u8>, record: &impl Printed, is_terminal: bool) {
+        let data = |to: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
+            if is_terminal {
+                to.write_all(escape_bytes(bytes, escape).as_bytes())
+            } else {
+                to.write_all(bytes)
+            }
+        };
         for piece in &self.0 {
             let written = match *piece {
                 Piece::Char(char) => write!(to, "{char}"),
                 Piece::Topic => write!(to, "{}", record.topic()),
                 Piece::Partition => write!(to, "{}", record.partition()),
                 Piece::Offset => write!(to, "{}", record.offset()),
-                Piece::Key => to.write_all(record.key().unwrap_or_default()),
+                Piece::Key => data(to, record.key().unwrap_or_default(), escape_line),
                 Piece::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
-                Piece::Value => to.write_all(record.value().unwrap_or_default()),
+                Piece::Value => data(to, record.value().unwrap_or_default(), escape_text),
                 Piece::ValueBytes => write!(to, "{}", record.value().unwrap_or_default().len()),
                 Piece::TimestampMs => write!(to, "{}", record.timestamp()),
                 Piece::Time => write!(to, "{}", clock::shown(record.timestamp())),
-                Piece::Headers => to.write_all(&headers(record)),
+                Piece::Headers => data(to, &headers(record), escape_line),
                 Piece::HeaderCount => write!(to, "{}", record.headers().count()),
             };
             written.expect("a Vec takes every byte");
@@ -126,7 +143,11 @@ mod tests {
         let (shape, topic) = (shape.parse::<Shape>().unwrap(), TopicName::new("t").unwrap());
         let mut bytes = Vec::new();
         with_record(value, |record| {
-            shape.write(&mut bytes, &InBatch { topic: &topic, partition: PartitionId(4), record });
+            shape.write(
+                &mut bytes,
+                &InBatch { topic: &topic, partition: PartitionId(4), record },
+                false,
+            );
         });
         String::from_utf8(bytes).unwrap()
     }
