@@ -8,12 +8,14 @@
 use super::exit::Exit;
 use super::failure::Failure;
 use super::moves::Sure;
-use super::output::Output;
+use super::output::{Format, Output};
 use super::size::counted;
+use super::user::check_rule;
 use clap::Args;
 use client::{AccessRule, Client, Commit, NewTopic, OwnedQuota, UserWanted};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
+use server::security::UserName;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -122,7 +124,12 @@ pub(super) async fn export(
     let text =
         toml::to_string(&found).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
     let text = text?;
-    output.result(&found, |_| text.trim_end().to_owned())?;
+    if output.format() == Format::Text && !output.is_terminal() {
+        // The file is read back by `apply`, so its names must not be escaped.
+        output.bytes(format!("{}\n", text.trim_end()).as_bytes())?;
+    } else {
+        output.result(&found, |_| text.trim_end().to_owned())?;
+    }
     Ok(Exit::Done)
 }
 
@@ -133,6 +140,11 @@ impl Declaration {
         for summary in client.topics().await? {
             let name = topic_name(&summary.name)?;
             let topic = client.describe(&name).await?;
+            // Hidden settings must not pass for defaults in an export, a backup or a mirror.
+            if topic.config.is_empty() {
+                let message = format!("not allowed: describe-configs on topic {name}");
+                return Err(Failure::new(Exit::Failed, message));
+            }
             let config = topic.config.into_iter().filter(|setting| !setting.is_default);
             let declared = TopicDeclared {
                 partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
@@ -229,6 +241,18 @@ impl Declaration {
                 topic.replication_factor = there.replication_factor;
             }
         }
+        // A backup may hold ACLs and quotas that were accepted once and are invalid now. They must not prevent its restore.
+        self.access_rules.retain(|rule| {
+            let checked = check_rule(rule).or_else(|failure| {
+                if found.access_rules.contains(rule) { Ok(()) } else { Err(failure.message) }
+            });
+            checked.map_err(|why| output.note(format!("skipped an invalid ACL: {why}"))).is_ok()
+        });
+        self.quotas.retain(|quota| {
+            let user = quota.user.as_deref().filter(|user| *user != "*");
+            let checked = user.map(UserName::referenced).transpose();
+            checked.map_err(|why| output.note(format!("skipped an invalid quota: {why}"))).is_ok()
+        });
         carry_out(&compare(&found, &self, false)?, client, dry_run, output).await.map(drop)
     }
 
@@ -379,6 +403,7 @@ fn compare(
     }
     let lacks = |rule: &&AccessRule| !found.access_rules.contains(rule);
     let rules: Vec<AccessRule> = wanted.access_rules.iter().filter(lacks).cloned().collect();
+    rules.iter().try_for_each(check_rule)?;
     let extra = |rule: &&AccessRule| prune && !wanted.access_rules.contains(rule);
     let remove: Vec<AccessRule> = found.access_rules.iter().filter(extra).cloned().collect();
     if !rules.is_empty() || !remove.is_empty() {

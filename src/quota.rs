@@ -5,6 +5,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::size::Size;
 use super::table::Table;
+use super::user::user_name;
 use clap::{Args, Subcommand};
 use client::{Client, OwnedQuota};
 
@@ -72,7 +73,7 @@ pub(super) async fn run(
         QuotaCommand::List => output.result(&client.quotas().await?, |quotas| table(quotas))?,
         QuotaCommand::Set { owner: Owner { user, client_id, ip }, limits } => {
             let quota = OwnedQuota {
-                user,
+                user: user.map(|user| user_name(&user).to_owned()),
                 client_id,
                 ip,
                 produce_bytes_per_second: limits.produce,
@@ -85,8 +86,13 @@ pub(super) async fn run(
             output.done(&quota, |quota| table(std::slice::from_ref(quota)))?;
         }
         QuotaCommand::Remove(Owner { user, client_id, ip }) => {
-            let quota = OwnedQuota { user, client_id, ip, ..OwnedQuota::default() };
-            if !client.quotas().await?.iter().any(|there| is_of_the_same(there, &quota)) {
+            let quotas = client.quotas().await?;
+            let mut quota = OwnedQuota { user, client_id, ip, ..OwnedQuota::default() };
+            // A stored quota may have `User:` as part of its name.
+            if !quotas.iter().any(|there| is_of_the_same(there, &quota)) {
+                quota.user = quota.user.map(|user| user_name(&user).to_owned());
+            }
+            if !quotas.iter().any(|there| is_of_the_same(there, &quota)) {
                 let failure = Failure::new(Exit::NotFound, "there is no such quota");
                 return Err(failure.hint("`ottla quota list` shows those that there are"));
             }

@@ -130,7 +130,7 @@ pub(super) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
 }
 
 fn named(user: &str) -> Result<UserName, Failure> {
-    UserName::new(user).map_err(|error| Failure::new(Exit::Usage, error.message))
+    UserName::external(user).map_err(|error| Failure::new(Exit::Usage, error.message))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use client::{AccessDecision, AccessRule, Client, UserWanted};
 use protocol::api::UserView;
 use server::security::rule::CLUSTER;
-use server::security::{Operation, ResourceKind};
+use server::security::{Operation, ResourceKind, Rule, UserName};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ pub(super) enum UserCommand {
     Create(SetArgs),
     /// Give a user another password, or another part
     Alter(SetArgs),
-    /// Remove a user
+    /// Delete a user with its tokens, ACLs and quotas, and revoke its certificates
     #[command(visible_alias = "rm")]
     Delete {
         /// The user to remove
@@ -40,6 +40,9 @@ pub(super) struct SetArgs {
     /// File with his password, or - for standard input
     #[arg(long, value_name = "PATH")]
     password_file: Option<PathBuf>,
+    /// No password: the user authenticates by a certificate or a token
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
     /// Whether he may do everything
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     admin: Option<bool>,
@@ -55,6 +58,14 @@ impl SetArgs {
             roles.split(',').filter(|role| !role.is_empty()).map(str::to_owned).collect()
         };
         UserWanted { password, admin: self.admin, roles: self.roles.as_ref().map(split) }
+    }
+
+    async fn apply(&self, wanted: &UserWanted, client: &Client) -> Result<(), client::Error> {
+        if self.no_password {
+            client.set_user_without_password(&self.name, wanted).await
+        } else {
+            client.set_user(&self.name, wanted).await
+        }
     }
 }
 
@@ -92,7 +103,7 @@ pub(super) enum Permission {
 /// A rule, in words.
 #[derive(Debug, Args)]
 pub(super) struct RuleArgs {
-    /// The name of the user, role:NAME for all who have that role, or * for all
+    /// The user as NAME or User:NAME, role:NAME for all who have that role, or * for all
     user: String,
     /// What he does
     operation: Operation,
@@ -149,14 +160,36 @@ fn word(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
+/// Returns the principal for `NAME`, `User:NAME` or `Role:NAME`. The type may be in any case.
+fn principal(argument: &str) -> String {
+    match argument.split_once(':') {
+        Some((kind, role)) if kind.eq_ignore_ascii_case("role") => format!("Role:{role}"),
+        Some(_) | None => format!("User:{}", user_name(argument)),
+    }
+}
+
+/// Returns the user name in `NAME` or `User:NAME`.
+pub(super) fn user_name(argument: &str) -> &str {
+    match argument.split_once(':') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("user") => name,
+        Some(_) | None => argument,
+    }
+}
+
+/// Rejects an ACL that the cluster would reject, without contacting it.
+pub(super) fn check_rule(rule: &AccessRule) -> Result<(), Failure> {
+    let parsed = serde_json::to_value(rule).and_then(serde_json::from_value::<Rule>);
+    let checked = parsed
+        .map_err(|error| error.to_string())
+        .and_then(|parsed| parsed.check().map_err(|error| error.message));
+    checked.map_err(|why| Failure::new(Exit::Usage, format!("{}: {why}", sentence(rule))))
+}
+
 impl RuleArgs {
     fn rule(&self, permission: Permission) -> AccessRule {
         let (kind, name, is_prefix) = self.what.named();
         AccessRule {
-            principal: match self.user.strip_prefix("role:") {
-                Some(role) => format!("Role:{role}"),
-                None => format!("User:{}", self.user),
-            },
+            principal: principal(&self.user),
             host: self.host.clone(),
             permission: word(&permission),
             operation: word(&self.operation),
@@ -178,23 +211,36 @@ pub(super) async fn users(
         UserCommand::Create(args) => create(args, client, output).await?,
         UserCommand::Alter(args) => {
             let wanted = args.wanted(args.password_file.as_deref().map(read_password).transpose()?);
-            if wanted == UserWanted::default() {
-                let message =
-                    "nothing to change: --password-file, --admin=BOOL or --roles is needed";
+            if wanted == UserWanted::default() && !args.no_password {
+                let message = "nothing to change: --password-file, --no-password, --admin=BOOL or --roles is needed";
                 return Err(Failure::new(Exit::Usage, message));
             }
-            let name = args.name;
-            client.set_user(&name, &wanted).await?;
+            let name = &args.name;
+            if args.no_password && !client.users().await?.iter().any(|user| user.name == *name) {
+                return Err(Failure::new(Exit::NotFound, format!("no user {name}")));
+            }
+            args.apply(&wanted, client).await?;
             output.done(&serde_json::json!({ "user": name }), |_| {
                 format!("user {name} is changed")
             })?;
         }
-        UserCommand::Delete { name } => {
-            client.remove_user(&name).await?;
-            output.deleted(&[&format!("user {name}")])?;
-        }
+        UserCommand::Delete { name } => delete(user_name(&name), client, output).await?,
     }
     Ok(Exit::Done)
+}
+
+async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    // Read first: afterwards, users who delete themselves have no access.
+    let revokes_certificates = client.cluster().await?.feature_level >= 2;
+    client.remove_user(name).await?;
+    output.deleted(&[&format!("user {name}")])?;
+    output.note(if revokes_certificates {
+        "its tokens, ACLs and quotas were deleted too, and its certificates no longer authenticate"
+    } else {
+        "its certificates still authenticate, because the cluster is at feature level 1: \
+         revoke them with `ottla security revoke`"
+    });
+    Ok(())
 }
 
 async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(), Failure> {
@@ -204,9 +250,10 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
         return Err(failure.hint("ottla user alter changes him"));
     }
     let given = args.password_file.as_deref().map(read_password).transpose()?;
-    let made = given.is_none().then(|| BASE64.encode(rand::random::<[u8; 24]>()));
+    let made =
+        (given.is_none() && !args.no_password).then(|| BASE64.encode(rand::random::<[u8; 24]>()));
     let wanted = args.wanted(given.or_else(|| made.clone()));
-    client.set_user(&name, &wanted).await?;
+    args.apply(&wanted, client).await?;
     match made {
         // The only time that it is there to be read.
         Some(password) => {
@@ -255,7 +302,9 @@ pub(super) async fn rules(
         AclCommand::Check(CheckArgs { user, operation, what }) => {
             let (kind, name, _) = what.named();
             let resource = (&*word(&kind), &*name);
-            let decision = client.check_access(&user, &word(&operation), resource).await?;
+            let user = UserName::referenced(user_name(&user))
+                .map_err(|error| Failure::new(Exit::Usage, error.message))?;
+            let decision = client.check_access(user.as_str(), &word(&operation), resource).await?;
             output.result(&decision, why)?;
         }
     }
@@ -263,10 +312,18 @@ pub(super) async fn rules(
 }
 
 async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    check_rule(rule)?;
     client.change_access_rules(std::slice::from_ref(rule), &[]).await?;
     let names = client.users().await?;
     match rule.principal.split_once(':') {
-        Some(("User", user)) if user != "*" && !names.iter().any(|it| it.name == user) => {
+        Some(("User", user)) if names.iter().any(|it| it.name == user && it.admin) => {
+            let hint = format!("ottla user alter {user} --admin=false");
+            output
+                .note(format!("ACLs do not apply to {user} while it is an administrator: {hint}"));
+        }
+        Some(("User", user))
+            if UserName::new(user).is_ok() && !names.iter().any(|it| it.name == user) =>
+        {
             let hint = format!("ottla user create {user}");
             output.note(format!("there is no user {user} with a password yet: {hint}"));
         }

@@ -73,6 +73,9 @@ fn partitions(topic: &TopicView) -> String {
 }
 
 fn settings(topic: &TopicView) -> String {
+    if topic.config.is_empty() {
+        return "The settings are hidden: they require describe-configs on the topic.".to_owned();
+    }
     let mut table = Table::new(["SETTING", "VALUE", "SOURCE"]);
     for setting in &topic.config {
         let source = if setting.is_default { "default" } else { "topic" };
