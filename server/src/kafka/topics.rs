@@ -140,7 +140,11 @@ async fn create_one(
                 read_only: false,
                 is_sensitive: false,
             };
-            result.configs = Some(settings.into_iter().map(row).collect());
+            if client.rights().may(Operation::DescribeConfigs, ResourceKind::Topic, &summary.name) {
+                result.configs = Some(settings.into_iter().map(row).collect());
+            } else {
+                result.topic_config_error_code = Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
+            }
         }
         Err((code, message)) => {
             client.state.metrics.error("CreateTopics", code);
