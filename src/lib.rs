@@ -350,6 +350,7 @@ fn warn_on_stderr() {
         .with_writer(std::io::stderr)
         .with_ansi(coloured_stderr())
         .with_target(false)
+        .fmt_fields(output::log::escaped_fields())
         .without_time();
     // A certificate that is not believed ends the command, which says so with what to do.
     let filter = Targets::new()
