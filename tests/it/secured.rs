@@ -1,16 +1,10 @@
 //! Clusters that are closed to strangers: TLS between nodes and with clients, users, and what they may do.
 
+use crate::access_control::provider::Provider;
 use crate::harness::{Cluster, Options, eventually};
-use axum::Json;
-use axum::routing::get;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use parking_lot::Mutex;
 use raft::transport::{Hello, Lane, PeerTls, Probe};
 use raft::{ClusterSecret, NodeId};
 use reqwest::{Certificate, Method, StatusCode};
-use ring::rand::SystemRandom;
-use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use server::security::Tls;
@@ -20,7 +14,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use uuid::Uuid;
@@ -30,7 +23,7 @@ fn options(nodes: usize) -> Options {
 }
 
 /// The files of a cluster of so many nodes.
-fn folder(cluster: &Cluster, id: Uuid) -> PathBuf {
+pub fn folder(cluster: &Cluster, id: Uuid) -> PathBuf {
     let path = cluster.log_path(0).with_file_name("security");
     let folder = ClusterFolder::make(&path, id).unwrap();
     for node in &cluster.nodes {
@@ -257,47 +250,6 @@ async fn who_writes_more_than_his_quota_waits_and_others_do_not() {
     assert!(lines.contains("PUT /v1/topics/t") && lines.contains("\"failed\""), "{lines}");
 }
 
-/// An identity provider on this machine, with one key at a time.
-struct Provider {
-    address: String,
-    key: Arc<Mutex<Ed25519KeyPair>>,
-}
-
-fn new_key() -> Ed25519KeyPair {
-    let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
-    Ed25519KeyPair::from_pkcs8(key.as_ref()).unwrap()
-}
-
-impl Provider {
-    async fn start() -> Self {
-        let key = Arc::new(Mutex::new(new_key()));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = format!("http://{}", listener.local_addr().unwrap());
-        let description = json!({ "issuer": address, "jwks_uri": format!("{address}/keys") });
-        let shown = Arc::clone(&key);
-        let keys = move || {
-            let x = BASE64.encode(shown.lock().public_key());
-            json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": x, "x": x }] })
-        };
-        let pages = axum::Router::new()
-            .route("/.well-known/openid-configuration", get(async move || Json(description)))
-            .route("/keys", get(move || std::future::ready(Json(keys()))));
-        tokio::spawn(async move { axum::serve(listener, pages).await });
-        Self { address, key }
-    }
-
-    fn token(&self, user: &str, ends_in: i64) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
-        let exp = i64::try_from(now).unwrap() + ends_in;
-        let claims = json!({ "iss": self.address, "aud": "ottla", "sub": user, "exp": exp });
-        let part = |value: Value| BASE64.encode(value.to_string());
-        let key = self.key.lock();
-        let head = json!({ "alg": "EdDSA", "kid": BASE64.encode(key.public_key()) });
-        let message = format!("{}.{}", part(head), part(claims));
-        format!("{message}.{}", BASE64.encode(key.sign(message.as_bytes())))
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
     let provider = Provider::start().await;
@@ -343,7 +295,7 @@ async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
 
     // The provider changes its key.
     let old = provider.token("bob", 3600);
-    *provider.key.lock() = new_key();
+    provider.rotate_key();
     for (token, status) in [(provider.token("bob", 3600), 200), (old, 401)] {
         eventually("only the new key counts", async || {
             (read(&token).await == status).then_some(())

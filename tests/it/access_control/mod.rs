@@ -1,1 +1,13 @@
 //! Authentication and authorization have no gaps: caches, revocation, tokens and terminal output.
+
+mod acls;
+mod caching;
+mod certificates;
+mod event_source;
+mod node;
+pub mod provider;
+mod revocation;
+mod root_certificates;
+mod sasl;
+mod single_sign_on;
+mod terminal;
