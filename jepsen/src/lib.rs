@@ -13,6 +13,7 @@
 //!   client        one request, one outcome: ok, fail, info
 //!   workload      what clients do meanwhile
 //!   run           a schedule from a seed, the finale, the history
+//!   clients       real Kafka clients under faults
 //!   soak          runs that add up, by the thousand faults
 //!   sabotage      bugs that are planted, and have to be found
 //! ```
@@ -35,6 +36,7 @@
 
 pub mod check;
 pub mod client;
+pub mod clients;
 pub mod cluster;
 pub mod doctor;
 pub mod environment;

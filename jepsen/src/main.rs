@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use command::{check, doctor, janitor, run, sabotage, simulate, soak};
+use command::{check, clients, doctor, janitor, run, sabotage, simulate, soak};
 
 /// Does harm to Ottla clusters, and judges what came of it.
 #[derive(Debug, Parser)]
@@ -20,6 +20,8 @@ enum Command {
     Replay(Box<run::ReplayArguments>),
     /// Plays one of the schedules that broke others
     Scenario(Box<run::ScenarioArguments>),
+    /// Runs real Kafka clients under faults: 0 valid, 1 invalid, 2 unknown
+    Clients(clients::Arguments),
     /// Run after run, until there were thousands of faults; goes on where it was stopped
     Soak(soak::Arguments),
     /// Runs clusters in one thread, by simulated time: the same seed gives the same run
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::run_command(*arguments),
         Command::Replay(arguments) => run::replay(*arguments),
         Command::Scenario(arguments) => run::scenario(*arguments),
+        Command::Clients(arguments) => clients::run(arguments),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Simulate(arguments) => simulate::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),

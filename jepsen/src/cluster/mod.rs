@@ -173,6 +173,7 @@ impl Cluster {
         say("peer", site.peer_bind.to_string());
         say("kafka", site.kafka_bind.to_string());
         say("advertise-http", site.http.to_string());
+        say("advertise-kafka", site.kafka.to_string());
         say("advertise-peer", site.peer.to_string());
         if id >= GUEST_FIRST {
             let peers = self.nodes.iter().map(|other| other.site.peer.to_string());

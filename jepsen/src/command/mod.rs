@@ -1,6 +1,7 @@
 //! One file per verb.
 
 pub(crate) mod check;
+pub(crate) mod clients;
 pub(crate) mod doctor;
 pub(crate) mod janitor;
 pub(crate) mod run;

@@ -133,6 +133,15 @@ impl Common {
         }
     }
 
+    /// Returns the settings of a run with real clients.
+    pub(super) fn of_clients(
+        environment: Option<Ground>,
+        binary: Option<PathBuf>,
+        dir: PathBuf,
+    ) -> Self {
+        Self { binary, dir: Some(dir), ..Self::of_soak(environment) }
+    }
+
     /// One run of a soak.
     pub(super) fn of_plan(plan: &Plan, binary: PathBuf, dir: PathBuf) -> Self {
         let (clients, rate) = plan.intensity.clients();

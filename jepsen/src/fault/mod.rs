@@ -185,6 +185,12 @@ kinds! {
     Copy              = "copy"                "copies"    []          copies::strike;
     /// Topics come and go.
     TopicChurn        = "topic-churn"         "topics"    []          topics::churn;
+    /// SIGSTOP and SIGCONT of a majority, while the remaining node keeps its leaderships.
+    PauseMajority     = "pause-majority"      "pause"     []          pause::majority;
+    /// SIGSTOP and SIGCONT of a partition's leader, which may be too short for a failover.
+    StallLeader       = "stall-leader"        "pause"     []          pause::stall_leader;
+    /// Each sync on a majority of the nodes takes more than a second.
+    SyncSlowMajority  = "fsync-slow-majority" "disk"      [Tampering] sync::slow_majority;
 }
 
 impl Kind {

@@ -12,6 +12,8 @@ use crate::environment::{Injector, Tampering, tool};
 
 /// How much longer a slow sync takes.
 const SLOW: Duration = Duration::from_millis(150);
+/// The delay of each sync on a stalled disk, which exceeds the election timeout.
+const STALLED: Duration = Duration::from_millis(1200);
 
 pub(super) async fn error(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, term) = stage.a_led_partition().await?;
@@ -47,6 +49,30 @@ pub(super) async fn slow(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (_, leader, _) = stage.a_led_partition().await?;
     let _claim = stage.claim(&[leader]).await?;
     let effect = tamper(stage, leader, Tampering::SyncSlow(SLOW)).await?;
+    stage.until_whole().await?;
+    Ok(effect)
+}
+
+/// Stalls the disks of a majority, so that no write can be committed without one of them.
+pub(super) async fn slow_majority(stage: &mut Strike) -> Result<Effect, Trouble> {
+    let mut nodes = stage.shuffled();
+    let _claim = stage.claim_alone(&nodes).await?;
+    nodes.truncate(stage.cluster().minority() + 1);
+    stage.begins(&nodes, &[]);
+    let mut injectors = Vec::new();
+    for node in &nodes {
+        let process = stage.cluster().process(*node).await?;
+        let output = stage.arena.dir.join(format!("strace-{}-{node}", stage.id));
+        let (tampering, janitor) =
+            (Tampering::SyncSlow(STALLED), Arc::clone(&stage.cluster().janitor));
+        injectors.push(Injector::attach(process, tampering, Vec::new(), output, janitor).await?);
+    }
+    // A delayed call is counted when it returns.
+    tokio::time::sleep(stage.hold + STALLED).await;
+    let mut effect = Effect::default();
+    for injector in injectors {
+        effect.add("syscalls_tampered", injector.detach().await?);
+    }
     stage.until_whole().await?;
     Ok(effect)
 }

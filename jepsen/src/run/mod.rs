@@ -38,6 +38,9 @@ pub use profile::Profile;
 pub use scenario::{SCENARIOS, Scenario};
 pub use schedule::Schedule;
 
+pub(crate) use progress::say;
+pub(crate) use strikes::strike;
+
 use crate::client::{Client, Failure};
 use crate::cluster::{Cluster, Product};
 use crate::environment::{Environment, Host, Janitor, Kind, Plan};
@@ -117,6 +120,14 @@ pub struct Ended {
 
 /// Does a run. Returns once everything is cleared away.
 pub fn run(settings: &Settings) -> io::Result<Ended> {
+    in_environment(settings, async |environment| play(settings, environment).await)
+}
+
+/// Builds the environment of `settings`, runs `work` in it, and cleans it up.
+pub(crate) fn in_environment<T>(
+    settings: &Settings,
+    work: impl AsyncFnOnce(Environment) -> io::Result<T>,
+) -> io::Result<T> {
     fs::create_dir_all(&settings.dir)?;
     settings.schedule.write(&settings.dir.join("schedule.json"))?;
     let janitor = Arc::new(Janitor::start(&settings.janitor)?);
@@ -130,7 +141,7 @@ pub fn run(settings: &Settings) -> io::Result<Ended> {
     };
     let ended = Environment::build(&plan, Arc::clone(&janitor)).and_then(|environment| {
         let runtime = environment.runtime()?;
-        let ended = runtime.block_on(Box::pin(play(settings, environment)));
+        let ended = runtime.block_on(Box::pin(work(environment)));
         runtime.shutdown_timeout(Duration::from_secs(5));
         ended
     });
@@ -210,7 +221,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
     Ok(Ended { history, tally: recorder.tally(Act::Send), lasting })
 }
 
-fn product(settings: &Settings) -> Product {
+pub(crate) fn product(settings: &Settings) -> Product {
     Product {
         binary: settings.binary.clone(),
         engine: settings.engine.clone(),
@@ -239,7 +250,7 @@ async fn compact(client: &Client) -> io::Result<()> {
     set.await.map_err(|why| io::Error::other(format!("the topic cannot be compacted: {why}")))
 }
 
-fn header(settings: &Settings, environment: &Environment, cluster: &Cluster) -> Header {
+pub(crate) fn header(settings: &Settings, environment: &Environment, cluster: &Cluster) -> Header {
     let environment = environment.describe();
     let mut header = Header { seed: settings.seed, environment, ..Header::default() };
     settings.workload.describe(&mut header);

@@ -11,7 +11,7 @@ use crate::recorder::Recorder;
 pub(super) const PULSE: Duration = Duration::from_secs(10);
 
 /// A line on standard error, which may be gone.
-pub(super) fn say(recorder: &Recorder, line: impl Display) {
+pub(crate) fn say(recorder: &Recorder, line: impl Display) {
     let seconds = recorder.elapsed().as_secs();
     drop(writeln!(io::stderr(), "[{seconds:>5}s] {line}"));
 }

@@ -39,9 +39,10 @@ pub(super) struct Strikes<'a> {
 }
 
 /// How a strike ended.
-struct Ended {
+pub(crate) struct Ended {
     kind: Kind,
-    outcome: Result<bool, Trouble>,
+    /// Whether the fault had a measurable effect.
+    pub(crate) outcome: Result<bool, Trouble>,
 }
 
 impl<'a> Strikes<'a> {
@@ -148,7 +149,7 @@ impl<'a> Strikes<'a> {
 }
 
 /// One strike; whether it measurably did something.
-async fn strike(kind: Kind, mut stage: Strike) -> Ended {
+pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> Ended {
     let recorder = Arc::clone(stage.recorder());
     let began = Instant::now();
     let outcome = kind.strike(&mut stage).await;
