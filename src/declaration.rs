@@ -15,6 +15,7 @@ use clap::Args;
 use client::{AccessRule, Client, Commit, NewTopic, OwnedQuota, UserWanted};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
+use server::metadata::settings::is_satisfied;
 use server::security::UserName;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -503,7 +504,9 @@ fn compare_topic(
         let change = format!("~ topic {name}: {had} replicas become {replication_factor}");
         add(change, Step::Replicate(name.clone(), *replication_factor));
     }
-    let set = config.iter().filter(|(key, value)| found.config.get(*key) != Some(value));
+    let set = config.iter().filter(|(key, value)| {
+        !is_satisfied(key, found.config.get(*key).map(String::as_str), value)
+    });
     let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
     let reset = found.config.keys().filter(|key| !config.contains_key(*key));
     let changes: BTreeMap<String, Option<String>> =
@@ -511,9 +514,9 @@ fn compare_topic(
     for (key, value) in &changes {
         let before = found.config.get(key).map_or("default", String::as_str);
         let after = value.as_deref().unwrap_or("default");
-        let step = BTreeMap::from([(key.clone(), value.clone())]);
         let change = format!("~ topic {name}: {key} was {before}, becomes {after}");
-        add(change, Step::Configure(name.clone(), step));
+        // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
+        add(change, Step::Configure(name.clone(), changes.clone()));
     }
 }
 
@@ -541,6 +544,20 @@ mod tests {
         assert_eq!(changes(&whole, &whole, true), [""; 0]);
         let text = toml::to_string(&declared(&whole)).unwrap();
         assert_eq!(declared(&text), declared(&whole), "{text}");
+    }
+
+    #[test]
+    fn settings_are_compared_by_value_and_changed_together() {
+        let with = |settings: &str| format!("{ORDERS}[topics.orders.config]\n{settings}");
+        let found = with("'cleanup.policy' = 'compact,delete'");
+        let wanted = with("'cleanup.policy' = 'compact, delete'\npreallocate = 'true'");
+        assert_eq!(changes(&found, &wanted, false), [""; 0]);
+
+        let lags = |min, max| {
+            with(&format!("'min.compaction.lag.ms' = '{min}'\n'max.compaction.lag.ms' = '{max}'"))
+        };
+        let planned = compare(&declared(&lags(30, 40)), &declared(&lags(1, 2)), false).unwrap();
+        assert!(matches!(&planned[0].step, Step::Configure(_, both) if both.len() == 2));
     }
 
     #[test]

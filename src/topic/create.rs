@@ -8,6 +8,7 @@ use client::{Client, NewTopic};
 use protocol::TopicName;
 use protocol::api::{TopicSummary, TopicView};
 use serde::Serialize;
+use server::metadata::settings::is_satisfied;
 use std::collections::BTreeMap;
 
 /// Flags of `ottla topic create`.
@@ -98,8 +99,8 @@ fn there(topic: &TopicView, said: &NewTopic) -> Outcome {
         differences.extend(other.map(|wanted| format!("{what} {has} instead of {wanted}")));
     }
     for setting in &topic.config {
-        let other = said.config.get(&setting.name).filter(|wanted| **wanted != setting.value);
         let (name, has) = (&setting.name, &setting.value);
+        let other = said.config.get(name).filter(|wanted| !is_satisfied(name, Some(has), wanted));
         differences.extend(other.map(|wanted| format!("{name} {has} instead of {wanted}")));
     }
     let topic = TopicSummary {

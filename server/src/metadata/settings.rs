@@ -5,6 +5,7 @@ mod ignored;
 mod syntax;
 mod table;
 
+pub use canonical::is_satisfied;
 pub(crate) use canonical::{canonical_changes, canonical_values};
 pub(crate) use ignored::IgnoredSetting;
 pub(crate) use syntax::list;
@@ -157,10 +158,7 @@ impl Settings {
     /// Whether each of `wanted` is in force.
     pub fn agrees_with(&self, wanted: &BTreeMap<String, String>) -> bool {
         wanted.iter().all(|(name, value)| {
-            Setting::named(name).is_ok_and(|setting| {
-                let current = setting.canonical(self.value(setting));
-                current.is_ok() && current == setting.canonical(value)
-            })
+            is_satisfied(name, Setting::named(name).ok().map(|setting| self.value(setting)), value)
         })
     }
 

@@ -55,6 +55,19 @@ pub(crate) fn canonical_values(
     Ok(changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
+/// Returns whether setting `name` to `wanted` would change nothing in a topic where it is set to `current`.
+///
+/// That is the case if both are spellings of one value, or if the setting is accepted but not stored.
+pub fn is_satisfied(name: &str, current: Option<&str>, wanted: &str) -> bool {
+    if let Some(ignored) = IgnoredSetting::named(name) {
+        return ignored.check(wanted).is_ok();
+    }
+    let canonical = |value| Setting::named(name).ok()?.canonical(value).ok();
+    current.is_some_and(|current| {
+        current == wanted || canonical(current).is_some_and(|it| Some(it) == canonical(wanted))
+    })
+}
+
 /// Returns whether a value that needs feature level 2 is Kafka's default.
 fn is_kafka_default(name: &str, value: &str) -> bool {
     match name {
@@ -84,6 +97,16 @@ mod tests {
         assert_eq!(convert(2, "preallocate", Some("true")), Ok(vec![]));
         assert_eq!(convert(2, "preallocate", None), Ok(vec![]));
         assert_eq!(convert(2, "no.such", Some("1")).unwrap_err().kind, ErrorKind::UnknownSetting);
+    }
+
+    #[test]
+    fn another_spelling_of_the_current_value_is_no_change() {
+        assert!(is_satisfied("cleanup.policy", Some("compact,delete"), "compact, delete"));
+        assert!(is_satisfied("retention.ms", Some("+5"), "5"));
+        assert!(is_satisfied("preallocate", None, "true"));
+        assert!(!is_satisfied("preallocate", None, "yes"));
+        assert!(!is_satisfied("retention.ms", Some("5"), "6"));
+        assert!(!is_satisfied("retention.ms", None, "5"));
     }
 
     #[test]
