@@ -130,7 +130,7 @@ pub(super) async fn alter_log_dirs(
         }
         let topic = lookup::topic(&image, topic, uuid::Uuid::nil()).ok();
         let placed = topic.as_ref().and_then(|it| it.topic.partition(lookup::partition(partition)));
-        let is_here = placed.is_some_and(|placed| placed.is_on(client.id()));
+        let is_here = placed.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.is_on(client.id());
         if is_here { Ok(()) } else { Err(ErrorCode::REPLICA_NOT_AVAILABLE) }
     };
     // If a partition is listed twice, the last entry counts.

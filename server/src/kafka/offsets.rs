@@ -4,7 +4,7 @@ use super::errors;
 use super::fetch::check_epoch;
 use super::lookup::{self, Named};
 use super::state::Client;
-use super::topics::repeated;
+use super::topics::{distinct, repeated};
 use crate::broker::{NotServed, PartitionHere};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::security::Operation;
@@ -51,6 +51,7 @@ pub(super) async fn list_offsets(
     let topics = request.topics.iter().map(|Topic { name, partitions }| {
         let named = client.topic(&image, (name, uuid::Uuid::nil()), Operation::Describe);
         async move {
+            let partitions = distinct(partitions.iter().collect(), |asked| asked.partition_index);
             let partitions = partitions.iter().map(|asked| async {
                 let found = if twice.contains(&(name.as_str(), asked.partition_index)) {
                     Err(ErrorCode::INVALID_REQUEST)

@@ -55,7 +55,7 @@ async fn a_replica_can_be_assigned_only_to_the_one_log_directory() {
     let own = described.results[0].log_dir.as_str();
     for (path, partition, error) in [
         (own, 0, ErrorCode::NONE),
-        (own, 1, ErrorCode::REPLICA_NOT_AVAILABLE),
+        (own, 1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         ("/other", 0, ErrorCode::LOG_DIR_NOT_FOUND),
     ] {
         let topics = vec![DirTopic { name: "t".to_owned(), partitions: vec![partition] }];

@@ -40,12 +40,22 @@ func describeConfigs(s *Server) {
 	describe("an unknown type", Fields{"ResourceType": 77, "ResourceName": "described"})
 	describe("this broker", Fields{"ResourceType": ofBroker, "ResourceName": "1", "ConfigNames": []string{
 		"auto.create.topics.enable", "log.retention.ms", "message.max.bytes", "min.insync.replicas", "num.partitions",
-		"compression.type", "log.cleanup.policy",
+		"compression.type", "log.cleanup.policy", "default.replication.factor", "node.id", "broker.rack",
+		"log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms",
 	}})
 	describe("another broker", Fields{"ResourceType": ofBroker, "ResourceName": "77"})
 	describe("a broker that is no number", Fields{"ResourceType": ofBroker, "ResourceName": "first"})
 	describe("all brokers", Fields{"ResourceType": ofBroker, "ResourceName": "", "ConfigNames": "message.max.bytes"})
 	describe("a group", Fields{"ResourceType": kmsg.ConfigResourceTypeGroupConfig, "ResourceName": "a group"})
+	describe("a group without a name", Fields{"ResourceType": kmsg.ConfigResourceTypeGroupConfig, "ResourceName": ""})
+	list := func(what string, types ...int8) {
+		s.Ask(what, kmsg.ListConfigResources, Fields{"ResourceTypes": types})
+	}
+	list("the list of brokers", int8(ofBroker))
+	list("the list of topics", int8(ofTopic))
+	list("the list of groups", int8(kmsg.ConfigResourceTypeGroupConfig))
+	list("the list of an unknown type", 77)
+	s.AskIn(0, "the list of client metrics", kmsg.ListConfigResources, Fields{})
 	describe("a logger", Fields{"ResourceType": kmsg.ConfigResourceTypeBrokerLogger, "ResourceName": "1", "ConfigNames": "no.such"})
 	describe("metrics of clients", Fields{"ResourceType": kmsg.ConfigResourceTypeClientMetrics, "ResourceName": "none"})
 }
@@ -146,6 +156,14 @@ func cluster(s *Server) {
 	disks("disks", Fields{"Topic": "clustered", "Partitions": []int32{0, 1}})
 	disks("a disk with a partition", Fields{"Topic": "clustered", "Partitions": 1})
 	disks("disks with an unknown topic", Fields{"Topic": nowhere, "Partitions": 0})
+
+	ownDir := s.Look(kmsg.DescribeLogDirs, Fields{}).(*kmsg.DescribeLogDirsResponse).Dirs[0].Dir
+	move := func(what, dir, topic string) {
+		s.Ask(what, kmsg.AlterReplicaLogDirs, Fields{"Dirs": Fields{"Dir": dir, "Topics": Fields{"Topic": topic, "Partitions": 0}}})
+	}
+	move("a replica to its own disk", ownDir, "clustered")
+	move("a replica to an unknown disk", "/no/such/disk", "clustered")
+	move("an unknown replica to a disk", ownDir, nowhere)
 
 	s.Ask("the quorum", kmsg.DescribeQuorum, Fields{"Topics": Fields{"Topic": "__cluster_metadata", "Partitions": Fields{}}})
 	s.Ask("the quorum of a topic", kmsg.DescribeQuorum, Fields{"Topics": Fields{"Topic": "clustered", "Partitions": Fields{}}})

@@ -8,11 +8,11 @@ type Excuse struct {
 // meant are differences by intention; docs/kafka.md tells users of those that they notice.
 var meant = []Excuse{
 	{"api_versions/*: ApiKeys[*]", "there", "nothing",
-		"what is not served is not offered: transactions, access rules, quotas, tokens, share and streams groups"},
+		"what is not served is not offered: transactions, tokens, share and streams groups"},
 	{"api_versions/*: *Features*", "*", "*",
 		"features are switched where brokers of several versions are upgraded; there are none here"},
 
-	{"*: Topics[__consumer_offsets]", "there", "nothing", "there is no such topic"},
+	{"*: *[__consumer_offsets]", "there", "nothing", "there is no such topic"},
 	{"metadata/neither name nor id: ErrorCode", "UNKNOWN_SERVER_ERROR", "no error",
 		"Kafka fails, Ottla says what is wrong with the topic"},
 
@@ -26,7 +26,13 @@ var meant = []Excuse{
 		"both are wrong, and one of them is told"},
 	{"create_topics/a name that is there, but for a dot: *.ErrorCode", "INVALID_TOPIC_EXCEPTION", "no error",
 		"in Kafka the names of metrics would be the same"},
-	{"create_topics/assigned*: *.ErrorCode", "*", "INVALID_REPLICA_ASSIGNMENT", "the cluster places replicas by itself"},
+	{"create_topics/the value *: *.Configs[*].Value", "*", "*", "Ottla reports the canonical spelling, Kafka the client's"},
+	{"create_topics/the value max.message.bytes=\"33554433\": *.ErrorCode", "no error", "INVALID_CONFIG",
+		"a batch must fit into one message between brokers"},
+	{"create_topics/the value unclean.leader.election.enable=\"true\": *.ErrorCode", "no error", "INVALID_CONFIG",
+		"Raft never elects a replica that lacks committed records"},
+	{"*/the list of topics: ConfigResources[value-*]", "there", "nothing", "only Kafka created it in create_topics"},
+	{"*/the list of topics: ConfigResources[with_dot]", "nothing", "there", "only Ottla created it in create_topics"},
 
 	{"describe_configs/*: *.ConfigSynonyms[*]", "*", "*", "settings of a broker have no second name here"},
 	{"describe_configs/this broker: *.Configs[*].ReadOnly", "false", "true", "settings of a broker are its flags"},
@@ -34,13 +40,23 @@ var meant = []Excuse{
 	{"describe_configs/this broker: *.Configs[log.retention.ms].Value", "null", "\"604800000\"", "Kafka has it in hours"},
 	{"describe_configs/all brokers: *.Configs[message.max.bytes]", "nothing", "there",
 		"all brokers have the same defaults for topics"},
-	{"describe_configs/a group: *.ErrorCode", "no error", "INVALID_REQUEST", "groups have no settings"},
+	{"describe_configs/a group: *.Configs[share.*]", "there", "nothing", "there are no share groups"},
+	{"describe_configs/a group: *.Configs[streams.*]", "there", "nothing", "there are no streams groups"},
+	{"describe_configs/a group: *.Configs[consumer.assignment.interval.ms]", "there", "nothing",
+		"a node's rebalance-delay-ms paces assignments"},
+	{"describe_configs/a group: *.Configs[consumer.heartbeat.interval.ms].Value", "\"5000\"", "\"3000\"",
+		"members learn of a new assignment sooner"},
+	{"describe_configs/a group: *.ReadOnly", "false", "true", "the settings of a group cannot be changed"},
 	{"describe_configs/a logger: *.ErrorCode", "no error", "INVALID_REQUEST", "loggers have no settings"},
 	{"describe_configs/metrics of clients: *.ErrorCode", "no error", "INVALID_REQUEST", "clients send no metrics"},
 	{"alter_configs/an unknown operation: *.ErrorCode", "UNKNOWN_SERVER_ERROR", "INVALID_REQUEST",
 		"Kafka fails, Ottla says what is wrong"},
 
 	{"api_versions/*: ApiKeys[45].MaxVersion", "1", "0", "version 1 only lets a client forbid another replication factor"},
+	{"api_versions/*: ApiKeys[2].MaxVersion", "11", "10", "version 11 only adds a query for tiered storage"},
+	{"api_versions/*: ApiKeys[8].MaxVersion", "10", "9", "version 10 only replaces topic names with ids"},
+	{"api_versions/*: ApiKeys[9].MaxVersion", "10", "9", "version 10 only replaces topic names with ids"},
+	{"api_versions/*: ApiKeys[35].MaxVersion", "5", "4", "version 5 only reports cordoned log directories"},
 	{"cluster/all leaders: Topics[*]", "there", "nothing", "Kafka names topics of which it has nothing to tell"},
 	{"old_tools/quorum, *: *", "*", "*", "the log of the metadata is another one, and brokers are the controllers"},
 	{"cluster/the quorum: *", "*", "*", "the log of the metadata is another one, and brokers are the controllers"},
@@ -80,7 +96,7 @@ var meant = []Excuse{
 	{"find_coordinator/of *: *.ErrorCode", "no error", "INVALID_GROUP_ID",
 		"groups have names of up to 255 characters that can be seen"},
 	{"*/*: Groups[joined]*", "*", "*", "a group is there once a member has joined, not once one has asked for its id"},
-	{"*/*: Groups[*].AuthorizedOperations", "3400", "328", "groups have no settings that could be read or changed"},
+	{"*/*: Groups[*].AuthorizedOperations", "3400", "1352", "the settings of a group cannot be changed"},
 	{"two_members/described *: *.Protocol", "\"\"", "\"range\"", "Kafka tells it only when all have their assignments"},
 	{"two_members/described *: *.ProtocolMetadata", "\"\"", "*", "Kafka tells it only when all have their assignments"},
 	{"offsets/*of no group*: *.ErrorCode", "no error", "INVALID_GROUP_ID", "a group has a name"},
@@ -109,22 +125,4 @@ var meant = []Excuse{
 }
 
 // open are faults of Ottla that are not mended yet. What is mended is taken from here: the step fails otherwise.
-var open = []Excuse{
-	{"consumer_groups/committing in an old epoch, version 8: *.ErrorCode", "UNSUPPORTED_VERSION", "*",
-		"before version 9 there are no epochs"},
-	{"create_partitions/twice: Topics[grows']", "nothing", "there", "the same"},
-	{"delete_topics/a name twice: *", "*", "*", "a request that contradicts itself is done"},
-	{"alter_configs/a * twice: *.ErrorCode", "INVALID_REQUEST", "no error", "a request that contradicts itself is done"},
-	{"consumer_groups/described: *.ClientHost", "\"/127.0.0.1\"", "\"\"", "tools show where members run"},
-	{"list_offsets/a partition twice: *", "*", "*", "Kafka refuses it"},
-	{"metadata/twice: Topics[metadata']", "nothing", "there", "Kafka tells a topic once"},
-	{"metadata/an id in version 11, version 11: *", "*", "*", "ids count from version 12 on"},
-	{"metadata/partitions of *: *.AuthorizedOperations", "3576", "-2147483648", "tools may ask for it"},
-	{"create_topics/only to see: *.Configs[*]", "there", "nothing", "tools show the settings that a topic would have"},
-	{"cluster/controllers: ErrorCode", "MISMATCHED_ENDPOINT_TYPE", "INVALID_REQUEST",
-		"tools say by it what address to use instead"},
-	{"cluster/an unknown kind of endpoint: ErrorCode", "UNSUPPORTED_ENDPOINT_TYPE", "INVALID_REQUEST", "the same"},
-	{"cluster/the quorum of a topic: *", "*", "*", "the quorum is told whatever topic is asked for"},
-	{"produce_wrong_batches/*: *.ErrorRecords[*]", "there", "nothing",
-		"programs are not told which record was the wrong one"},
-}
+var open = []Excuse{}

@@ -147,6 +147,7 @@ func produceWrongBatches(s *Server) {
 
 	s.Ask("without a key where the last of a key stays", kmsg.Produce,
 		produced("compacted", s.id("compacted"), 0, batch(nil, "a")))
+	s.Ask("compressed, without keys", kmsg.Produce, produced("compacted", s.id("compacted"), 0, batch(gzipped, "a", "b")))
 	s.Ask("too large", kmsg.Produce, produced("small", s.id("small"), 0, batch(nil, strings.Repeat("a", 2000))))
 	s.Ask("with the time of the server", kmsg.Produce, produced("stamped", s.id("stamped"), 0, batch(nil, "a")))
 }
@@ -256,20 +257,31 @@ func fetch(s *Server) {
 	s.Ask("a topic twice", api, twice)
 }
 
+func gzipped(batch *kmsg.RecordBatch) {
+	var zipped bytes.Buffer
+	to := gzip.NewWriter(&zipped)
+	parts.Must(to.Write(batch.Records))
+	parts.Check(to.Close())
+	batch.Records, batch.Attributes = zipped.Bytes(), 1
+}
+
 func compressed(s *Server) {
 	s.topic("compressed", 1)
 	id := s.id("compressed")
-	s.append("compressed", batch(func(batch *kmsg.RecordBatch) {
-		var zipped bytes.Buffer
-		to := gzip.NewWriter(&zipped)
-		parts.Must(to.Write(batch.Records))
-		parts.Check(to.Close())
-		batch.Records, batch.Attributes = zipped.Bytes(), 1
-	}, "a", "b", "c"))
+	s.append("compressed", batch(gzipped, "a", "b", "c"))
 	s.Ask("read", kmsg.Fetch, fetched("compressed", id, 0, 0))
 	s.Ask("read from the middle", kmsg.Fetch, fetched("compressed", id, 0, 1))
 	s.Ask("a time in the middle", kmsg.ListOffsets, listed("compressed", 0, began+1))
 	s.Ask("the latest time", kmsg.ListOffsets, listed("compressed", 0, latestTime))
+
+	s.topic("untimed", 1)
+	s.append("untimed", batch(func(batch *kmsg.RecordBatch) {
+		gzipped(batch)
+		batch.MaxTimestamp = -1
+	}, "a", "b", "c"))
+	s.Ask("read without a time in the header", kmsg.Fetch, fetched("untimed", s.id("untimed"), 0, 0))
+	s.Ask("a time without one in the header", kmsg.ListOffsets, listed("untimed", 0, began+1))
+	s.Ask("the latest time without one in the header", kmsg.ListOffsets, listed("untimed", 0, latestTime))
 }
 
 func fetchSessions(s *Server) {
@@ -379,6 +391,9 @@ func deleteRecords(s *Server) {
 	remove("of an unknown partition", "emptied", 9, 0)
 	remove("of an unknown topic", nowhere, 0, 0)
 	remove("where the last of a key stays", "kept", 0, 0)
+	s.topic("no-policy", 1, "cleanup.policy", "")
+	s.append("no-policy", batch(nil, "a", "b"))
+	remove("without a cleanup policy", "no-policy", 0, 1)
 	id := s.id("emptied")
 	s.Ask("reading what is gone", kmsg.Fetch, fetched("emptied", id, 0, 1))
 	s.Ask("reading from the middle", kmsg.Fetch, fetched("emptied", id, 0, 2))

@@ -34,7 +34,7 @@ var someFields = []string{
 var onlyOne = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "file.delete.delay.ms",
 	"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "index.interval.bytes",
-	"local.retention.bytes", "local.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms", "preallocate",
+	"local.retention.bytes", "local.retention.ms", "preallocate",
 	"remote.log.copy.disable", "remote.log.delete.on.disable", "remote.storage.enable", "segment.index.bytes",
 	"segment.jitter.ms", "unclean.leader.election.enable", "flush.policy",
 }

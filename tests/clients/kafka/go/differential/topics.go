@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 
 	"kafka-clients/parts"
@@ -107,6 +108,20 @@ func createTopics(s *Server) {
 	for _, one := range theirDefaults {
 		create("the setting "+one[0], Fields{"Topic": "with-" + one[0], "Configs": Fields{"Name": one[0], "Value": one[1]}})
 	}
+	for i, one := range otherValues {
+		create(fmt.Sprintf("the value %s=%q", one[0], one[1]),
+			Fields{"Topic": fmt.Sprint("value-", i), "Configs": Fields{"Name": one[0], "Value": one[1]}})
+	}
+	create("a minimum lag above the maximum", Fields{"Configs": []Fields{
+		{"Name": "min.compaction.lag.ms", "Value": "2"}, {"Name": "max.compaction.lag.ms", "Value": "1"},
+	}})
+	assign := func(what string, partitions ...Fields) {
+		create("assigned "+what, Fields{"NumPartitions": -1, "ReplicationFactor": -1, "ReplicaAssignment": partitions})
+	}
+	assign("to no node", Fields{"Partition": 0})
+	assign("to a node twice", Fields{"Partition": 0, "Replicas": []int32{1, 1, 1}})
+	assign("with a gap", Fields{"Partition": 0, "Replicas": 1}, Fields{"Partition": 2, "Replicas": 1})
+	assign("with a partition twice", Fields{"Partition": 0, "Replicas": 1}, Fields{"Partition": 0, "Replicas": 1})
 	create("assigned to an unknown node", Fields{
 		"NumPartitions": -1, "ReplicationFactor": -1, "ReplicaAssignment": Fields{"Partition": 0, "Replicas": 77},
 	})
@@ -148,6 +163,20 @@ var theirDefaults = [][2]string{
 	{"unclean.leader.election.enable", "false"},
 }
 
+// otherValues are unusual spellings and values at the bounds of settings, both valid and invalid.
+var otherValues = [][2]string{
+	{"cleanup.policy", "compact, delete"}, {"cleanup.policy", ""}, {"cleanup.policy", "compact,compact"},
+	{"cleanup.policy", "compact,"}, {"cleanup.policy", "Compact"}, {"compression.type", " gzip "}, {"compression.type", "GZIP"},
+	{"flush.messages", "2000000000"}, {"flush.ms", "0"}, {"flush.ms", "12345678"}, {"flush.ms", "-1"},
+	{"leader.replication.throttled.replicas", "0:1, 1:1"}, {"leader.replication.throttled.replicas", "x"},
+	{"local.retention.ms", "1000"}, {"max.compaction.lag.ms", "100"}, {"max.compaction.lag.ms", "0"},
+	{"max.message.bytes", "0"}, {"max.message.bytes", "33554432"}, {"max.message.bytes", "33554433"},
+	{"min.cleanable.dirty.ratio", "0.25d"}, {"min.compaction.lag.ms", "60000"}, {"min.insync.replicas", "6"},
+	{"preallocate", "TRUE"}, {"preallocate", "yes"}, {"remote.log.copy.disable", "true"}, {"remote.storage.enable", "true"},
+	{"retention.bytes", "-5"}, {"retention.ms", " 1000"}, {"retention.ms", "+007"}, {"segment.bytes", "2147483647"},
+	{"segment.bytes", "2147483648"}, {"unclean.leader.election.enable", "False"}, {"unclean.leader.election.enable", "true"},
+}
+
 func createPartitions(s *Server) {
 	s.topic("grows", 2)
 	grow := func(what string, topic Fields) {
@@ -171,6 +200,8 @@ func createPartitions(s *Server) {
 	s.Ask("after only seeing", kmsg.Metadata, Fields{"Topics": Fields{"Topic": "grows"}})
 	grow("more", Fields{"Count": 6})
 	s.led("grows", 6)
+	grow("assigned", Fields{"Count": 7, "Assignment": Fields{"Replicas": 1}})
+	s.led("grows", 7)
 }
 
 func deleteTopics(s *Server) {
