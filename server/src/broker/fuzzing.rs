@@ -1,6 +1,6 @@
 //! What the fuzzer (`tests/fuzz`) reaches of the broker: the calls between brokers.
 
-use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Register, Settle};
+use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
 use super::groups::{
     Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
     GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
@@ -63,4 +63,5 @@ pub const CALLS: &[Row] = &[
     row::<Settle>(),
     row::<Subscribe>(),
     row::<TrimLog>(),
+    row::<Probe>(),
 ];

@@ -2,7 +2,7 @@
 //! call.
 
 use super::Parts;
-use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Register, Settle};
+use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
 use super::groups::{
     Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
     GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
@@ -96,6 +96,7 @@ impl PeerService {
             GetStatus::KIND => asked.by::<GetStatus>(cluster).await,
             GetInSync::KIND => asked.by::<GetInSync>(cluster).await,
             GetEnds::KIND => asked.by::<GetEnds>(cluster).await,
+            Probe::KIND => asked.by::<Probe>(cluster).await,
             GetActivity::KIND => asked.by::<GetActivity>(&*parts.monitor).await,
             GetLagHistory::KIND => asked.by::<GetLagHistory>(&*parts.monitor).await,
             GetEvents::KIND => asked.by::<GetEvents>(&*parts.monitor).await,

@@ -202,4 +202,46 @@ pub(in crate::broker) struct ReplicaEnd {
     pub(super) end: u64,
 }
 
+/// Asks a broker whether it is shutting down, and which of `peers` it can reach. Requires feature level 2 of that broker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct Probe {
+    pub(super) peers: Vec<NodeId>,
+}
+
+impl Call for Probe {
+    type Reply = Probed;
+    const KIND: u8 = 29;
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ChangesNothing
+    }
+
+    fn is_abandoned(&self) -> bool {
+        true
+    }
+}
+
+/// The response to a [`Probe`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::broker) struct Probed {
+    /// Whether the broker has begun to shut down, or is about to because its disk failed.
+    pub(super) is_stopping: bool,
+    /// The requested peers that responded to the broker.
+    pub(super) reached: Vec<NodeId>,
+}
+
+plain_messages!(Probe, Probed);
 plain_messages!(Register, Change, Changed, GetStatus, NodeStatus, Settle, GetEnds, Vec<ReplicaEnd>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::codec::encode;
+
+    #[test]
+    fn the_probe_messages_keep_their_encoding() {
+        assert_eq!(encode(&Probe { peers: vec![NodeId(2), NodeId(3)] })[..], [1, 2, 2, 3]);
+        let probed = Probed { is_stopping: true, reached: vec![NodeId(3)] };
+        assert_eq!(encode(&probed)[..], [1, 1, 1, 3]);
+    }
+}

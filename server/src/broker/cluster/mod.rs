@@ -11,7 +11,9 @@
 //!     ├── repair ── replicas leave brokers that are to be emptied, or are gone, and go to those that have least
 //!     │     └── balance ── which replicas make it even
 //!     ├── rebuild ── replicas whose logs are damaged are made anew
+//!     ├── redundancy ── coordinators get three replicas once there are three brokers
 //!     ├── safety ── whether a broker can be stopped
+//!     ├── probe ── fresh evidence of which brokers are up
 //!     ├── recovery ── groups that lost their majority for good
 //!     ├── liveness ── which brokers answer, who leads the metadata with a majority
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
@@ -34,9 +36,11 @@ mod in_sync;
 mod liveness;
 mod membership;
 mod moves;
+mod probe;
 mod producer_ids;
 mod rebuild;
 mod recovery;
+mod redundancy;
 mod relocation;
 mod repair;
 mod request;
@@ -47,7 +51,7 @@ mod topic_plans;
 
 pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
-pub(super) use calls::{Change, GetEnds, GetStatus, Register, Settle};
+pub(super) use calls::{Change, GetEnds, GetStatus, Probe, Register, Settle};
 pub(crate) use capacity::{connections_max, descriptors};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;

@@ -9,6 +9,7 @@ use crate::metadata::{BrokerState, Image, Move, MoveCause, NewPlacement};
 use crate::tasks::blocking;
 use protocol::api::{MoveView, PlannedMove};
 use raft::{GroupId, NodeId};
+use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 impl Cluster {
@@ -64,14 +65,23 @@ impl Cluster {
         since: u64,
         deadline: Instant,
     ) -> bool {
+        let image = self.current_image(deadline).await;
+        image.is_ok_and(|image| image.move_of(group).is_some_and(|it| it.since == since))
+    }
+
+    /// Returns an image that contains every change that was committed before this call.
+    pub(super) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
         // A change of nothing tells how far the metadata is.
         let nothing = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
-        let Ok(now) = self.change(Change::Move(nothing), deadline).await else { return false };
+        let now = self.change(Change::Move(nothing), deadline).await?;
         let mut images = self.router.images();
-        let is_known = images.wait_for(|image| image.revision() >= now.revision);
-        let image = timeout_at(deadline, is_known).await;
-        let is_last = |image: &Image| image.move_of(group).is_some_and(|it| it.since == since);
-        image.is_ok_and(|image| image.is_ok_and(|image| is_last(&image)))
+        match timeout_at(deadline, images.wait_for(|image| image.revision() >= now.revision)).await
+        {
+            Ok(Ok(image)) => Ok(Arc::clone(&image)),
+            Ok(Err(_)) | Err(_) => {
+                Err(Error::new(ErrorKind::NotReady, "this node is behind the controller; retry"))
+            }
+        }
     }
 
     /// Notes that a group has the members that the move of a revision wanted.
@@ -106,7 +116,7 @@ impl Cluster {
     /// Removes a broker without replicas from the cluster, for good. One that answers leaves by being emptied: it would
     /// end at once.
     pub async fn remove_broker(&self, broker: NodeId, deadline: Instant) -> Result<(), Error> {
-        if self.is_alive(broker) && self.image().broker(broker).is_some() {
+        if self.image().broker(broker).is_some() && self.first_running(&[broker]).await.is_some() {
             let message = format!("broker {broker} answers: decommission it, or stop it first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }

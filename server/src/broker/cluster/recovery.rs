@@ -27,7 +27,7 @@ use tokio::time::Instant;
 const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How far the replicas of a group are that still answer.
-type Ends = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
+pub(super) type Ends = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
 
 /// The first offset of groups, and the one after their last committed record.
 pub(in crate::broker) type Spans = BTreeMap<GroupId, (u64, u64)>;
@@ -55,15 +55,15 @@ impl Cluster {
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
         self.check_caught_up()?;
         let image = self.image();
-        for broker in lost {
-            let is_removed = image.removed().any(|removed| removed == *broker);
-            let why = if self.is_alive(*broker) {
-                format!("broker {broker} answers: it is not lost")
-            } else if image.broker(*broker).is_none() && !is_removed {
-                format!("there is no broker {broker}")
-            } else {
-                continue;
-            };
+        let is_known = |broker: &&NodeId| {
+            image.broker(**broker).is_some() || image.removed().any(|removed| removed == **broker)
+        };
+        if let Some(broker) = lost.iter().find(|broker| !is_known(broker)) {
+            let why = format!("there is no broker {broker}");
+            return Err(Error::new(ErrorKind::PolicyViolation, why));
+        }
+        if let Some(broker) = self.first_running(lost).await {
+            let why = format!("broker {broker} answers: it is not lost");
             return Err(Error::new(ErrorKind::PolicyViolation, why));
         }
         let gone = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
@@ -75,7 +75,17 @@ impl Cluster {
                 left <= placed.replicas.len() / 2
             })
             .collect();
-        let ends = self.ends(&image, broken.iter().map(|placed| placed.group).collect()).await;
+        let groups: Vec<GroupId> = broken.iter().map(|placed| placed.group).collect();
+        let holders = broken.iter().flat_map(|placed| &placed.replicas).filter(|node| !gone(node));
+        let holders: Vec<NodeId> = holders.copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let (ends, silent) = self.ends_on(&holders, &groups).await;
+        if let Some(broker) = silent.first() {
+            // Its log may be the most complete one, and a recovery without it would discard that log.
+            let message = format!(
+                "broker {broker} has replicas to recover but does not respond; start it, or add it to the lost brokers"
+            );
+            return Err(Error::new(ErrorKind::PolicyViolation, message));
+        }
         Ok(plan(&image, &self.room(&image), lost, (&broken, &ends)))
     }
 
@@ -94,25 +104,31 @@ impl Cluster {
         Ok(view)
     }
 
-    async fn ends(&self, image: &Image, groups: Vec<GroupId>) -> Ends {
+    /// Returns the log ends of the replicas of `groups` that are open on `brokers`, and the brokers that did not respond.
+    pub(super) async fn ends_on(
+        &self,
+        brokers: &[NodeId],
+        groups: &[GroupId],
+    ) -> (Ends, Vec<NodeId>) {
         let deadline = Instant::now() + ENDS_PATIENCE;
-        let asked = image.brokers().map(|broker| broker.id).map(|broker| {
-            let question = GetEnds { groups: groups.clone() };
-            async move {
-                if broker == self.router.id() {
-                    return (broker, self.ends_here(&question.groups));
-                }
-                let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
-                (broker, answer.ok().and_then(Result::ok).unwrap_or_default())
+        let asked = brokers.iter().copied().map(|broker| async move {
+            if broker == self.router.id() {
+                return (broker, Some(self.ends_here(groups)));
             }
+            let question = GetEnds { groups: groups.to_vec() };
+            let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
+            (broker, answer.ok().and_then(Result::ok))
         });
-        let mut ends = Ends::new();
+        let (mut ends, mut silent) = (Ends::new(), Vec::new());
         for (broker, of_broker) in join_all(asked).await {
-            for end in of_broker {
+            if of_broker.is_none() {
+                silent.push(broker);
+            }
+            for end in of_broker.into_iter().flatten() {
                 ends.entry(end.group).or_default().push((broker, end));
             }
         }
-        ends
+        (ends, silent)
     }
 
     /// The first offset and the one after the last committed record of each group: as its replica here knows them, else
@@ -124,7 +140,8 @@ impl Cluster {
         let others =
             here.into_iter().filter(|group| !spans.contains_key(group)).collect::<Vec<_>>();
         if !others.is_empty() {
-            for (group, ends) in self.ends(&self.image(), others).await {
+            let brokers: Vec<NodeId> = self.image().brokers().map(|broker| broker.id).collect();
+            for (group, ends) in self.ends_on(&brokers, &others).await.0 {
                 let start = ends.iter().map(|(_, end)| end.log_start).max().unwrap_or(0);
                 let high_watermark = ends.iter().map(|(_, end)| end.high_watermark).max();
                 spans.insert(group, (start, high_watermark.unwrap_or(0)));

@@ -43,8 +43,9 @@ impl Cluster {
             // One that was struck out may still have its places.
             let struck_out = image.removed().filter(|broker| !is_empty(&image, *broker));
             let lost: Vec<NodeId> = brokers().filter(is_lost).chain(struck_out).collect();
+            self.replicate_coordinators(&image).await;
             if lost.is_empty() && leaving.is_empty() && self.is_time_to_balance(&mut balanced) {
-                self.balance_if_calm(&image).await;
+                self.balance_if_calm(&self.image()).await;
             }
             let mut failure = None;
             let (voters, _) = self.metadata.members();

@@ -1,42 +1,195 @@
-//! Whether a broker can be stopped while everything goes on: each of its groups keeps a majority that is in sync.
+//! Decides whether a broker can be stopped: each of its groups must keep a majority that can commit.
+//!
+//! The decision uses only evidence that was gathered after the request arrived, because a leader's list of in-sync replicas
+//! can be a second old. A replica counts if all of the following hold:
+//!
+//! - its leader lists it as in sync;
+//! - its broker responds, is not shutting down, and has disk space for records;
+//! - it is neither stopped nor damaged, and has reached the end that the leader's log had during the request;
+//! - its broker can reach the other replicas that count.
 
 use super::Cluster;
+use super::probe::Survey;
+use super::recovery::Ends;
+use super::status::Told;
 use crate::error::{Error, ErrorKind};
-use crate::metadata::{METADATA_GROUP, Placement};
+use crate::metadata::{Image, METADATA_GROUP, Placement};
+use futures::future::join;
 use protocol::api::StopView;
-use raft::NodeId;
+use raft::{GroupId, NodeId};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time the controller has to confirm that this node's metadata is current.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time followers have to reach the end of their leader's log.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval between checks of the followers' log ends.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A set of replicas of which a minimum number must remain.
+struct Quorum {
+    group: GroupId,
+    replicas: Vec<NodeId>,
+    needed: usize,
+}
+
+/// What the brokers reported during one request.
+struct Evidence<'a> {
+    image: &'a Image,
+    stopped: NodeId,
+    status: Told,
+    survey: Survey,
+    full_disks: Vec<NodeId>,
+}
 
 impl Cluster {
-    /// What would not go on if a broker were stopped now; asks every broker.
+    /// Reports the groups that would lose their majority if `broker` stopped now. Queries every broker.
     pub async fn safe_to_stop(&self, broker: NodeId) -> Result<StopView, Error> {
-        let image = self.image();
+        let current = self.current_image(Instant::now() + METADATA_TIMEOUT).await;
+        let image = current.clone().unwrap_or_else(|_| self.image());
         if image.broker(broker).is_none() {
             let message = format!("there is no broker {broker}");
             return Err(Error::new(ErrorKind::UnknownBroker, message));
         }
-        let told = self.gather(&image, None).await;
-        let (voters, _) = self.metadata.members();
-        let metadata = Placement::new(METADATA_GROUP, voters);
+        let others: Vec<NodeId> =
+            image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
+        let (status, survey) = join(self.gather(&image, None), self.survey(&image, &others)).await;
+        let full_disks = others.into_iter().filter(|id| self.replicas.is_disk_full(*id)).collect();
+        let evidence = Evidence { image: &image, stopped: broker, status, survey, full_disks };
+
+        let metadata = Placement::new(METADATA_GROUP, self.metadata.members().0);
         let partitions = image.hosted_by(broker).map(|(_, placed)| placed);
-        let placed = partitions.chain(image.coordinators_on(broker)).chain([&metadata]);
-        let (mut in_the_way, mut unavailable) = (Vec::new(), Vec::new());
-        for Placement { group, replicas, .. } in placed {
-            let name = image.name_of(*group);
-            if replicas.as_slice() == [broker] {
-                unavailable.push(name);
-                continue;
-            }
-            let Some((_, status)) = told.leader(*group) else {
-                in_the_way.push(format!("{name} has no leader"));
-                continue;
-            };
-            let stays = |node: &&NodeId| **node != broker && status.in_sync.contains(node);
-            let left = replicas.iter().filter(stays).count();
-            if left <= replicas.len() / 2 {
-                let all = replicas.len();
-                in_the_way.push(format!("{name} would have {left} of {all} replicas in sync"));
+        let (mut quorums, mut unavailable) = (Vec::new(), Vec::new());
+        for placed in partitions.chain(image.coordinators_on(broker)).chain([&metadata]) {
+            if placed.replicas == [broker] {
+                unavailable.push(image.name_of(placed.group));
+            } else {
+                quorums.extend(evidence.quorums(placed));
             }
         }
+
+        let mut in_the_way = evidence.obstacles(&quorums, |_, _| true);
+        if let Err(error) = current {
+            in_the_way.push(format!("the metadata could not be confirmed: {}", error.message));
+        }
+        if in_the_way.is_empty() {
+            in_the_way = self.await_catch_up(&evidence, &quorums).await;
+        }
         Ok(StopView { broker: broker.0, safe: in_the_way.is_empty(), in_the_way, unavailable })
+    }
+
+    /// Waits for enough followers to reach the current end of their leader's log, and returns the obstacles that remain.
+    async fn await_catch_up(&self, evidence: &Evidence<'_>, quorums: &[Quorum]) -> Vec<String> {
+        let groups: BTreeSet<GroupId> = quorums.iter().map(|quorum| quorum.group).collect();
+        let groups: Vec<GroupId> = groups.into_iter().collect();
+        let brokers: Vec<NodeId> = evidence.survey.0.keys().copied().collect();
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let (first, _) = self.ends_on(&brokers, &groups).await;
+        let mut ends = first.clone();
+        loop {
+            let obstacles = evidence.obstacles(quorums, |group, node| {
+                let leader = evidence.status.leader(group).map(|(leader, _)| leader);
+                let target = leader.and_then(|leader| last_entry(&first, group, leader));
+                target.is_some() && last_entry(&ends, group, node) >= target
+            });
+            if obstacles.is_empty() || Instant::now() >= deadline {
+                return obstacles;
+            }
+            sleep(CATCH_UP_INTERVAL).await;
+            (ends, _) = self.ends_on(&brokers, &groups).await;
+        }
+    }
+}
+
+impl Evidence<'_> {
+    /// Returns the quorums that a group needs in order to accept writes.
+    fn quorums(&self, placed: &Placement) -> Vec<Quorum> {
+        let group = placed.group;
+        let topic = self.image.group(group).map(|(_, _, topic, _)| topic);
+        let in_sync_min = topic.map_or(0, |topic| topic.settings.in_sync_min());
+        let quorum = |replicas: &[NodeId]| Quorum {
+            group,
+            replicas: replicas.to_vec(),
+            // A topic that requires all of its replicas would otherwise forbid every restart.
+            needed: (replicas.len() / 2 + 1).max(in_sync_min.min(replicas.len().saturating_sub(1))),
+        };
+        // Once a majority of a move's target has caught up, the group may switch to it at any time.
+        let target = self.image.move_of(group).map(|pending| &pending.target).filter(|target| {
+            let in_sync = self.status.leader(group).map_or(&[][..], |(_, it)| &it.in_sync);
+            let caught_up = target.iter().filter(|node| in_sync.contains(node)).count();
+            **target != [self.stopped] && caught_up > target.len() / 2
+        });
+        [&placed.replicas].into_iter().chain(target).map(|replicas| quorum(replicas)).collect()
+    }
+
+    /// Describes each quorum that would be lost.
+    fn obstacles(
+        &self,
+        quorums: &[Quorum],
+        has_caught_up: impl Fn(GroupId, NodeId) -> bool,
+    ) -> Vec<String> {
+        let obstacle = |Quorum { group, replicas, needed }: &Quorum| {
+            let name = self.image.name_of(*group);
+            let Some((_, status)) = self.status.leader(*group) else {
+                return Some(format!("{name} has no leader"));
+            };
+            let holds_records = self.image.group(*group).is_some();
+            let counts = |node: &NodeId| {
+                *node != self.stopped
+                    && status.in_sync.contains(node)
+                    && self.survey.stays_up(*node)
+                    && !(holds_records && self.full_disks.contains(node))
+                    && self.status.is_whole(*node, *group)
+                    && has_caught_up(*group, *node)
+            };
+            let remaining: Vec<NodeId> = replicas.iter().copied().filter(counts).collect();
+            let (left, all) = (connected(&self.survey, &remaining), replicas.len());
+            (left < *needed).then(|| format!("{name} would have {left} of {all} replicas in sync"))
+        };
+        let mut obstacles: Vec<String> = quorums.iter().filter_map(obstacle).collect();
+        obstacles.dedup();
+        obstacles
+    }
+}
+
+/// Returns the largest number of `nodes` that one of them could lead, itself included.
+fn connected(survey: &Survey, nodes: &[NodeId]) -> usize {
+    let followers = |leader: &NodeId| {
+        let is_linked = |node: &&NodeId| {
+            *node == leader || !(survey.is_cut(*leader, **node) || survey.is_cut(**node, *leader))
+        };
+        nodes.iter().filter(is_linked).count()
+    };
+    nodes.iter().map(followers).max().unwrap_or(0)
+}
+
+/// Returns the term and index of the last entry of a replica, if the replica is open.
+fn last_entry(ends: &Ends, group: GroupId, node: NodeId) -> Option<(u64, u64)> {
+    ends.get(&group)?.iter().find(|(on, _)| *on == node).map(|(_, end)| end.last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::probe::Report;
+    use super::*;
+
+    fn survey(reached: &[(u64, Option<&[u64]>)]) -> Survey {
+        let report = |(node, peers): &(u64, Option<&[u64]>)| {
+            let reached = peers.map(|peers| peers.iter().copied().map(NodeId).collect());
+            (NodeId(*node), Report { is_stopping: false, reached })
+        };
+        Survey(reached.iter().map(report).collect())
+    }
+
+    #[test]
+    fn replicas_that_cannot_reach_each_other_form_no_majority() {
+        let both = [NodeId(1), NodeId(2)];
+        assert_eq!(connected(&survey(&[(1, Some(&[1, 2])), (2, Some(&[1, 2]))]), &both), 2);
+        assert_eq!(connected(&survey(&[(1, Some(&[1])), (2, Some(&[2]))]), &both), 1);
+        assert_eq!(connected(&survey(&[(1, Some(&[1, 2])), (2, Some(&[2]))]), &both), 1);
+        assert_eq!(connected(&survey(&[(1, None), (2, None)]), &both), 2, "an older version");
+        assert_eq!(connected(&survey(&[]), &[]), 0);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::membership::voters_wanted;
-use super::{Cluster, capacity};
+use super::{Cluster, capacity, redundancy};
 use crate::broker::replicas::describe;
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::Error;
@@ -173,6 +173,7 @@ impl Cluster {
         let failure = self.replicas.store().failure();
         reasons.extend(failure.map(|(_, why)| format!("the disk of this node: {why}")));
         let mut warnings: Vec<String> = self.wrong_clocks().into_values().collect();
+        warnings.extend(redundancy::warnings(&image, self.metadata.members().0.len()));
         for broker in image.brokers() {
             let Some(note) = self.replicas.disk_of(broker.id) else { continue };
             let told = if note.state == DiskState::Full { &mut reasons } else { &mut warnings };

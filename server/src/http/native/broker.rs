@@ -73,8 +73,8 @@ pub(super) async fn remove(
 
 /// Says whether a broker can be stopped while everything goes on.
 ///
-/// It can, if each of its partitions keeps a majority of replicas that are in sync. A rolling restart waits for that before each
-/// node.
+/// It can, if each of its partitions keeps a majority of replicas that are in sync. Only replicas that respond during this request
+/// count. A rolling restart waits for that before each node.
 #[utoipa::path(
     get, path = "/v1/brokers/{broker}/safe-to-stop", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker")),

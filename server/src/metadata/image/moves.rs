@@ -94,6 +94,11 @@ impl Image {
         survivor == Some(self.member(group, node))
     }
 
+    /// Returns whether any group was recovered from a single survivor after it lost its majority.
+    pub fn was_recovered(&self) -> bool {
+        self.relocations.values().any(|relocation| relocation.survivor.is_some())
+    }
+
     /// The members that a group is to have.
     pub fn wanted_members(&self, group: GroupId) -> Option<Membership> {
         let placed = self.placed(group)?;
