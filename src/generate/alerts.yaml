@@ -1,33 +1,52 @@
 # Prometheus alert rules for Ottla. docs/monitor.md says for each of them what to do.
+# The labels job, cluster and namespace identify a cluster: two clusters must differ in at least one of them.
 groups:
   - name: ottla
     rules:
+      # The three cases: every target of an Ottla job is down; a cluster whose targets have any job name, or have left
+      # service discovery, reported within the last day; no node has been scraped at all.
+      - alert: OttlaClusterDown
+        expr: >-
+          max by (job, cluster, namespace) (up{job=~".*ottla.*"}) == 0
+          or (
+            max by (job, cluster, namespace) (max_over_time(ottla_controller_known[1d]))
+            unless max by (job, cluster, namespace) (ottla_controller_known)
+          )
+          or (absent_over_time(ottla_controller_known[1d]) unless on () up{job=~".*ottla.*"} == 0)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of the cluster can be scraped. The other alerts cannot fire for it.
       - alert: OttlaMetadataWithoutLeader
-        expr: max(ottla_controller_known) == 0
+        expr: max by (job, cluster, namespace) (ottla_controller_known) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: No node knows a leader of the metadata with a majority. Topics cannot be changed, and groups may stop.
       - alert: OttlaPartitionsWithoutQuorum
-        expr: max(ottla_partitions_without_quorum) + max(ottla_partitions_leaderless) > 0
+        expr: >-
+          max by (job, cluster, namespace) (ottla_partitions_without_quorum)
+          + max by (job, cluster, namespace) (ottla_partitions_leaderless) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} partitions take no records: they have no leader, or it has no majority."
       - alert: OttlaBrokerDown
-        expr: max(ottla_brokers_down) > 0
+        expr: max by (job, cluster, namespace) (ottla_brokers_down) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} brokers do not answer."
       - alert: OttlaUnderReplicated
-        expr: max(ottla_partitions_under_replicated) > 0 unless max(ottla_moves) > 0
+        expr: >-
+          max by (job, cluster, namespace) (ottla_partitions_under_replicated) > 0
+          unless max by (job, cluster, namespace) (ottla_moves) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} partitions have replicas out of sync, and nothing is being moved."
       - alert: OttlaReplicaStopped
-        expr: max(ottla_replicas_stopped) > 0
+        expr: max by (job, cluster, namespace) (ottla_replicas_stopped) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -63,7 +82,7 @@ groups:
         annotations:
           summary: Timers on {{ $labels.instance }} are late by {{ $value | humanizeDuration }}. It lacks processor time.
       - alert: OttlaFewFilesLeft
-        expr: process_open_fds / process_max_fds > 0.8 and on (instance) ottla_ready
+        expr: process_open_fds / process_max_fds > 0.8 and ottla_ready
         for: 5m
         labels: { severity: warning }
         annotations:

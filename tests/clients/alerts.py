@@ -87,6 +87,8 @@ def rules():
     with open(path, "w") as file:
         file.write(text)
     subprocess.run(["promtool", "check", "rules", path], check=True, stdout=subprocess.DEVNULL)
+    cases = shutil.copy(os.path.join(os.path.dirname(__file__), "alerts_test.yaml"), WORK)
+    subprocess.run(["promtool", "test", "rules", cases], check=True, stdout=subprocess.DEVNULL)
     text = re.sub(r"for: \d+[sm]", "for: 1s", text)
     text = re.sub(r"\[(5m|1h)\]", "[15s]", text)
     text = text.replace("ottla_group_lag_seconds > 600", "ottla_group_lag_seconds > 2")
@@ -289,6 +291,7 @@ def fill_disk():
 FAULTS = [
     (["OttlaBrokerDown", "OttlaUnderReplicated"], *kill_and_restart(3)),
     (["OttlaMetadataWithoutLeader", "OttlaPartitionsWithoutQuorum"], *kill_and_restart(2, 3)),
+    (["OttlaClusterDown"], *kill_and_restart(1, 2, 3)),
     (["OttlaGroupBehind"], commit(1), commit(10)),
     (["OttlaFewFilesLeft"], limit_files(5), limit_files(5000)),
     (["OttlaShortOfProcessor"], stutter, end_stutter),

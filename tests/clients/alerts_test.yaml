@@ -1,0 +1,53 @@
+# Cases for `promtool test rules` that involve several clusters or long outages. alerts.py runs them.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: a healthy cluster hides nothing of another one in the same job
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",cluster="a",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_moves{job="ottla",cluster="a",instance="n1"}', values: 4+0x20 }
+      - { series: 'ottla_controller_known{job="ottla",cluster="b",instance="n1"}', values: 0+0x20 }
+      - { series: 'ottla_partitions_under_replicated{job="ottla",cluster="b",instance="n1"}', values: 2+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="OttlaMetadataWithoutLeader",cluster="b"}', value: 1 }
+          - { labels: '{alertname="OttlaUnderReplicated",cluster="b"}', value: 1 }
+  - name: one reachable node is enough, and a cluster without any fires once
+    interval: 1m
+    input_series:
+      - { series: 'up{job="ottla-a",instance="n1"}', values: 1+0x20 }
+      - { series: 'up{job="ottla-a",instance="n2"}', values: 0+0x20 }
+      - { series: 'ottla_controller_known{job="ottla-a",instance="n1"}', values: 1+0x20 }
+      - { series: 'up{job="ottla-b",instance="n1"}', values: 1 1 0+0x18 }
+      - { series: 'ottla_controller_known{job="ottla-b",instance="n1"}', values: 1 1 stale }
+      - { series: 'up{job="database",instance="n1"}', values: 0+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="OttlaClusterDown",job="ottla-b"}', value: 1 }]
+  - name: a cluster whose targets disappear fires under any job name
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="pods",namespace="a",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_controller_known{job="pods",namespace="b",instance="n1"}', values: 1 1 stale }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{alertname="OttlaClusterDown",namespace="b"}', value: 1 }]
+  - name: a cluster that was never scraped fires
+    interval: 1m
+    input_series:
+      - { series: 'up{job="ottla",instance="n1"}', values: 0+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="OttlaClusterDown",job="ottla"}', value: 1 }]
+  - name: rules without any target fire
+    interval: 1m
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="OttlaClusterDown"}', value: 1 }]
