@@ -151,7 +151,7 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
         votes,
         scrubbed_bytes,
         flushes,
-        barrier_ns_max: _,
+        barrier_ns_max,
         queue_depth,
         queue_bytes,
         cache_bytes,
@@ -166,6 +166,13 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
     counter(to, "storage_scrubbed_bytes", "Payload bytes read to find damage", scrubbed_bytes)?;
     let help = "How long flushes to disk took";
     durations(to, "storage_fsync", help, &flushes)?;
+    let (unit, seconds) = (Some(&Unit::Seconds), |ns| Duration::from_nanos(ns).as_secs_f64());
+    let (total, help) =
+        (ConstCounter::new(seconds(flushes.sum_ns)), "Time spent in flushes to disk");
+    total.encode(to.encode_descriptor("storage_flush_time", help, unit, total.metric_type())?)?;
+    let (max, help) =
+        (ConstGauge::new(seconds(barrier_ns_max)), "The longest flush since the start");
+    max.encode(to.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
     gauge(to, "storage_queue_operations", "Writes that wait for the commit thread", queue_depth)?;
     gauge(to, "storage_queue_bytes", "Payload bytes that wait for it", queue_bytes)?;
     gauge(to, "storage_cache_bytes", "Payload bytes of recent entries in memory", cache_bytes)?;
