@@ -107,7 +107,7 @@ pub(super) struct ResultArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
     /// Do not measure what this machine does without the cluster (up to 5 seconds)
-    #[arg(long)]
+    #[arg(long, alias = "no-roof")]
     pub(super) no_baseline: bool,
 }
 
