@@ -1,12 +1,12 @@
 //! `ottla doctor`: what would go wrong on this machine, and what is wrong with a cluster that runs. Each finding says what to
 //! do about it.
 
-use super::bundle;
 use super::exit::Exit;
 use super::failure::Failure;
 use super::output::Output;
 use super::size::Size;
 use super::table::Table;
+use super::{bundle, kernel};
 use clap::Args;
 use client::Client;
 use jiff::Timestamp;
@@ -49,6 +49,7 @@ const UNFIT: &[(i64, &str, &str)] = &[
     (0x0102_1994, "tmpfs", "it is memory: everything is lost when the machine restarts"),
     (0x6969, "nfs", "what is flushed may still be lost with the network"),
     (0xFF53_4D42, "cifs", "what is flushed may still be lost with the network"),
+    (0x6573_5546, "fuse", "a FUSE file system may report a flush that it has not done"),
     (0x794C_7630, "overlayfs", "it goes with its container: use a volume"),
 ];
 
@@ -103,7 +104,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let dir = existing(&args.data);
-    let mut findings = vec![open_files(), memory()];
+    let mut findings = vec![kernel(), open_files(), memory()];
     findings.extend(disk(&dir));
     findings.extend(cluster(client).await);
     if let Some(path) = &args.bundle {
@@ -122,6 +123,15 @@ pub(super) async fn run(
 fn existing(dir: &Path) -> PathBuf {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/")).to_owned()
+}
+
+fn kernel() -> Finding {
+    let Some(release) = kernel::release() else { return Finding::new("kernel", "not known") };
+    let finding = Finding::new("kernel", format!("Linux {release}"));
+    match kernel::problem(&release) {
+        Some(problem) => finding.worth(Level::Problem, problem),
+        None => finding,
+    }
 }
 
 fn open_files() -> Finding {

@@ -30,16 +30,21 @@
 //!
 //! All but `server`, `inspect`, `log` and `recover metadata` are clients: they know the cluster by its HTTP interface only ([`client`]), write
 //! through [`output`], and end in an [`exit::Exit`] or a [`failure::Failure`].
+//!
+//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs of the first release compiling.
 
 mod acks;
 mod backup;
 mod bench;
-mod broker;
+#[path = "broker.rs"]
+mod broker_command;
 mod bundle;
 mod clock;
 mod cluster;
+mod compat;
 mod completions;
-mod config;
+#[path = "config.rs"]
+mod config_command;
 mod connection;
 mod consume;
 mod context;
@@ -53,13 +58,15 @@ pub mod failure;
 mod generate;
 mod group;
 mod inspect;
+mod kernel;
 mod log;
 mod log_copy;
 mod mirror;
 mod moves;
 mod offline;
 pub mod output;
-mod partition;
+#[path = "partition.rs"]
+mod partition_command;
 mod position;
 mod produce;
 mod program;
@@ -67,7 +74,8 @@ mod quota;
 mod record;
 mod recover;
 mod security;
-mod server;
+#[path = "server.rs"]
+mod server_command;
 mod size;
 mod span;
 mod stop;
@@ -75,11 +83,17 @@ mod systemd;
 mod table;
 mod token;
 mod top;
-mod topic;
+pub mod topic;
 mod tour;
 mod user;
 mod version;
 mod words;
+
+pub use ::server::{compaction, error, http, producers, retention, tasks};
+pub use client;
+pub use compat::{broker, cli, config, coordinator, metadata, partition, server};
+pub use protocol;
+pub use protocol::{partitioner, path};
 
 use clap::{Args, Parser, Subcommand};
 use client::Client;
@@ -155,7 +169,7 @@ enum Command {
     /// Start a whole cluster on this machine, and stop it with Ctrl-C
     Demo(demo::DemoArgs),
     /// Run one broker
-    Server(Box<server::ServerArgs>),
+    Server(Box<server_command::ServerArgs>),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -171,17 +185,17 @@ enum Command {
     Cluster(cluster::ClusterCommand),
     /// Change settings of all brokers while they run
     #[command(subcommand)]
-    Config(config::ConfigCommand),
+    Config(config_command::ConfigCommand),
     /// Show what goes on: traffic of brokers and topics, lag of consumer groups
     Top(top::TopArgs),
     /// Tell what happened: changes of leaders, brokers, topics, moves and disks
     Events(events::EventsArgs),
     /// Drain, empty and remove brokers
     #[command(subcommand)]
-    Broker(broker::BrokerCommand),
+    Broker(broker_command::BrokerCommand),
     /// Move the replicas of partitions to other brokers
     #[command(subcommand)]
-    Partition(partition::PartitionCommand),
+    Partition(partition_command::PartitionCommand),
     /// Write the records of a cluster to a directory or a bucket, and bring them back
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -231,7 +245,7 @@ enum Command {
 /// It is no `async fn`: the bodies of async functions are compiled in the crate that polls them, and that is to
 /// be this one, not the program and again each test and example.
 pub fn main() -> ExitCode {
-    let cli: Cli = match words::read() {
+    let cli = match Cli::read() {
         Ok(cli) => cli,
         Err(code) => return code,
     };
@@ -246,11 +260,16 @@ pub fn main() -> ExitCode {
 }
 
 impl Cli {
+    /// Parses the arguments of this process. Prints help or a usage error, and then returns the exit code instead.
+    pub fn read() -> Result<Self, ExitCode> {
+        words::read()
+    }
+
     /// Does what was asked.
-    async fn run(self) -> ExitCode {
+    pub async fn run(self) -> ExitCode {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
-            return server::run(*args).await;
+            return server_command::run(*args).await;
         }
         warn_on_stderr();
         let mut output = global.output();
@@ -276,11 +295,17 @@ async fn run(
         Command::Consume(args) => consume::run(args, client, servers, output).await,
         Command::Group(command) => or_interrupt(group::run(command, client, output)).await,
         Command::Cluster(command) => or_interrupt(cluster::run(command, client, output)).await,
-        Command::Config(command) => or_interrupt(config::run(command, client, output)).await,
+        Command::Config(command) => {
+            or_interrupt(config_command::run(command, client, output)).await
+        }
         Command::Top(args) => or_interrupt(top::run(args, client, output)).await,
         Command::Events(args) => or_interrupt(events::run(args, client, output)).await,
-        Command::Broker(command) => or_interrupt(broker::run(command, client, output)).await,
-        Command::Partition(command) => or_interrupt(partition::run(command, client, output)).await,
+        Command::Broker(command) => {
+            or_interrupt(broker_command::run(command, client, output)).await
+        }
+        Command::Partition(command) => {
+            or_interrupt(partition_command::run(command, client, output)).await
+        }
         Command::Backup(command) => or_interrupt(backup::run(command, client, output)).await,
         Command::Mirror(args) => or_interrupt(mirror::run(args, client, output)).await,
         Command::Recover(command) => or_interrupt(recover::run(command, client, output)).await,

@@ -3,10 +3,11 @@
 use super::exit::Exit;
 use super::output::log::{JsonStderr, escaped_fields};
 use super::output::{Colour, Format, Notes, Output};
-use super::{coloured_stderr, systemd, words};
+use super::{coloured_stderr, kernel, systemd, words};
 use clap::FromArgMatches;
+use clap::parser::ValueSource;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use server::config::{Config, LIVE, LiveConfig, LogFormat, SettingsFile};
+use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
 use server::{Cause, Failure, Server};
 use std::convert::Infallible;
 use std::fs;
@@ -57,6 +58,9 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         Ok(filter) => filter,
         Err(why) => return refuse(&why, Exit::Usage),
     };
+    if let Some(problem) = kernel::release().as_deref().and_then(kernel::problem) {
+        tracing::warn!("{problem}");
+    }
     raise_open_files();
     limit_core_dumps(&config);
     // Before the start: a signal that comes during it is not lost.
@@ -64,7 +68,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         Ok(stop) => stop,
         Err(error) => return refuse(&format!("signals: {error}"), Exit::Failed),
     };
-    let server = match Box::pin(Server::start(config)).await {
+    let server = match Box::pin(start(config, args.file.as_deref())).await {
         Ok(server) => server,
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             return refuse(&error.to_string(), Exit::Configuration);
@@ -107,6 +111,37 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
         end_at_once(of_fault(*fault));
     }
     report_end(failure, server.shutdown().await)
+}
+
+/// Starts the node. If it was given no Kafka address and the default port is in use, it listens on a free port instead:
+/// clients that bootstrap from another broker still find it.
+async fn start(config: Config, file: Option<&Path>) -> io::Result<Server> {
+    match Box::pin(Server::start(config.clone())).await {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {
+            // Ports are bound first, so the failed attempt changed nothing. If another port was in use, this fails too.
+            let kafka = vec![KafkaListener::new("127.0.0.1:0")];
+            let server = Box::pin(Server::start(Config { kafka, ..config })).await?;
+            tracing::warn!(
+                kafka = ?server.kafka_addresses(),
+                "the default Kafka port 9092 is in use, so this node listens on a free port, which changes at each \
+                 start; choose an address with --kafka, or pass --kafka none"
+            );
+            Ok(server)
+        }
+        started => started,
+    }
+}
+
+/// Returns whether no flag, variable or file sets the address of the Kafka listener.
+fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
+    let in_arguments = words::command().try_get_matches().is_ok_and(|matches| {
+        let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
+        source.is_some_and(|source| source != ValueSource::DefaultValue)
+    });
+    let table = file.and_then(|path| toml::from_str(&fs::read_to_string(path).ok()?).ok());
+    let in_file = table.is_some_and(|table: toml::Table| table.contains_key("kafka"));
+    let is_default = config.kafka == Config::default().kafka && config.advertise_kafka.is_empty();
+    is_default && !in_arguments && !in_file
 }
 
 /// Says why the server has ended, and gives the exit code for that.

@@ -118,7 +118,7 @@ impl Plan {
     fn make(nodes: u16, ports: Ports) -> Result<Self, Failure> {
         // All listeners are held until every port is chosen, so that no port is chosen twice.
         let mut held = Vec::new();
-        let mut address = |port: u16| -> io::Result<String> {
+        let mut address = |port: u16, ports: Ports| -> io::Result<String> {
             if ports == Ports::Usual {
                 return Ok(format!("127.0.0.1:{port}"));
             }
@@ -129,8 +129,13 @@ impl Plan {
         };
         let nodes = (0..nodes).map(|n| {
             let (id, step) = (u64::from(n) + 1, n * NODE_STEP);
-            let (http, peer) = (address(HTTP_PORT + step)?, address(PEER_PORT + step)?);
-            Ok(NodePlan { id, http, peer, kafka: address(KAFKA_PORT + step)? })
+            let (http, peer) =
+                (address(HTTP_PORT + step, ports)?, address(PEER_PORT + step, ports)?);
+            // A Kafka broker on this machine does not prevent a demo, which prints the ports that it chose.
+            let is_taken = ports == Ports::Usual
+                && TcpListener::bind(("127.0.0.1", KAFKA_PORT + step)).is_err();
+            let kafka = address(KAFKA_PORT + step, if is_taken { Ports::Any } else { ports })?;
+            Ok(NodePlan { id, http, peer, kafka })
         });
         let nodes: io::Result<Vec<NodePlan>> = nodes.collect();
         let failed = |error| Failure::new(Exit::Failed, format!("no free port: {error}"));
@@ -165,6 +170,17 @@ impl Plan {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+
+    #[test]
+    fn a_kafka_port_that_is_in_use_is_replaced() {
+        // The port of the ninth node, which no other test needs.
+        let usual = "127.0.0.1:17092";
+        if let Ok(_held) = TcpListener::bind(usual) {
+            let last = Plan::make(9, Ports::Usual).unwrap().nodes.pop().unwrap();
+            assert_ne!(last.kafka, usual);
+            assert_eq!(last.http, "127.0.0.1:16080");
+        }
+    }
 
     #[test]
     fn usual_ports_are_a_thousand_apart() {

@@ -1,4 +1,4 @@
-//! `ottla topic`: one file per verb, one `match` over them.
+//! `ottla topic`: one file per verb, one `match` over them. Also exports the names and limits of topics.
 
 mod add_partitions;
 mod alter;
@@ -10,12 +10,13 @@ mod list;
 mod setting;
 mod trim;
 
+pub use protocol::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName};
+
 use super::exit::Exit;
 use super::failure::Failure;
 use super::output::Output;
 use clap::Subcommand;
 use client::{Client, Error};
-use protocol::TopicName;
 use protocol::api::TopicView;
 use server::config::nearest;
 
