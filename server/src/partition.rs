@@ -48,7 +48,8 @@ pub enum FetchFrom {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Freshness {
     /// Committed records that the leader knows; never an uncommitted one. A leader that was cut off does not know
-    /// what is acknowledged elsewhere: it answers until its lease is over, before anybody else can lead.
+    /// what is acknowledged elsewhere: it answers until its lease is over, even if a successor was elected meanwhile. The
+    /// read can therefore miss the records of the last five sixths of `election-min-ms`.
     #[default]
     Leader,
     /// Everything acknowledged before the request began (ReadIndex).
