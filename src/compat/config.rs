@@ -1,6 +1,8 @@
 //! The settings of an embedded node that serves HTTP only. [`server::config::Config`] has all settings.
 
-pub use super::overrides::Overrides;
+mod overrides;
+
+pub use overrides::Overrides;
 pub use server::config::*;
 
 use std::path::PathBuf;

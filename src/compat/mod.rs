@@ -6,7 +6,6 @@
 
 pub mod broker;
 pub mod config;
-mod overrides;
 pub mod server;
 
 /// The command line.

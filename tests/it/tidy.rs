@@ -54,7 +54,9 @@ fn sources(folders: &[&str]) -> Vec<Source> {
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).into_iter().flatten() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            if path.ends_with("tests/releases") {
+                // The programs of earlier releases stay as they were written.
+            } else if path.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).unwrap();
@@ -231,7 +233,10 @@ fn a_doc_comment_says_more_than_two_words() {
 #[test]
 fn names_are_those_of_the_field() {
     let mut broken = Vec::new();
-    for source in every_source().iter().filter(|source| source.stem() != "tidy") {
+    // The compatibility layer keeps the names of the first release.
+    let is_exempt =
+        |source: &Source| source.stem() == "tidy" || source.path.starts_with("src/compat");
+    for source in every_source().iter().filter(|source| !is_exempt(source)) {
         for (line, text) in source.code() {
             let words = text.split(|c: char| !c.is_alphanumeric());
             for word in words.filter(|word| PRIVATE_WORDS.contains(&word.to_lowercase().as_str())) {

@@ -7,7 +7,6 @@ use super::Cluster;
 use super::calls::Change;
 use super::relocation::MoveRequest;
 use super::room::PlacementCapacity;
-use super::status::number;
 use crate::metadata::placement::successor;
 use crate::metadata::{Image, MoveCause, NewPlacement, Placement};
 
@@ -42,7 +41,8 @@ pub(super) fn warnings(image: &Image, metadata_voters: usize) -> Vec<String> {
         0 => {
             format!("replicas are added while {REPLICAS} brokers are up, active and have capacity")
         }
-        missing => format!("add {}", number(missing, "broker", "brokers")),
+        1 => "add 1 broker".to_owned(),
+        missing => format!("add {missing} brokers"),
     };
     let mut warnings = Vec::new();
     // With enough brokers, missing voters already make the cluster unhealthy.
@@ -51,8 +51,8 @@ pub(super) fn warnings(image: &Image, metadata_voters: usize) -> Vec<String> {
     }
     let count = unreplicated(image).count();
     if count > 0 {
-        let coordinators = number(count, "group coordinator has", "group coordinators have");
-        warnings.push(format!("{coordinators} only one replica; {remedy}"));
+        let coordinators = if count == 1 { "coordinator has" } else { "coordinators have" };
+        warnings.push(format!("{count} group {coordinators} only one replica; {remedy}"));
     }
     warnings
 }

@@ -1,6 +1,6 @@
 //! Settings from flags, environment variables or a TOML file, each of which may be absent.
 
-use super::config::{Bootstrap, Config, ConfigError, Engine, Founder, LogFormat, SettingsFile};
+use super::{Bootstrap, Config, ConfigError, Engine, Founder, LogFormat, SettingsFile};
 use clap::{Args as _, Command, FromArgMatches as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
