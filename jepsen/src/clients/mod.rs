@@ -11,6 +11,7 @@ mod plan;
 mod program;
 mod tally;
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +35,8 @@ use tally::Tally;
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time limit for the clients to catch up after a fault. It covers a request timeout and a session timeout.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(100);
+/// How often a fault is injected before the run reports that it had no effect.
+const ATTEMPTS_MAX: u64 = 5;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -79,16 +82,18 @@ async fn run_in(
 
     let mut ineffective = Vec::new();
     let mut is_valid = catch_up(&tally, "the start").await;
-    for (id, planned) in (1..).zip(&settings.schedule.strikes) {
-        if !is_valid {
-            break;
-        }
+    let mut faults: VecDeque<_> = settings.schedule.strikes.iter().map(|it| (it, 1)).collect();
+    for id in 1.. {
+        let Some((planned, attempt)) = faults.pop_front().filter(|_| is_valid) else { break };
         let hold = Duration::from_millis(planned.hold_ms);
         let name = format!("fault {id} ({}, {} ms)", planned.kind, planned.hold_ms);
-        let fault =
-            Strike::new(Arc::clone(&context), id, planned.kind, hold, dice(planned.seed, 0));
+        let random = dice(planned.seed, attempt);
+        let fault = Strike::new(Arc::clone(&context), id, planned.kind, hold, random);
         match strike(planned.kind, fault).await.outcome {
             Ok(true) => {}
+            Ok(false) | Err(Trouble::Skipped(_)) if attempt < ATTEMPTS_MAX => {
+                faults.push_back((planned, attempt + 1));
+            }
             Ok(false) | Err(Trouble::Skipped(_) | Trouble::Impossible(_)) => {
                 ineffective.push(name.clone());
             }
