@@ -10,6 +10,7 @@
 //! - its encoding is at most [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX) bytes;
 //! - there are no coordinators or, from one command on, as many as that command made: never others.
 
+mod features;
 mod forms;
 mod moves;
 

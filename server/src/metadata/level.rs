@@ -6,7 +6,6 @@
 //! rolling upgrade can be undone until then. A build that does not support the cluster's level refuses to follow its
 //! metadata, and names the version that does.
 
-use super::Image;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -39,29 +38,6 @@ impl Software {
                 cluster.level, cluster.version, cluster.version
             )
         })
-    }
-}
-
-impl Image {
-    /// Returns whether the cluster has finalized feature level `level` or a later one.
-    pub fn has_level(&self, level: u32) -> bool {
-        self.software().level >= level
-    }
-
-    /// Checks that the cluster has finalized feature level `level`, which `feature` needs.
-    ///
-    /// # Errors
-    ///
-    /// Returns a message for the user that names the feature and explains how to finish the upgrade.
-    pub fn require_level(&self, level: u32, feature: &str) -> Result<(), String> {
-        if self.has_level(level) {
-            return Ok(());
-        }
-        Err(format!(
-            "{feature} requires feature level {level}, but the cluster is at level {}; upgrade all \
-             brokers, then run `ottla cluster finalize`",
-            self.software().level
-        ))
     }
 }
 
