@@ -15,7 +15,8 @@ pub(super) async fn record_errors(
     let (Some(at), Some(batch), NotServed::Failed(error)) = (at, batch, why) else {
         return Vec::new();
     };
-    let invalid = client.broker().replicas().invalid_records(at, batch, error).await;
+    let (group, settings) = (at.placement().group, &at.topic().settings);
+    let invalid = client.broker().replicas().invalid_records(group, settings, batch, error).await;
     invalid
         .into_iter()
         .map(|(index, error)| BatchIndexAndErrorMessage {

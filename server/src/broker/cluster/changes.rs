@@ -2,8 +2,9 @@
 //! on every broker that can be reached, so that any of them answers right afterwards.
 
 use super::calls::{Change, Changed, Register, Settle};
+use super::plan::Plan;
 use super::relocation::MoveRequest;
-use super::request::{Created, count};
+use super::request::count;
 use super::topic_plans::{
     cluster_settings, default_replication_factor, plan_create, plan_growth, topic_changes,
 };
@@ -32,15 +33,6 @@ const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
 enum Planned<'a> {
     Registration(&'a Register),
     Change(&'a Change),
-}
-
-/// The command that makes a change, as of an image.
-#[derive(Debug)]
-pub(super) enum Plan {
-    /// The command to propose, and what it creates.
-    Propose { command: Command, created: Option<Created> },
-    /// Nothing to do.
-    Done { created: Option<Created>, groups: Vec<GroupId> },
 }
 
 /// Until when a change waits for brokers: early enough for its caller to be told which ones are missing.

@@ -36,6 +36,7 @@ mod in_sync;
 mod liveness;
 mod membership;
 mod moves;
+mod plan;
 mod probe;
 mod producer_ids;
 mod rebuild;

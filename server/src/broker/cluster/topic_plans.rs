@@ -1,7 +1,7 @@
 //! Turns requests that create, grow or configure topics into metadata commands. These are pure functions of the image.
 
 use super::assignment::ReplicaAssignment;
-use super::changes::Plan;
+use super::plan::Plan;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
 use super::room::PlacementCapacity;
 use super::summary;

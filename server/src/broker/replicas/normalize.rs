@@ -10,7 +10,7 @@
 //! A compressed batch is inflated only where something is asked of its records one by one; of their times only the
 //! largest is asked as a rule, and that stands in the header, which retention goes by too.
 
-use super::{PartitionHere, Replicas};
+use super::Replicas;
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Settings;
@@ -18,6 +18,7 @@ use crate::metadata::settings::{TimestampBounds, TimestampType};
 use crate::tasks::blocking;
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
+use raft::GroupId;
 use tokio::sync::Semaphore;
 
 /// A batch larger than this is not walked on a thread that others wait for.
@@ -139,7 +140,8 @@ impl Replicas {
     /// accepted batches pay nothing for this.
     pub(crate) async fn invalid_records(
         &self,
-        at: &PartitionHere,
+        group: GroupId,
+        settings: &Settings,
         batch: Bytes,
         error: &Error,
     ) -> Vec<(usize, Error)> {
@@ -147,8 +149,8 @@ impl Replicas {
             return Vec::new();
         }
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
-        let asked = Asked::of(&at.topic().settings, batch.compression(), self.now_ms());
-        let name = self.router.name_of(at.placement().group);
+        let asked = Asked::of(settings, batch.compression(), self.now_ms());
+        let name = self.router.name_of(group);
         let _turn = CHECKS.acquire().await.expect("it is never closed");
         let invalid = blocking(move || {
             let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return Vec::new() };
