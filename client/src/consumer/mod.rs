@@ -66,7 +66,7 @@ struct Options {
     auto_commit: Option<Duration>,
 }
 
-/// Reads records. Dropping it leaves its group in the background; [`Consumer::close`] waits for that.
+/// Reads records. Dropping it leaves its group in the background and commits nothing; [`Consumer::close`] commits and waits.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -329,10 +329,27 @@ impl Consumer {
 
     /// Commits what is to be committed automatically, waits for all commits, leaves the group, ends.
     ///
+    /// With automatic commits, this includes every record of the last poll. If processing them failed, call
+    /// [`close_without_commit`](Self::close_without_commit) instead.
+    ///
     /// # Errors
     /// The last commit's.
-    pub async fn close(mut self) -> Result<(), Error> {
+    pub async fn close(self) -> Result<(), Error> {
         let offsets = if self.options.auto_commit.is_some() { self.moved() } else { Vec::new() };
+        self.close_at(offsets).await
+    }
+
+    /// Waits for the commits that have already begun and leaves the group, without committing anything else.
+    ///
+    /// The group reads the uncommitted records again, including all those of the last poll.
+    ///
+    /// # Errors
+    /// Returns [`Error::Closed`] if the task that sends commits has stopped.
+    pub async fn close_without_commit(self) -> Result<(), Error> {
+        self.close_at(Vec::new()).await
+    }
+
+    async fn close_at(mut self, offsets: Vec<Commit>) -> Result<(), Error> {
         let committed = match &self.commits {
             Some(commits) => commits.commit(offsets).await,
             None => Ok(()),
