@@ -1,6 +1,7 @@
 //! `GET /topics/{topic}/partitions/{partition}/records`: Redpanda's stateless fetch, which Confluent's
 //! v1 had and v2 dropped.
 
+use super::fetch_limits;
 use crate::broker::{Fetch, FetchFrom, Freshness};
 use crate::callers::Answer;
 use crate::error::Error;
@@ -15,13 +16,10 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use serde::Deserialize;
-use std::time::Duration;
 use utoipa::IntoParams;
 
 /// Base64 is the original's default; `application/json` is the JSON of v2.
 const OFFERED: &[Media] = &[Media::V2Binary, Media::V2Json, Media::V2Text, Media::Json];
-const BYTES_DEFAULT: usize = 1024 * 1024;
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// What is wanted. What is beyond our limits is cut to them: existing clients ask for the moon.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -30,10 +28,10 @@ pub(super) struct FetchParams {
     /// Where it begins; `earliest` if missing.
     #[param(example = "0")]
     offset: Option<String>,
-    /// How long to wait for a record, ms; 1000 if missing.
-    timeout: Option<u64>,
-    /// Bytes at most; 1048576 if missing.
-    max_bytes: Option<usize>,
+    /// How long to wait for a record, ms; 1000 if missing or negative.
+    timeout: Option<i64>,
+    /// Bytes at most; 1048576 if missing or not positive.
+    max_bytes: Option<i64>,
 }
 
 /// Reads a partition.
@@ -60,14 +58,13 @@ pub(super) async fn fetch(
 ) -> Result<Response, Error> {
     let answered_as = Media::accepted(&headers, OFFERED)?;
     let form = if answered_as == Media::Json { Media::V2Json } else { answered_as };
-    let timeout = asks.timeout.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
     let fetch = Fetch {
         topic: topic.clone(),
         partition,
         from: asks.offset.as_deref().map_or(Ok(FetchFrom::Earliest), offset::read)?,
-        bytes_max: asks.max_bytes.unwrap_or(BYTES_DEFAULT).clamp(1, state.limits.fetch_bytes_max),
+        bytes_max: fetch_limits::bytes_max(&state, asks.max_bytes),
         bytes_min: 1,
-        wait: timeout.min(state.limits.wait_max),
+        wait: fetch_limits::wait(&state, &[asks.timeout]),
         freshness: Freshness::Leader,
     };
     let fetched = wait(&state, fetch).await?;

@@ -5,6 +5,7 @@
 mod brokers;
 mod consumers;
 mod fetch;
+mod fetch_limits;
 mod partitions;
 mod produce;
 mod root;

@@ -9,6 +9,7 @@ use crate::http::media::{self, Media};
 use crate::http::record::shape::V2Fetched;
 use crate::http::records::{Bounds, PageLimits, next_of};
 use crate::http::response::typed;
+use crate::http::rest2::fetch_limits;
 use crate::http::state::{Answers, HttpState};
 use crate::http::who::Who;
 use axum::extract::State;
@@ -17,19 +18,15 @@ use axum::response::Response;
 use bytes::{BufMut, BytesMut};
 use protocol::api::MemberView;
 use serde::Deserialize;
-use std::time::Duration;
 use utoipa::IntoParams;
-
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
-const BYTES_DEFAULT: usize = 1024 * 1024;
 
 /// How much, and when. What is beyond our limits is cut to them.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct PollParams {
-    /// How long to wait for a record, ms; what the instance says if missing.
-    timeout: Option<u64>,
-    /// Bytes of batches as they are stored; 1048576 if missing.
+    /// How long to wait for a record, ms; what the instance says if missing or negative.
+    timeout: Option<i64>,
+    /// Bytes of batches as they are stored; 1048576 if missing or not positive.
     max_bytes: Option<i64>,
 }
 
@@ -66,14 +63,11 @@ pub(super) async fn poll(
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let said = view.settings.get(REQUEST_TIMEOUT).and_then(|ms| ms.parse().ok());
-    let timeout = asks.timeout.or(said).map_or(TIMEOUT_DEFAULT, Duration::from_millis);
-    // -1 is as much as there is.
-    let bytes_max = asks.max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
     let poll = Poll {
         group,
         member,
-        wait: timeout.min(state.limits.wait_max),
-        bytes_max: bytes_max.unwrap_or(BYTES_DEFAULT).clamp(1, state.limits.fetch_bytes_max),
+        wait: fetch_limits::wait(&state, &[asks.timeout, said]),
+        bytes_max: fetch_limits::bytes_max(&state, asks.max_bytes),
         delivered: None,
     };
     let bounds = Bounds {
