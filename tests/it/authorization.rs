@@ -266,9 +266,9 @@ async fn a_consumer_group_opens_no_topic_that_its_caller_may_not_read() {
     let streamed = stream.text().await.unwrap();
     assert!(streamed.contains("not allowed") && !streamed.contains("hidden"), "{streamed}");
 
-    // She may read `*`, so she may join by a pattern.
+    // The administrator's member is assigned the topic, and she may use its group.
     let join = json!({"topic_pattern": ".*", "auto_offset_reset": "earliest"});
-    let member = node.ok(&eve, "POST /v1/groups/p/members", &join).await["member_id"].take();
+    let member = node.administer("POST /v1/groups/p/members", &join).await["member_id"].take();
     let member = member.as_str().unwrap();
     let (native, v2) =
         (format!("/v1/groups/p/members/{member}"), format!("/consumers/p/instances/{member}"));
@@ -281,10 +281,10 @@ async fn a_consumer_group_opens_no_topic_that_its_caller_may_not_read() {
         (format!("POST {v2}/offsets"), &json!({"offsets": place})),
         (format!("POST {native}/offsets"), &json!({})),
         (format!("POST {v2}/offsets"), &json!({})),
-        (format!("GET {v2}/offsets"), &empty),
+        (format!("GET {v2}/offsets?partitions=t:0"), &empty),
         ("PUT /v1/groups/g/offsets".into(), &json!({"offsets": place})),
-        ("DELETE /v1/groups/g/offsets".into(), &empty),
-        ("POST /v1/groups/g/reset".into(), &json!({"to": "latest"})),
+        ("DELETE /v1/groups/g/offsets?partitions=t:0".into(), &empty),
+        ("POST /v1/groups/g/reset".into(), &json!({"to": "latest", "topics": ["t"]})),
     ] {
         assert_eq!(node.send(&eve, &line, body).await.status(), 403, "{line}");
     }

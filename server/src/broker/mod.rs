@@ -6,8 +6,8 @@
 //!     ├── routing  ── who leads a group, and how to ask it; typed calls between brokers
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
-//!     ├── groups   ── consumer groups and their coordinators
 //!     ├── access   ── authentication and authorization
+//!     ├── groups   ── consumer groups and their coordinators
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
 //!     └── upkeep   ── replicas follow the metadata, preferred leaders, retention
 //!
@@ -45,6 +45,7 @@ pub use groups::{
     Delivered, GroupNow, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
     PolledPartition, Receipt, ResetOffsets, ResetTo, SeekTo,
 };
+pub(crate) use groups::{FIRST_EPOCH, member_host};
 pub use metrics::Metrics;
 pub use monitor::{LAG_SERIES_MAX, Monitor, RequestView};
 pub use replicas::{
@@ -73,7 +74,7 @@ struct Parts {
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
     groups: Arc<ConsumerGroups>,
-    access: Access,
+    access: Arc<Access>,
     monitor: Arc<Monitor>,
     /// The memory of the compaction that is under way.
     compaction: MemoryGauge,

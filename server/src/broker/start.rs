@@ -129,10 +129,11 @@ impl Broker {
             Plans::new(limits.replicas_max, options.coordinators, options.live.clone()),
         ));
         let tasks = Tasks::new();
-        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let groups = ConsumerGroups::new(below, options.rebalance_delay, tasks.clone());
         let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
-        let access = Access::new(above, options.access, &tasks);
+        let access = Arc::new(Access::new(above, options.access, &tasks));
+        let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
+        let (delay, live) = (options.rebalance_delay, options.live.clone());
+        let groups = ConsumerGroups::new(below, Arc::clone(&access), delay, live, tasks.clone());
         let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         let groups = Arc::new(groups);
         let parts = Arc::new(Parts {

@@ -138,6 +138,24 @@ pub enum Command {
         /// The state of the group to replicate.
         classic: ClassicGroup,
     },
+    /// Stores a classic group as `StoreClassic` does, but counts only its growth against the coordinator's size limit.
+    /// Requires feature level 2.
+    ReplaceClassic {
+        /// The group whose state is stored.
+        group: GroupName,
+        /// The state that replaces the stored one.
+        classic: ClassicGroup,
+    },
+    /// Removes the offsets of topics that a group no longer subscribes to. Requires feature level 2.
+    ExpireOffsets {
+        /// The group whose offsets expire.
+        group: GroupName,
+        /// The partitions whose offsets are removed, unless a member owns them.
+        #[serde(with = "by_topic")]
+        partitions: Partitions,
+        /// An offset that was committed after this time stays.
+        committed_by_ms: i64,
+    },
 }
 
 /// A stored offset of a topic that is gone.
@@ -167,7 +185,9 @@ impl Command {
             | Self::DeleteGroup { group }
             | Self::Abandon { group, .. }
             | Self::Begin { group, .. }
-            | Self::StoreClassic { group, .. } => Some(group),
+            | Self::StoreClassic { group, .. }
+            | Self::ReplaceClassic { group, .. }
+            | Self::ExpireOffsets { group, .. } => Some(group),
             Self::DropOffsets { .. } => None,
         }
     }
@@ -184,10 +204,12 @@ impl Command {
             | Self::Expire { .. }
             | Self::DeleteGroup { .. }
             | Self::Abandon { .. }
-            | Self::StoreClassic { .. } => true,
+            | Self::StoreClassic { .. }
+            | Self::ReplaceClassic { .. } => true,
             Self::Commit { .. }
             | Self::DeleteOffsets { .. }
             | Self::DropOffsets { .. }
+            | Self::ExpireOffsets { .. }
             | Self::Begin { .. } => false,
         }
     }
@@ -276,5 +298,17 @@ mod tests {
         };
         check(&by_classic, b"\x01\x07\x01g\x03\x0a\0\x01\x03\x01");
         check(&begin, b"\x01\x0c\x01g\x01\x01t\x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x09\xfb\x2c\x01\x01\x04\x01x\x03\x08");
+    }
+
+    #[test]
+    fn the_encoding_of_level_2_commands_does_not_change() {
+        let classic = ClassicGroup { generation: 1, ..ClassicGroup::default() };
+        check(
+            &Command::ReplaceClassic { group: group("g"), classic },
+            b"\x01\x0e\x01g\x02\0\0\0\0\0",
+        );
+        let (partitions, committed_by_ms) = (partitions("t", 0..2), 4);
+        let expire = Command::ExpireOffsets { group: group("g"), partitions, committed_by_ms };
+        check(&expire, b"\x01\x0f\x01g\x01\x01t\x02\0\x01\x08");
     }
 }

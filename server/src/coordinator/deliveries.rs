@@ -13,6 +13,8 @@
 //! | the member names another | it was lost on the way: its records are given again |
 //! | the node that answered says that the answer arrived | it was received |
 //! | the node that answered says that it did not | it was lost on the way |
+//! | a poll names none, though the poll before it named one | the process was restarted: its records are given again |
+//! | the member's id is used to join again | the process was restarted: its records are given again |
 //! | nothing, or something of another delivery | that node is to be asked first |
 //!
 //! So nothing counts as received because it was sent, and nothing is committed that nobody has.
@@ -112,6 +114,11 @@ pub enum Denied {
     Revoked,
 }
 
+impl Received {
+    /// States that the member has not processed its last delivery. No delivery has the number 0.
+    pub const NOTHING: Self = Self::Named(0);
+}
+
 impl PollStart {
     /// The term of the leader that it is of.
     pub const fn term(&self) -> u64 {
@@ -149,14 +156,43 @@ impl Deliveries {
                 return Err(Unsettled { number: self.number, by: self.by });
             }
         };
-        for (at, from) in std::mem::take(&mut self.given) {
-            if !arrived {
-                self.positions.insert(at, from);
-            } else if let Some(next) = self.positions.get(&at) {
+        if !arrived {
+            self.take_back();
+        }
+        for at in std::mem::take(&mut self.given).into_keys() {
+            if let Some(next) = self.positions.get(&at) {
                 self.received.insert(at, *next);
             }
         }
         Ok(true)
+    }
+
+    /// Settles the last delivery at the start of a poll, and returns whether there was one to settle.
+    ///
+    /// A client that has been naming its deliveries and names none now has lost its state, and the records with it.
+    pub fn settle_for_poll(&mut self, received: Received) -> Result<bool, Unsettled> {
+        if self.says && !matches!(received, Received::Named(_)) {
+            self.take_back();
+        }
+        self.settle(received)
+    }
+
+    /// Handles a restart of the member's process: the last delivery is given again, and open polls deliver nothing.
+    pub fn restart(&mut self) {
+        self.ticket += 1;
+        self.take_back();
+    }
+
+    /// Handles a restart of a member that commits by itself: reading continues at the committed offsets.
+    pub fn restart_at_committed(&mut self) {
+        self.restart();
+        self.positions.clear();
+        self.received.clear();
+    }
+
+    /// Moves the positions back to where the unconfirmed delivery began.
+    fn take_back(&mut self) {
+        self.positions.append(&mut self.given);
     }
 
     /// The member goes: the last delivery counts if its answer arrived, unless the member would have said

@@ -186,3 +186,22 @@ fn a_seek_goes_before_what_is_on_its_way() {
     deliveries.settle(Received::Named(number - 1)).unwrap();
     assert_eq!(position(&draw(&mut deliveries)), Some(3), "not where a lost one began");
 }
+
+#[test]
+fn a_restart_takes_back_the_last_delivery_and_voids_open_polls() {
+    let (mut deliveries, number) = delivered();
+    deliveries.settle(Received::Named(number)).unwrap();
+    let ticket = draw(&mut deliveries).ticket;
+    deliveries.deliver(ticket, &[step(0, 20, 30)], &owned(&[0]), BY).unwrap();
+    let mut manual = deliveries.clone();
+
+    deliveries.restart();
+    let late = deliveries.deliver(ticket, &[step(0, 20, 30)], &owned(&[0]), BY);
+    assert_eq!(late, Err(Denied::Overtaken));
+    assert_eq!(position(&draw(&mut deliveries)), Some(20));
+    assert_eq!(deliveries.received(), &BTreeMap::from([(at(0), 20)]));
+
+    manual.restart_at_committed();
+    assert_eq!(position(&draw(&mut manual)), Some(10));
+    assert!(manual.received().is_empty());
+}

@@ -98,6 +98,11 @@ impl Group {
         self.generation
     }
 
+    /// Returns whether a member has ever joined. Otherwise the group only holds offsets, or has classic members.
+    pub fn was_joined(&self) -> bool {
+        self.revision > 0
+    }
+
     /// What the present target was computed from; `None` before the first.
     pub fn basis(&self) -> Option<&Basis> {
         self.basis.as_ref()

@@ -12,7 +12,7 @@ use super::group::Group;
 use super::limits::{GROUPS_MAX, OFFSETS_MAX, STATE_BYTES_MAX};
 use super::member::MemberSpec;
 use super::name::{GroupName, NAME_BYTES_MAX};
-use super::offsets::{CommitRule, Committer, OffsetCommit, Offsets};
+use super::offsets::{CommitRule, Committed, Committer, OffsetCommit, Offsets};
 use super::partitions::{LENGTH_BYTES_MAX, Partitions};
 use super::target::Topics;
 use crate::error::{Error, ErrorKind};
@@ -135,6 +135,29 @@ impl Groups {
         self.bytes + 2 * LENGTH_BYTES_MAX
     }
 
+    /// Returns the error with which [`Groups::apply`] would refuse to store a classic group; other commands pass.
+    ///
+    /// The leader calls this before it proposes. The state of a classic group has no bound of its own, and one that
+    /// exceeds the codec's limit must never enter the log.
+    pub fn check_proposal(&self, command: &Command) -> Result<(), Error> {
+        if let Command::StoreClassic { group, classic } = command {
+            self.check_classic(group, classic, 0)
+        } else if let Command::ReplaceClassic { group, classic } = command {
+            self.check_classic(group, classic, self.classic_bytes(group))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the groups that have neither members nor offsets, each with the time since when, the oldest first.
+    pub fn vacant(&self) -> Vec<(i64, &GroupName)> {
+        let entries = self.entries.iter().filter(|(_, entry)| entry.offsets.is_empty());
+        let vacant = entries.filter_map(|(name, entry)| Some((entry.idle_since_ms()?, name)));
+        let mut vacant: Vec<_> = vacant.collect();
+        vacant.sort_unstable();
+        vacant
+    }
+
     /// Folds one command in.
     pub fn apply(&mut self, command: Command) -> Answer {
         match command {
@@ -176,18 +199,17 @@ impl Groups {
                 });
                 Ok(Applied::Done)
             }
-            Command::StoreClassic { group, classic } => self.store_classic(&group, classic),
+            Command::StoreClassic { group, classic } => self.store_classic(&group, classic, 0),
+            Command::ReplaceClassic { group, classic } => {
+                self.store_classic(&group, classic, self.classic_bytes(&group))
+            }
+            Command::ExpireOffsets { group, partitions, committed_by_ms } => {
+                self.expire_offsets(&group, partitions, committed_by_ms)
+            }
             Command::DeleteOffsets { group, partitions } => {
                 self.delete_offsets(&group, &partitions)
             }
-            Command::DropOffsets { orphans } => {
-                for Orphan { group, partition, topic_id } in orphans {
-                    if self.entries.contains_key(&group) {
-                        self.change_offsets(&group, |stored| stored.drop_of(&partition, topic_id));
-                    }
-                }
-                Ok(Applied::Done)
-            }
+            Command::DropOffsets { orphans } => Ok(self.drop_orphans(orphans)),
             Command::DeleteGroup { group } => {
                 self.group(&group)?.check_empty()?;
                 check_no_classic(self.classic(&group)?)?;
@@ -276,21 +298,61 @@ impl Groups {
         Ok(rows)
     }
 
-    fn store_classic(&mut self, name: &GroupName, classic: ClassicGroup) -> Answer {
+    /// Checks that a classic group can be stored if that frees `replaced_bytes`.
+    fn check_classic(
+        &self,
+        name: &GroupName,
+        classic: &ClassicGroup,
+        replaced_bytes: usize,
+    ) -> Result<(), Error> {
         self.check_room_for_group(name)?;
         if let Ok(group) = self.group(name) {
             group.check_empty()?;
         }
-        let room = Entry::default().encoded_bytes_max(name);
-        if !classic.members.is_empty() {
-            self.check_bytes(classic.encoded_bytes_max() + room)?;
+        if classic.members.is_empty() {
+            return Ok(());
         }
-        self.change_offsets(name, |_| ());
-        if let Some(entry) = self.entries.get_mut(name) {
-            entry.classic = Arc::new(classic);
-        }
+        let bytes = classic.encoded_bytes_max() + Entry::default().encoded_bytes_max(name);
+        self.check_bytes(bytes.saturating_sub(replaced_bytes))
+    }
+
+    fn classic_bytes(&self, name: &GroupName) -> usize {
+        self.classic(name).map_or(0, |classic| classic.encoded_bytes_max())
+    }
+
+    fn store_classic(
+        &mut self,
+        name: &GroupName,
+        classic: ClassicGroup,
+        replaced_bytes: usize,
+    ) -> Answer {
+        self.check_classic(name, &classic, replaced_bytes)?;
+        self.entries.entry(name.clone()).or_default().classic = Arc::new(classic);
         self.weigh(name);
         Ok(Applied::Done)
+    }
+
+    fn drop_orphans(&mut self, orphans: Vec<Orphan>) -> Applied {
+        for Orphan { group, partition, topic_id } in orphans {
+            if self.entries.contains_key(&group) {
+                self.change_offsets(&group, |stored| stored.drop_of(&partition, topic_id));
+            }
+        }
+        Applied::Done
+    }
+
+    fn expire_offsets(
+        &mut self,
+        name: &GroupName,
+        mut partitions: Partitions,
+        committed_by_ms: i64,
+    ) -> Answer {
+        let (group, offsets) = (self.group(name)?, self.offsets(name)?);
+        partitions.retain(|at| {
+            let is_old = |stored: &Committed| stored.committed_at_ms <= committed_by_ms;
+            group.owner(at).is_none() && offsets.get(at).is_some_and(is_old)
+        });
+        self.delete_offsets(name, &partitions)
     }
 
     /// Where a group can begin: where nothing is stored of the topics that there are.

@@ -6,23 +6,22 @@
 //! |---|---|
 //! | has no target for what its members want of what there is, for `rebalance_delay` | `Assign` |
 //! | has offsets of topics that are gone | `DropOffsets` |
-//! | was not used for a week | `Abandon` |
 //!
-//! What is due for single members is in [`Sessions`].
+//! What is due for single members is in [`Sessions`], and what expires in [`retention`](super::retention).
 
+pub use super::clock::Moment;
+use super::clock::SessionClock;
 use super::deliveries::Deliveries;
+use super::planner::Planner;
+use super::retention::{Retention, RetentionPolicy};
+use super::visibility::Catalog;
 use super::{
-    Command, Due, Group, GroupName, Groups, MemberId, MemberSpec, Sessions, Target, Topics, planner,
+    Command, Due, Group, GroupName, Groups, MemberId, MemberSpec, Sessions, Target, Topics,
 };
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// How long a group without members keeps its offsets after the last commit (Kafka's
-/// `offsets.retention.minutes`).
-const IDLE_MAX: Duration = Duration::from_hours(24 * 7);
-/// Between two looks for groups that nobody uses.
-const IDLE_LOOK: Duration = Duration::from_mins(1);
 /// Orphaned offsets in one command.
 const ORPHANS_MAX: usize = 1000;
 
@@ -30,13 +29,15 @@ const ORPHANS_MAX: usize = 1000;
 #[derive(Debug, Default)]
 pub struct Leadership {
     term: u64,
+    clock: SessionClock,
     sessions: Sessions,
     /// Members that are read for.
     readers: BTreeMap<GroupName, BTreeMap<MemberId, Reader>>,
     judgements: BTreeMap<GroupName, Judgement>,
     /// The revision of the metadata as of which no offset is an orphan.
     orphans_at: Option<u64>,
-    idle_look: Option<Instant>,
+    retention: Retention,
+    retention_policy: RetentionPolicy,
 }
 
 /// A member that is read for.
@@ -57,6 +58,7 @@ struct Judgement {
     fine_at: Option<(u64, u64)>,
     /// It needs one since.
     due_since: Option<Instant>,
+    planner: Planner,
 }
 
 /// What is to be done about a group's target.
@@ -64,15 +66,6 @@ enum Verdict {
     Fine,
     Later(Instant),
     Now(Target),
-}
-
-/// One reading of the leader's clocks.
-#[derive(Debug, Clone, Copy)]
-pub struct Moment {
-    /// The monotonic clock, for timeouts.
-    pub now: Instant,
-    /// For what is stored, in milliseconds since 1970.
-    pub ms: i64,
 }
 
 impl Leadership {
@@ -85,7 +78,22 @@ impl Leadership {
 
     /// A member gave a sign of life.
     pub fn hear(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
-        self.sessions.heard(group, member, now);
+        self.sessions.heard(group, member, self.clock.read(now));
+    }
+
+    /// Returns the `Expire` command that must be applied before a request of this member can succeed.
+    pub fn pending_expulsion(&self, group: &GroupName, member: &MemberId) -> Option<Command> {
+        self.sessions.pending_expulsion(group, member).cloned()
+    }
+
+    /// Returns the clock of the members' sessions.
+    pub fn clock(&mut self) -> &mut SessionClock {
+        &mut self.clock
+    }
+
+    /// Sets how long unused groups and offsets are kept from now on.
+    pub fn set_retention(&mut self, policy: RetentionPolicy) {
+        self.retention_policy = policy;
     }
 
     /// What a member was given that is read for.
@@ -100,7 +108,7 @@ impl Leadership {
         reader
     }
 
-    /// What is due.
+    /// Returns what is due in a cluster without ACLs.
     pub fn due(
         &mut self,
         groups: &Groups,
@@ -108,11 +116,23 @@ impl Leadership {
         at: Moment,
         rebalance_delay: Duration,
     ) -> Due {
+        self.due_within(groups, Catalog::unrestricted(topics), at, rebalance_delay)
+    }
+
+    /// Returns what is due when patterns match only the topics that their members may describe.
+    pub fn due_within(
+        &mut self,
+        groups: &Groups,
+        catalog: Catalog<'_>,
+        at: Moment,
+        rebalance_delay: Duration,
+    ) -> Due {
         self.forget(groups);
-        let mut due = self.sessions.due(groups, at.now, at.ms);
+        let mut due = self.sessions.due(groups, self.clock.read(at.now), at.ms);
+        due.next = due.next.map(|next| self.clock.wake_at(next, at.now));
         for (name, group, _) in groups.iter() {
             let judgement = self.judgements.entry(name.clone()).or_default();
-            match judgement.on(group, topics, at.now, rebalance_delay) {
+            match judgement.on(group, catalog, at.now, rebalance_delay) {
                 Verdict::Fine => {}
                 Verdict::Later(time) => due.look_at(time),
                 Verdict::Now(target) => {
@@ -122,8 +142,12 @@ impl Leadership {
                 }
             }
         }
-        self.orphans_due(groups, topics, at.now, &mut due);
-        self.idle_due(groups, at, &mut due);
+        self.orphans_due(groups, catalog.topics, at.now, &mut due);
+        let expired = self.retention.due(groups, catalog.topics, at, self.retention_policy);
+        due.commands.extend(expired.commands);
+        if let Some(next) = expired.next {
+            due.look_at(next);
+        }
         due
     }
 
@@ -151,30 +175,23 @@ impl Leadership {
         let commands = orphans.chunks(ORPHANS_MAX);
         due.commands.extend(commands.map(|some| Command::DropOffsets { orphans: some.to_vec() }));
     }
-
-    fn idle_due(&mut self, groups: &Groups, at: Moment, due: &mut Due) {
-        if groups.iter().len() == 0 {
-            return;
-        }
-        let look = self.idle_look.filter(|look| at.now < *look).unwrap_or_else(|| {
-            let idle_max = i64::try_from(IDLE_MAX.as_millis()).unwrap_or(i64::MAX);
-            due.commands.extend(groups.abandoned(at.ms, idle_max));
-            at.now + IDLE_LOOK
-        });
-        self.idle_look = Some(look);
-        due.look_at(look);
-    }
 }
 
 impl Judgement {
     /// Whether a new target is due, and for how long.
-    fn on(&mut self, group: &Group, topics: &Topics, now: Instant, delay: Duration) -> Verdict {
-        let revisions = (group.revision(), topics.revision);
+    fn on(
+        &mut self,
+        group: &Group,
+        catalog: Catalog<'_>,
+        now: Instant,
+        delay: Duration,
+    ) -> Verdict {
+        let revisions = (group.revision(), catalog.topics.revision);
         if self.fine_at == Some(revisions) {
             return Verdict::Fine;
         }
-        let Some(target) = planner::due(group, topics) else {
-            *self = Self { fine_at: Some(revisions), due_since: None };
+        let Some(target) = self.planner.due(group, catalog) else {
+            (self.fine_at, self.due_since) = (Some(revisions), None);
             return Verdict::Fine;
         };
         let due = *self.due_since.get_or_insert(now) + delay;
@@ -189,11 +206,14 @@ impl Judgement {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::coordinator::clock::CONFIRM_EVERY;
     use crate::coordinator::{
-        CommitRule, Committer, Delivery, OffsetCommit, Subscription, TopicShape,
+        CommitRule, Committer, Delivery, OffsetCommit, Subscription, TopicPattern, TopicShape,
+        Visibility,
     };
     use protocol::{PartitionId, TopicName, TopicPartition};
     use raft::Offset;
+    use std::collections::BTreeSet;
 
     const DELAY: Duration = Duration::from_millis(50);
 
@@ -297,18 +317,62 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_nobody_used_for_a_week_is_abandoned() {
-        let mut groups = joined();
-        let member = spec().id;
-        groups.apply(Command::Leave { group: name(), member, at_ms: 1000 }).unwrap();
-        let week = i64::try_from(IDLE_MAX.as_millis()).unwrap();
+    fn an_outage_of_the_coordinator_does_not_count_against_a_session() {
+        let (groups, mut leadership) = (joined(), Leadership::default());
+        let expels = |leadership: &mut Leadership, now| {
+            let commands = due(leadership, &groups, &topics(1, 7, 2), now).commands;
+            commands.iter().any(|command| matches!(command, Command::Expire { .. }))
+        };
+        let start = Instant::now();
+        leadership.clock().confirm(start);
+        assert!(!expels(&mut leadership, start));
+        let recovered = start + Duration::from_mins(1);
+        assert!(!expels(&mut leadership, recovered));
+        // The session of 10 s has 9.5 s left.
+        for step in 0..=38 {
+            let now = recovered + CONFIRM_EVERY * step;
+            leadership.clock().confirm(now);
+            assert_eq!(expels(&mut leadership, now), step == 38, "step {step}");
+        }
+    }
+
+    /// Hides the topic from the members with these ids.
+    struct HiddenFrom(&'static [&'static str]);
+
+    impl Visibility for HiddenFrom {
+        fn hidden(&self, member: &MemberSpec, topics: &BTreeSet<TopicName>) -> BTreeSet<TopicName> {
+            if self.0.contains(&member.id.as_str()) { topics.clone() } else { BTreeSet::new() }
+        }
+    }
+
+    #[test]
+    fn targets_follow_the_acls_of_members_with_patterns() {
+        let mut groups = Groups::default();
+        for id in ["a", "b"] {
+            let subscription = Subscription::Pattern(TopicPattern::new(".*").unwrap());
+            let spec = MemberSpec { id: MemberId::new(id).unwrap(), subscription, ..spec() };
+            groups.apply(Command::Join { group: name(), spec, at_ms: 0 }).unwrap();
+        }
         let mut leadership = Leadership::default();
-        let mut now = Instant::now();
-        for (ms, expected) in [(999 + week, 0), (1000 + week, 1)] {
-            let at = Moment { now, ms };
-            let due = leadership.due(&groups, &Topics::default(), at, DELAY);
-            assert_eq!(due.commands.len(), expected, "{due:?}");
-            now += IDLE_LOOK;
+        let at = Moment { now: Instant::now(), ms: 0 };
+        let steps: [(u64, &[&str], [usize; 2]); 5] = [
+            (1, &["b"], [2, 0]),
+            (1, &[], [1, 1]),
+            (1, &["a"], [0, 2]),
+            (2, &["b"], [2, 0]),
+            (2, &["a", "b"], [0, 0]),
+        ];
+        for (revision, (term, hidden, expected)) in (1..).zip(steps) {
+            leadership.enter(term);
+            let (topics, visibility) = (&topics(revision, 7, 2), &HiddenFrom(hidden));
+            let catalog = Catalog { topics, visibility };
+            for command in leadership.due_within(&groups, catalog, at, Duration::ZERO).commands {
+                groups.apply(command).unwrap();
+            }
+            let members = groups.group(&name()).unwrap().members();
+            let counts: Vec<usize> = members.map(|(_, member)| member.target().len()).collect();
+            assert_eq!(counts, expected, "hidden from {hidden:?}");
+            assert_eq!(leadership.due_within(&groups, catalog, at, Duration::ZERO).commands, []);
         }
     }
 

@@ -8,7 +8,7 @@
 //!   target \ owned   to be taken, each partition once nobody owns it
 //! ```
 
-use super::limits::{SETTINGS_BYTES_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use super::limits::{REBALANCE_TIMEOUT_MS_MAX, SETTINGS_BYTES_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use super::name::{InstanceId, MemberId, NAME_BYTES_MAX};
 use super::partitions::{LENGTH_BYTES_MAX, Partitions, by_topic, encoded_bytes_max};
 use super::subscription::Subscription;
@@ -64,13 +64,13 @@ impl MemberSpec {
             return invalid(format!("client id of {bytes} bytes; the limit is {NAME_BYTES_MAX}"));
         }
         let timeouts = [
-            ("session timeout", self.session_timeout_ms),
-            ("rebalance timeout", self.rebalance_timeout_ms),
+            ("session timeout", self.session_timeout_ms, TIMEOUT_MS_MAX),
+            ("rebalance timeout", self.rebalance_timeout_ms, REBALANCE_TIMEOUT_MS_MAX),
         ];
-        for (what, ms) in timeouts {
-            if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&ms) {
+        for (what, ms, longest) in timeouts {
+            if !(TIMEOUT_MS_MIN..=longest).contains(&ms) {
                 return invalid(format!(
-                    "{what} of {ms} ms; {TIMEOUT_MS_MIN} to {TIMEOUT_MS_MAX} are allowed"
+                    "{what} of {ms} ms; {TIMEOUT_MS_MIN} to {longest} are allowed"
                 ));
             }
         }
@@ -211,7 +211,7 @@ mod tests {
             assignor: None,
             delivery: Delivery::Client,
             session_timeout_ms: TIMEOUT_MS_MIN,
-            rebalance_timeout_ms: TIMEOUT_MS_MAX,
+            rebalance_timeout_ms: REBALANCE_TIMEOUT_MS_MAX,
             settings: BTreeMap::new(),
         }
     }
@@ -225,8 +225,8 @@ mod tests {
                 "session timeout of 99 ms; 100 to 3600000 are allowed",
             ),
             (
-                MemberSpec { rebalance_timeout_ms: 3_600_001, ..spec() },
-                "rebalance timeout of 3600001 ms; 100 to 3600000 are allowed",
+                MemberSpec { rebalance_timeout_ms: 1 << 31, ..spec() },
+                "rebalance timeout of 2147483648 ms; 100 to 2147483647 are allowed",
             ),
             (
                 MemberSpec { client: "x".repeat(256), ..spec() },

@@ -20,6 +20,7 @@
 pub mod applied;
 pub mod assignor;
 pub mod classic;
+pub mod clock;
 pub mod command;
 pub mod deliveries;
 pub mod group;
@@ -32,10 +33,12 @@ pub mod name;
 pub mod offsets;
 pub mod partitions;
 pub mod planner;
+pub mod retention;
 pub mod sessions;
 pub mod starts;
 pub mod subscription;
 pub mod target;
+pub mod visibility;
 
 #[cfg(test)]
 mod fixtures;
@@ -44,17 +47,20 @@ mod invariant_tests;
 
 pub use applied::{Answer, Applied};
 pub use classic::{ClassicGroup, ClassicMember, ClassicState, Rebalancer};
+pub use clock::{Moment, SessionClock};
 pub use command::{Command, Orphan};
 pub use deliveries::{Advance, Denied, PollStart, Received, Unsettled};
 pub use group::{Beat, Group, GroupState};
 pub use groups::Groups;
-pub use leadership::{Leadership, Moment, Reader};
+pub use leadership::{Leadership, Reader};
 pub use machine::{CoordinatorMachine, GroupsReader};
 pub use member::{Delivery, Member, MemberAssignment, MemberSpec};
 pub use name::{GroupName, InstanceId, MemberId};
 pub use offsets::{CommitRule, Committed, Committer, OffsetCommit, Offsets};
 pub use partitions::Partitions;
+pub use retention::RetentionPolicy;
 pub use sessions::{Due, Sessions};
 pub use starts::Starts;
 pub use subscription::{Subscription, TopicPattern};
 pub use target::{Target, TopicShape, Topics};
+pub use visibility::{Catalog, Visibility};

@@ -6,36 +6,70 @@
 //! | has a target computed from newer metadata than ours | nothing is due: we are behind |
 //! | has no target yet, or members or subscriptions changed since | a target is due |
 //! | has a target, but the topics its members want changed since: made, deleted, made anew, grown | a target is due |
+//! | has a target, but ACLs changed which of its topics a member's pattern may match | a target is due |
 //! | else | nothing is due |
 
 use super::assignor::{self, Assignment, Demand};
 use super::group::Group;
 use super::member::Member;
-use super::name::MemberId;
+use super::name::{InstanceId, MemberId};
 use super::subscription::{Resolver, Subscription};
 use super::target::{Share, Target, TopicShape, Topics};
+use super::visibility::{Catalog, Visibility, remove_hidden};
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The target that is due, if one is.
+/// Returns the target that is due in a cluster without ACLs, if one is.
 pub fn due(group: &Group, topics: &Topics) -> Option<Target> {
-    if group.members().len() == 0 {
-        return None;
-    }
-    let wanted = Wanted::of(group, topics);
-    let relevant = wanted.relevant(topics);
-    if let Some(basis) = group.basis() {
-        let is_behind = topics.revision < basis.topics.revision;
-        let is_same = basis.revision == group.revision() && basis.topics.shapes == relevant.shapes;
-        if is_behind || is_same {
+    Planner::default().due(group, Catalog::unrestricted(topics))
+}
+
+/// For each member, the topics of its group that ACLs hide from it. A static member is keyed by its instance id, which
+/// survives restarts.
+type Exclusions = BTreeMap<String, BTreeSet<TopicName>>;
+
+/// Plans the targets of one group during one leader's term.
+#[derive(Debug, Default)]
+pub(super) struct Planner {
+    /// The exclusions as of the previous call.
+    exclusions: Option<Exclusions>,
+    /// The metadata revision at which the exclusions last changed. A target from an earlier one is out of date.
+    changed_at: u64,
+}
+
+impl Planner {
+    /// Returns the target that is due, if one is.
+    pub(super) fn due(
+        &mut self,
+        group: &Group,
+        Catalog { topics, visibility }: Catalog<'_>,
+    ) -> Option<Target> {
+        if group.members().len() == 0 {
             return None;
         }
+        let wanted = Wanted::of(group, topics, visibility);
+        let relevant = wanted.relevant(topics);
+        let exclusions = wanted.exclusions(&relevant);
+        if self.exclusions.as_ref().is_some_and(|before| *before != exclusions) {
+            self.changed_at = topics.revision;
+        }
+        self.exclusions = Some(exclusions);
+        if let Some(basis) = group.basis() {
+            let is_behind = topics.revision < basis.topics.revision;
+            let is_same = basis.revision == group.revision()
+                && basis.topics.shapes == relevant.shapes
+                && basis.topics.revision >= self.changed_at
+                && !wanted.has_hidden_target();
+            if is_behind || is_same {
+                return None;
+            }
+        }
+        let assignor =
+            assignor::elected(group.members().filter_map(|(_, member)| member.spec().assignor));
+        let assignment = wanted.assign(assignor, group, &relevant);
+        let members = assignment.into_iter().map(|(member, set)| (member, Share(set))).collect();
+        Some(Target { based_on: group.revision(), assignor, topics: relevant, members })
     }
-    let assignor =
-        assignor::elected(group.members().filter_map(|(_, member)| member.spec().assignor));
-    let assignment = wanted.assign(assignor, group, &relevant);
-    let members = assignment.into_iter().map(|(member, set)| (member, Share(set))).collect();
-    Some(Target { based_on: group.revision(), assignor, topics: relevant, members })
 }
 
 /// What the members of a group want of what there is.
@@ -43,14 +77,22 @@ struct Wanted<'a> {
     shared: BTreeMap<MemberId, BTreeSet<TopicName>>,
     /// Partitions claimed by hand, each with who claims it.
     claimed: BTreeMap<&'a TopicPartition, Vec<&'a Member>>,
+    /// Members whose patterns match topics that they may not describe, with those topics.
+    hidden: Vec<(&'a Member, BTreeSet<TopicName>)>,
 }
 
 impl<'a> Wanted<'a> {
-    fn of(group: &'a Group, topics: &'a Topics) -> Self {
+    fn of(group: &'a Group, topics: &'a Topics, visibility: &dyn Visibility) -> Self {
         let mut resolver = Resolver::new(&topics.shapes);
-        let mut wanted = Self { shared: BTreeMap::new(), claimed: BTreeMap::new() };
+        let mut wanted =
+            Self { shared: BTreeMap::new(), claimed: BTreeMap::new(), hidden: Vec::new() };
         for (id, member) in group.members() {
-            wanted.shared.insert(id.clone(), resolver.shared(&member.spec().subscription));
+            let mut shared = resolver.shared(&member.spec().subscription);
+            let hidden = remove_hidden(visibility, member.spec(), &mut shared);
+            if !hidden.is_empty() {
+                wanted.hidden.push((member, hidden));
+            }
+            wanted.shared.insert(id.clone(), shared);
             if let Subscription::Manual(claims) = &member.spec().subscription {
                 for claim in claims.iter().filter(|claim| topics.has(claim)) {
                     wanted.claimed.entry(claim).or_default().push(member);
@@ -67,6 +109,24 @@ impl<'a> Wanted<'a> {
         let names: BTreeSet<&TopicName> = names.collect();
         let shape = |name: &TopicName| topics.shapes.get(name).map(|it| (name.clone(), *it));
         Topics { revision: topics.revision, shapes: names.into_iter().filter_map(shape).collect() }
+    }
+
+    fn exclusions(&self, relevant: &Topics) -> Exclusions {
+        let rows = self.hidden.iter().filter_map(|(member, hidden)| {
+            let spec = member.spec();
+            let key = spec.instance.as_ref().map_or(spec.id.as_str(), InstanceId::as_str);
+            let topics = hidden.iter().filter(|topic| relevant.shapes.contains_key(topic));
+            let topics: BTreeSet<TopicName> = topics.cloned().collect();
+            (!topics.is_empty()).then(|| (key.to_owned(), topics))
+        });
+        rows.collect()
+    }
+
+    /// Returns whether the current target gives some member a topic that is hidden from it.
+    fn has_hidden_target(&self) -> bool {
+        self.hidden
+            .iter()
+            .any(|(member, hidden)| member.target().iter().any(|at| hidden.contains(&at.topic)))
     }
 
     fn assign(&self, assignor: Assignor, group: &Group, relevant: &Topics) -> Assignment {

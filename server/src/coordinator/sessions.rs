@@ -10,7 +10,10 @@
 //! | the same, and the server delivers to it | made to release it |
 //! | any other | left alone |
 //!
-//! Both timeouts run on this leader's monotonic clock alone, whose readings are passed in.
+//! Both timeouts run on the leader's [`SessionClock`](super::SessionClock), whose readings are passed in.
+//!
+//! An expulsion that has been decided may be in the log already, so a later heartbeat cannot cancel it. Such a heartbeat
+//! must not succeed either: its handler first applies the [`Sessions::pending_expulsion`].
 
 use super::command::Command;
 use super::group::Group;
@@ -37,11 +40,13 @@ struct GroupSessions {
 }
 
 /// A member's last sign of life.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Heard {
     /// The join it belongs to: a member of the same id that joined later is another.
     attempt: Uuid,
     at: Instant,
+    /// The `Expire` command that was decided for the member and has not been applied yet.
+    expulsion: Option<Command>,
 }
 
 /// What is due at a time.
@@ -80,6 +85,11 @@ impl Sessions {
         // One that is not on the roll is new: it has its session from the next look on.
     }
 
+    /// Returns the `Expire` command that was decided for a member, if the member has outlived it so far.
+    pub fn pending_expulsion(&self, group: &GroupName, member: &MemberId) -> Option<&Command> {
+        self.groups.get(group)?.members.get(member)?.expulsion.as_ref()
+    }
+
     /// Takes note of who is in which group and of new generations, and says what is due. To be called
     /// whenever membership changed, and at `next`.
     pub fn due(&mut self, groups: &Groups, now: Instant, now_ms: i64) -> Due {
@@ -95,7 +105,13 @@ impl Sessions {
             roll.note(group, now);
             for (id, member) in group.members() {
                 match roll.fate(id, member, now) {
-                    SessionAction::Expel => due.commands.push(expire(name, member, now_ms)),
+                    SessionAction::Expel => {
+                        let expulsion = expire(name, member, now_ms);
+                        if let Some(heard) = roll.members.get_mut(id) {
+                            heard.expulsion = Some(expulsion.clone());
+                        }
+                        due.commands.push(expulsion);
+                    }
                     SessionAction::Revoke => due.commands.push(Command::Revoke {
                         group: name.clone(),
                         member: id.clone(),
@@ -122,18 +138,23 @@ impl GroupSessions {
         self.members.retain(|id, _| group.member(id).is_ok());
         for (id, member) in group.members() {
             let attempt = member.spec().attempt;
-            let heard = self.members.entry(id.clone()).or_insert(Heard { attempt, at: now });
+            let fresh = || Heard { attempt, at: now, expulsion: None };
+            let heard = self.members.entry(id.clone()).or_insert_with(fresh);
             if heard.attempt != attempt {
-                *heard = Heard { attempt, at: now };
+                *heard = fresh();
             }
+            // An acknowledgement that overtook the expulsion has made it stale.
+            heard.expulsion.take_if(
+                |expulsion| !matches!(expulsion, Command::Expire { epoch, .. } if *epoch == member.epoch()),
+            );
         }
     }
 
     fn fate(&self, id: &MemberId, member: &Member, now: Instant) -> SessionAction {
         let spec = member.spec();
-        let heard = self.members.get(id).map_or(now, |heard| heard.at);
-        let silent = heard + milliseconds(spec.session_timeout_ms);
-        if now >= silent {
+        let heard = self.members.get(id);
+        let silent = heard.map_or(now, |heard| heard.at) + milliseconds(spec.session_timeout_ms);
+        if now >= silent || heard.is_some_and(|heard| heard.expulsion.is_some()) {
             return SessionAction::Expel;
         }
         if !member.has_to_release() {

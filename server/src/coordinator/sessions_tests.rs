@@ -153,3 +153,28 @@ fn what_nobody_is_in_is_forgotten() {
     assert_eq!(look, Due { commands: vec![], next: None });
     assert!(sessions.groups.is_empty());
 }
+
+#[test]
+fn a_heartbeat_does_not_cancel_an_expulsion_that_was_decided() {
+    let groups = stable();
+    let (mut sessions, start) = (Sessions::default(), Instant::now());
+    due(&mut sessions, &groups, start);
+    sessions.heard(&group("g"), &member("b"), start + SESSION / 2);
+    due(&mut sessions, &groups, start + SESSION);
+    sessions.heard(&group("g"), &member("a"), start + SESSION);
+    let expected = expulsion(&groups, "a");
+    assert_eq!(sessions.pending_expulsion(&group("g"), &member("a")), Some(&expected));
+    assert_eq!(sessions.pending_expulsion(&group("g"), &member("b")), None);
+    assert_eq!(due(&mut sessions, &groups, start + SESSION).commands, [expected]);
+}
+
+#[test]
+fn an_acknowledgement_that_is_applied_first_cancels_an_expulsion() {
+    let mut groups = moving(Delivery::Client);
+    let (mut sessions, start) = (Sessions::default(), Instant::now());
+    due(&mut sessions, &groups, start);
+    assert_eq!(due(&mut sessions, &groups, start + REBALANCE).commands.len(), 1);
+    acknowledge(&mut groups, "a");
+    assert_eq!(due(&mut sessions, &groups, start + REBALANCE).commands, []);
+    assert_eq!(sessions.pending_expulsion(&group("g"), &member("a")), None);
+}

@@ -20,6 +20,7 @@ use super::offsets::Offsets;
 use super::partitions::Partitions;
 use super::subscription::{Resolver, Subscription};
 use super::target::{TopicShape, Topics};
+use super::visibility::{Catalog, Visibility, remove_hidden};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::BTreeSet;
 
@@ -39,15 +40,22 @@ struct Wish<'a> {
 }
 
 impl<'a> Wish<'a> {
-    fn of(member: &'a Member, resolver: &mut Resolver<'a, TopicShape>) -> Self {
+    fn of(
+        member: &'a Member,
+        resolver: &mut Resolver<'a, TopicShape>,
+        visibility: &dyn Visibility,
+    ) -> Self {
         let subscription = &member.spec().subscription;
         let claims = match subscription {
             Subscription::Manual(claims) => Some(claims),
             Subscription::Topics(_)
             | Subscription::Pattern(_)
-            | Subscription::PatternExcept(..) => None,
+            | Subscription::PatternExcept(..)
+            | Subscription::TopicsAndPattern(..) => None,
         };
-        Self { shared: resolver.shared(subscription), claims }
+        let mut shared = resolver.shared(subscription);
+        remove_hidden(visibility, member.spec(), &mut shared);
+        Self { shared, claims }
     }
 
     fn has(&self, at: &TopicPartition) -> bool {
@@ -75,11 +83,22 @@ pub fn due(
     newcomer: Option<&MemberId>,
     begins_late: impl Fn(&MemberSpec) -> bool,
 ) -> Starts {
+    due_within(group, offsets, Catalog::unrestricted(topics), newcomer, begins_late)
+}
+
+/// Returns the start offsets that are [`due`] when patterns match only the topics that their members may describe.
+pub fn due_within(
+    group: &Group,
+    offsets: &Offsets,
+    Catalog { topics, visibility }: Catalog<'_>,
+    newcomer: Option<&MemberId>,
+    begins_late: impl Fn(&MemberSpec) -> bool,
+) -> Starts {
     let mut resolver = Resolver::new(&topics.shapes);
     let mut open = Partitions::new();
     for (id, member) in group.members() {
         if newcomer.is_none_or(|newcomer| newcomer == id) && begins_late(member.spec()) {
-            open.extend(Wish::of(member, &mut resolver).partitions(topics));
+            open.extend(Wish::of(member, &mut resolver, visibility).partitions(topics));
         }
     }
     open.retain(|at| {
@@ -91,7 +110,7 @@ pub fn due(
     }
     let mut wanted_before = Partitions::new();
     for (id, member) in group.members() {
-        let wish = Wish::of(member, &mut resolver);
+        let wish = Wish::of(member, &mut resolver, visibility);
         if !begins_late(member.spec()) {
             // Who reads it decides.
             open.retain(|at| !wish.has(at));

@@ -1,6 +1,6 @@
 //! What a member wants to read.
 
-use super::limits::{PATTERN_BYTES_MAX, SUBSCRIBED_MAX};
+use super::limits::{PATTERN_BYTES_MAX, SUBSCRIBED_MAX, SUBSCRIPTION_BYTES_MAX};
 use super::partitions::{LENGTH_BYTES_MAX, Partitions, by_topic, encoded_bytes_max};
 use crate::error::{Error, ErrorKind};
 use protocol::TopicName;
@@ -23,6 +23,8 @@ pub enum Subscription {
     Manual(#[serde(with = "by_topic")] Partitions),
     /// Every topic whose whole name matches the first and not the second, now or later.
     PatternExcept(TopicPattern, TopicPattern),
+    /// These topics and every topic whose whole name matches (KIP-848). Requires feature level 2.
+    TopicsAndPattern(BTreeSet<TopicName>, TopicPattern),
 }
 
 /// A regular expression for whole topic names.
@@ -64,29 +66,57 @@ impl Subscription {
         Self::Topics(BTreeSet::new())
     }
 
+    /// Returns the topics that the subscription names. Claimed partitions do not count.
+    pub fn named(&self) -> Option<&BTreeSet<TopicName>> {
+        match self {
+            Self::Topics(topics) | Self::TopicsAndPattern(topics, _) => Some(topics),
+            Self::Pattern(_) | Self::PatternExcept(..) | Self::Manual(_) => None,
+        }
+    }
+
+    /// Returns the pattern that selects topics, if there is one.
+    pub fn pattern(&self) -> Option<&TopicPattern> {
+        match self {
+            Self::Pattern(pattern)
+            | Self::PatternExcept(pattern, _)
+            | Self::TopicsAndPattern(_, pattern) => Some(pattern),
+            Self::Topics(_) | Self::Manual(_) => None,
+        }
+    }
+
     /// The proposer's check.
     pub fn check(&self) -> Result<(), Error> {
-        let (count, what) = match self {
-            Self::Topics(topics) => (topics.len(), "topics"),
-            Self::Manual(partitions) => (partitions.len(), "partitions"),
-            Self::Pattern(pattern) => return TopicPattern::new(pattern.as_str()).map(drop),
-            Self::PatternExcept(pattern, except) => {
-                TopicPattern::new(pattern.as_str())?;
-                return TopicPattern::new(except.as_str()).map(drop);
-            }
-        };
-        if count > SUBSCRIBED_MAX {
-            let message = format!("{count} {what}; a member names at most {SUBSCRIBED_MAX}");
-            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
+        if let Some(pattern) = self.pattern() {
+            TopicPattern::new(pattern.as_str())?;
         }
-        Ok(())
+        let bytes = self.encoded_bytes_max();
+        match self {
+            Self::PatternExcept(_, except) => TopicPattern::new(except.as_str()).map(drop),
+            Self::Manual(partitions) if partitions.len() > SUBSCRIBED_MAX => {
+                let count = partitions.len();
+                invalid(format!("{count} partitions; a member names at most {SUBSCRIBED_MAX}"))
+            }
+            Self::Topics(_) | Self::TopicsAndPattern(..) if bytes > SUBSCRIPTION_BYTES_MAX => {
+                invalid(format!(
+                    "the subscribed topic names take {bytes} bytes; the limit is {SUBSCRIPTION_BYTES_MAX}"
+                ))
+            }
+            Self::Topics(_) | Self::TopicsAndPattern(..) | Self::Pattern(_) | Self::Manual(_) => {
+                Ok(())
+            }
+        }
     }
 
     /// The most bytes it takes encoded.
     pub(super) fn encoded_bytes_max(&self) -> usize {
+        let names = |topics: &BTreeSet<TopicName>| -> usize {
+            topics.iter().map(|topic| topic.as_str().len() + LENGTH_BYTES_MAX).sum()
+        };
         let bytes = match self {
-            Self::Topics(topics) => {
-                topics.iter().map(|topic| topic.as_str().len() + LENGTH_BYTES_MAX).sum()
+            Self::Topics(topics) => names(topics),
+            Self::TopicsAndPattern(topics, pattern) => {
+                names(topics) + pattern.0.len() + LENGTH_BYTES_MAX
             }
             Self::Pattern(pattern) => pattern.0.len(),
             Self::PatternExcept(pattern, except) => {
@@ -113,8 +143,9 @@ impl<'a, T> Resolver<'a, T> {
     /// The existing topics that are to be shared out to a member; none for claims by hand.
     pub(super) fn shared(&mut self, subscription: &'a Subscription) -> BTreeSet<TopicName> {
         match subscription {
-            Subscription::Topics(wanted) => {
-                wanted.iter().filter(|name| self.topics.contains_key(name)).cloned().collect()
+            Subscription::Topics(wanted) => self.existing(wanted),
+            Subscription::TopicsAndPattern(wanted, pattern) => {
+                &self.existing(wanted) | self.matching(pattern)
             }
             Subscription::Pattern(pattern) => self.matching(pattern).clone(),
             Subscription::PatternExcept(pattern, except) => {
@@ -123,6 +154,10 @@ impl<'a, T> Resolver<'a, T> {
             }
             Subscription::Manual(_) => BTreeSet::new(),
         }
+    }
+
+    fn existing(&self, names: &BTreeSet<TopicName>) -> BTreeSet<TopicName> {
+        names.iter().filter(|name| self.topics.contains_key(name)).cloned().collect()
     }
 
     /// The existing topics whose whole names match.
@@ -192,6 +227,10 @@ mod tests {
             (Subscription::Pattern(pattern("a")), b"\x01\x01\x01a"),
             (Subscription::Manual(Partitions::new()), b"\x01\x02\0"),
             (Subscription::PatternExcept(pattern("a"), pattern("b")), b"\x01\x03\x01a\x01b"),
+            (
+                Subscription::TopicsAndPattern(names(&["a"]), pattern("b")),
+                b"\x01\x04\x01\x01a\x01b",
+            ),
         ] {
             let bytes = storage::codec::encode(&wanted);
             assert_eq!(bytes.escape_ascii().to_string(), golden.escape_ascii().to_string());
@@ -214,9 +253,20 @@ mod tests {
     }
 
     #[test]
-    fn more_topics_than_the_limit_are_refused() {
-        let many = (0..=SUBSCRIBED_MAX).map(|n| TopicName::new(&format!("t{n}")).unwrap());
-        let error = Subscription::Topics(many.collect()).check().unwrap_err();
-        assert_eq!(error.message, "1001 topics; a member names at most 1000");
+    fn names_and_a_pattern_select_the_topics_of_both() {
+        let pattern = TopicPattern::new("ab.*").unwrap();
+        let both = Subscription::TopicsAndPattern(names(&["b", "none"]), pattern);
+        assert_eq!(shared(&both), names(&["ab", "abc", "b"]));
+    }
+
+    #[test]
+    fn a_subscription_is_limited_by_the_size_of_its_names() {
+        let topics = |count: usize| {
+            let names = (0..count).map(|n| TopicName::new(&format!("{n:0200}")).unwrap());
+            Subscription::Topics(names.collect())
+        };
+        topics(10_000).check().unwrap();
+        let error = topics(SUBSCRIPTION_BYTES_MAX / 200).check().unwrap_err();
+        assert!(error.message.ends_with("the limit is 4194304"), "{error}");
     }
 }

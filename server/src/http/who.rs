@@ -3,7 +3,7 @@
 use super::extract::Named;
 use super::need::Need;
 use super::state::HttpState;
-use crate::broker::{Identity, LoginPolicy, Polled, Proof, Requester};
+use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Proof, Requester};
 use crate::coordinator::{GroupName, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::security::{Operation, ResourceKind, Rights};
@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use protocol::api::{GroupView, TopicView};
+use protocol::api::{GroupView, MemberView, TopicView};
 use protocol::{TopicName, TopicPartition};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -83,16 +83,23 @@ impl Who {
         Requester { user: self.identity.user.as_str(), client_id: "", can_be_refused: true }
     }
 
-    /// Whether he may read what a member of a group wants. Who names topics by a pattern reads those of others too, so he
-    /// has to be allowed to read all.
-    pub(super) fn check_reads(&self, wants: &Subscription) -> Result<(), Error> {
-        match wants {
-            Subscription::Topics(topics) => self.check_topics(Operation::Read, topics),
-            Subscription::Manual(partitions) => self.check_partitions(Operation::Read, partitions),
-            Subscription::Pattern(_) | Subscription::PatternExcept(..) => {
-                self.check_topic(Operation::Read, "*")
-            }
+    /// Checks that the caller may read the topics that a subscription names.
+    ///
+    /// The coordinator limits a pattern to the topics that the member's user may describe. Below feature level 2 it may run
+    /// a release that does not, so a pattern then requires permission to read all topics.
+    pub(super) fn check_reads(&self, state: &HttpState, wants: &Subscription) -> Result<(), Error> {
+        if let Subscription::Manual(partitions) = wants {
+            return self.check_partitions(Operation::Read, partitions);
         }
+        if wants.pattern().is_some() && !state.broker.cluster().metadata().has_level(2) {
+            self.check_topic(Operation::Read, "*")?;
+        }
+        self.check_topics(Operation::Read, wants.named().into_iter().flatten())
+    }
+
+    /// Records the caller as the user who adds a member.
+    pub(super) fn joining(&self, join: JoinGroup) -> JoinGroup {
+        join.with_origin(&self.identity, self.ip)
     }
 
     /// Refuses a caller who may not do this to each of these topics.
@@ -117,8 +124,9 @@ impl Who {
     /// the join is not enough: rules change, a pattern meets topics that are denied, and others may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
         let read = polled.partitions.iter().map(|partition| &partition.at);
-        let partitions = read.chain(&polled.assignment.assigned);
-        self.refreshed(state).check_partitions(Operation::Read, partitions)
+        let mut partitions = read.chain(&polled.assignment.assigned);
+        let who = self.refreshed(state);
+        partitions.try_for_each(|at| who.check_assigned(at.topic.as_str()))
     }
 
     /// Refuses a caller who may not read all topics that a member has.
@@ -132,10 +140,29 @@ impl Who {
             return Ok(());
         }
         let assigned = state.broker.groups().member(group, member).await?.assigned;
-        assigned.iter().try_for_each(|at| self.check_topic(Operation::Read, &at.topic))
+        assigned.iter().try_for_each(|at| self.check_assigned(&at.topic))
     }
 
-    /// Describes a consumer group, without the offsets of topics that the caller may not describe.
+    /// Checks that the caller may read a topic that a member is assigned. The error does not name a hidden topic.
+    fn check_assigned(&self, topic: &str) -> Result<(), Error> {
+        self.check_topic(Operation::Read, topic).map_err(|error| {
+            if self.sees(ResourceKind::Topic, topic) {
+                return error;
+            }
+            self.refused(Operation::Read, "a topic that is assigned to this member")
+        })
+    }
+
+    /// Removes the topics that the caller may not describe from the description of a member.
+    pub(super) fn visible(&self, mut member: MemberView) -> MemberView {
+        member.topics.retain(|topic| self.sees(ResourceKind::Topic, topic));
+        for partitions in [&mut member.manual, &mut member.assigned, &mut member.target] {
+            partitions.retain(|at| self.sees(ResourceKind::Topic, &at.topic));
+        }
+        member
+    }
+
+    /// Describes a consumer group, without the topics that the caller may not describe.
     pub(super) async fn group(
         &self,
         state: &HttpState,
@@ -144,6 +171,7 @@ impl Who {
         let mut view = state.broker.groups().describe(name).await?;
         let hidden = view.offsets.extract_if(.., |row| !self.sees(ResourceKind::Topic, &row.topic));
         view.lag = view.lag.saturating_sub(hidden.filter_map(|row| row.lag).sum());
+        view.members = view.members.into_iter().map(|member| self.visible(member)).collect();
         Ok(view)
     }
 

@@ -1,22 +1,20 @@
 //! The classic groups of a coordinator, as the broker that leads it keeps them.
 
+use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
     ClassicGroup, ClassicMember, ClassicState, Group, GroupName, GroupsReader, Partitions,
-    Rebalancer,
+    Rebalancer, SessionClock,
 };
 use crate::error::Error;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::TopicPartition;
 use protocol::kafka::consumer::subscribed_topics;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
-
-/// What the members of most groups do.
-pub(super) const CONSUMER: &str = "consumer";
+use tokio::sync::{Semaphore, watch};
 
 /// The classic groups of a coordinator, while it is led from here.
 #[derive(Debug)]
@@ -32,7 +30,15 @@ pub(super) struct ClassicGroups {
 #[derive(Debug, Default)]
 struct Led {
     term: u64,
-    groups: BTreeMap<GroupName, Rebalancer>,
+    clock: SessionClock,
+    groups: BTreeMap<GroupName, LedGroup>,
+}
+
+#[derive(Debug)]
+struct LedGroup {
+    rebalancer: Rebalancer,
+    /// Has one permit, which the task holds that replicates the group.
+    storing: Arc<Semaphore>,
 }
 
 /// A group as its coordinator has it now.
@@ -81,26 +87,32 @@ impl ClassicGroups {
         self.changes.subscribe()
     }
 
-    /// Works on a group in a term that this node leads.
+    fn led(&self, term: u64) -> MutexGuard<'_, Led> {
+        let mut led = self.led.lock();
+        if led.term < term {
+            *led = Led { term, ..Led::default() };
+        }
+        led
+    }
+
+    /// Works on a group in a term that this node leads. `work` receives the session time.
     pub(super) fn with<T>(
         &self,
         term: u64,
         name: &GroupName,
         work: impl FnOnce(&mut Rebalancer, Instant) -> T,
     ) -> T {
-        let now = tokio::time::Instant::now().into_std();
-        let mut led = self.led.lock();
-        if led.term < term {
-            *led = Led { term, groups: BTreeMap::new() };
-        }
+        let mut led = self.led(term);
+        let now = led.clock.read(tokio::time::Instant::now().into_std());
         let mut group = led.groups.remove(name).unwrap_or_else(|| {
-            let stored = self.committed.classic(name);
-            Rebalancer::restore(ClassicGroup::clone(&stored), self.first_delay, now)
+            let stored = ClassicGroup::clone(&self.committed.classic(name));
+            let rebalancer = Rebalancer::restore(stored, self.first_delay, now);
+            LedGroup { rebalancer, storing: Arc::new(Semaphore::new(1)) }
         });
-        let before = group.phase();
-        let done = work(&mut group, now);
-        let changed = group.phase() != before;
-        if !group.is_at_rest() {
+        let before = group.rebalancer.phase();
+        let done = work(&mut group.rebalancer, now);
+        let changed = group.rebalancer.phase() != before;
+        if !group.rebalancer.is_at_rest() {
             led.groups.insert(name.clone(), group);
         }
         drop(led);
@@ -108,6 +120,29 @@ impl ClassicGroups {
             self.changes.send_modify(|changes| *changes += 1);
         }
         done
+    }
+
+    /// Records that the coordinator could serve its members at `now`.
+    pub(super) fn confirm(&self, term: u64, now: Instant) {
+        self.led(term).clock.confirm(now);
+    }
+
+    /// Returns the real time at which to check whether the session time `due` has come.
+    pub(super) fn wake_at(&self, term: u64, due: Instant) -> tokio::time::Instant {
+        self.led(term).clock.wake_at(due, tokio::time::Instant::now().into_std()).into()
+    }
+
+    /// Returns the semaphore that admits one task at a time to replicate the group, if the group has unreplicated changes.
+    pub(super) fn pending_store(&self, term: u64, name: &GroupName) -> Option<Arc<Semaphore>> {
+        let led = self.led(term);
+        let group = led.groups.get(name).filter(|group| group.rebalancer.needs_store())?;
+        Some(Arc::clone(&group.storing))
+    }
+
+    /// Returns whether members are joining or leaving the group, which its replicated state does not show yet.
+    pub(super) fn is_rebalancing(&self, term: u64, name: &GroupName) -> bool {
+        let led = self.led(term);
+        led.groups.get(name).is_some_and(|group| group.rebalancer.state() != ClassicState::Stable)
     }
 
     /// A group of either kind as it is now, in a term that this node leads.

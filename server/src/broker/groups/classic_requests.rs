@@ -7,9 +7,9 @@ use super::coordinator::{Coordinator, Session};
 use crate::broker::NewOffset;
 use crate::broker::routing::{NotServed, Target, WantedLeader};
 use crate::coordinator::classic::{
-    JoinAnswer, JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest, Syncing,
+    JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest, Syncing,
 };
-use crate::coordinator::{Committer, GroupName, Rebalancer};
+use crate::coordinator::{Committer, GroupName, MemberId, Rebalancer, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Placement;
 use crate::stages::{self, Stage};
@@ -19,6 +19,9 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, sleep_until};
 
+/// The lowest epoch of a KIP-848 member. Epoch 0 means joining, so a member reports this one while its group has had
+/// nothing to assign and is still in generation 0.
+pub(crate) const FIRST_EPOCH: u32 = 1;
 /// How long a change of a group may take to be replicated.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a coordinator may take to make sure that it still is one.
@@ -93,6 +96,7 @@ impl ConsumerGroups {
             term = session.leads()?;
             sleep(LEASE_AGAIN).await;
         }
+        coordinator.confirm_clocks(term);
         Ok(ServedHere { groups: self, coordinator, target, name, term })
     }
 
@@ -115,11 +119,22 @@ impl ConsumerGroups {
         if here.coordinator.members(name).is_ok_and(|group| group.members().len() > 0) {
             return Err(Refused::Protocol.into());
         }
-        let joining = here.with(|group, now| group.join(join, now))?;
-        here.store().await?;
-        let Joining::Waits(id) = joining else { return Ok(joining) };
-        let answer: JoinAnswer = here.until(|group, now| group.join_result(&id, now)).await?;
-        Ok(Joining::Answer(answer))
+        let instance = join.member.instance.clone();
+        match here.with(|group, now| group.join(join, now))? {
+            Joining::Waits(id) => {
+                let joined = here.until(|group, now| {
+                    group.check_instance(&id, instance.as_deref())?;
+                    group.join_result(&id, now)
+                });
+                joined.await.map(Joining::Answer)
+            }
+            answer @ Joining::Answer(_) => {
+                // The next coordinator must know the new id of a static member that was restarted.
+                here.store().await?;
+                Ok(answer)
+            }
+            id @ Joining::IdRequired(_) => Ok(id),
+        }
     }
 
     /// Gives what the leader of a classic group assigned; returns once that is replicated.
@@ -129,15 +144,21 @@ impl ConsumerGroups {
         sync: SyncRequest,
     ) -> Result<SyncAnswer, ClassicError> {
         let here = self.led_here(name).await?;
-        let (id, generation) = (sync.member_id.clone(), sync.generation);
-        let syncing = here.with(|group, now| group.sync(sync, now))?;
-        here.store().await?;
-        match syncing {
-            Syncing::Answer(answer) => Ok(answer),
-            Syncing::Waits => {
-                here.until(|group, now| group.sync_result(&id, generation, now)).await
-            }
+        let (id, instance) = (sync.member_id.clone(), sync.instance.clone());
+        let generation = sync.generation;
+        let (syncing, leads) =
+            here.with(|group, now| (group.sync(sync, now), group.group().leader == id));
+        if let Syncing::Answer(answer) = syncing? {
+            return Ok(answer);
         }
+        if leads {
+            here.store().await?;
+        }
+        let synced = here.until(|group, now| {
+            group.check_instance(&id, instance.as_deref())?;
+            group.sync_result(&id, generation, now)
+        });
+        synced.await
     }
 
     /// A classic member lives.
@@ -179,7 +200,7 @@ impl ConsumerGroups {
             let member = group.members().find(|(member, _)| member.as_str() == id);
             let (id, member) = member.ok_or(Refused::UnknownMember)?;
             let generation = u32::try_from(generation).ok();
-            let epochs = member.epoch()..=group.generation();
+            let epochs = member.epoch()..=group.generation().max(FIRST_EPOCH);
             if generation.is_some_and(|said| !epochs.contains(&said)) {
                 return Err(ClassicError::StaleEpoch);
             }
@@ -208,6 +229,14 @@ impl ConsumerGroups {
                 ClassicError::Failed(error)
             }
         })
+    }
+
+    /// Returns the subscription of a member that the coordinator assigns, as this node's replica has it.
+    pub(crate) fn subscription_here(&self, name: &GroupName, id: &str) -> Option<Subscription> {
+        let placed = self.router.image().coordinator_of(name.as_str())?.1.group;
+        let group = self.coordinator(placed).ok()?.members(name).ok()?;
+        let member = group.member(&MemberId::new(id).ok()?).ok()?;
+        Some(member.spec().subscription.clone())
     }
 
     /// The groups that are coordinated from here.
@@ -254,7 +283,8 @@ impl ServedHere<'_> {
             if self.coordinator.term() != Some(self.term) {
                 return Err(ClassicError::NotCoordinator);
             }
-            let due = due.map_or_else(|| Instant::now() + STORE_PATIENCE, Instant::from_std);
+            let due = due.map(|due| self.coordinator.classics.wake_at(self.term, due));
+            let due = due.unwrap_or_else(|| Instant::now() + STORE_PATIENCE);
             let _waits = stages::begin(Stage::Wait, None);
             tokio::select! {
                 told = changes.changed() => if told.is_err() {

@@ -7,14 +7,16 @@ use super::ConsumerGroups;
 use super::classic::ClassicGroups;
 use super::describe::read_by;
 use crate::broker::routing::{NotServed, Target};
+use crate::coordinator::clock::CONFIRM_EVERY;
 use crate::coordinator::groups::MEMORY_BYTES_MAX as GROUPS_BYTES_MAX;
 use crate::coordinator::{
-    Answer, Applied, Command, CoordinatorMachine, Group as Members, GroupName, Groups,
-    GroupsReader, Leadership, Moment, Topics,
+    Answer, Applied, Catalog, Command, CoordinatorMachine, Group as Members, GroupName, Groups,
+    GroupsReader, Leadership, Moment, RetentionPolicy, Topics,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage, propose};
 use futures::StreamExt;
+use futures::future::try_join_all;
 use futures::stream;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
@@ -23,9 +25,11 @@ use raft::{Group, GroupId, GroupSpec, Proposal, Role};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage::MemoryPart;
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Changes are looked at together that come within this time: it bounds what many small commits cost.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -34,7 +38,7 @@ const CLOCK_PATIENCE: Duration = Duration::from_secs(5);
 /// Commands of the clock that are proposed at once.
 const COMMANDS_AT_ONCE: usize = 16;
 /// When something that could not be done is tried again.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The replica of one coordinator.
 pub(super) struct Coordinator {
@@ -44,12 +48,17 @@ pub(super) struct Coordinator {
     leadership: Mutex<Leadership>,
     /// Its classic groups, while it is led from here.
     pub(super) classics: ClassicGroups,
+    /// Has one permit, which the request holds that evicts empty groups.
+    evicting: Semaphore,
+    /// Counts the rounds of evictions.
+    evictions: AtomicU64,
 }
 
 impl Coordinator {
     fn new(group: Group, groups: GroupsReader, first_delay: Duration) -> Self {
         let classics = ClassicGroups::new(groups.clone(), first_delay);
-        Self { group, groups, leadership: Mutex::default(), classics }
+        let (evicting, evictions) = (Semaphore::new(1), AtomicU64::new(0));
+        Self { group, groups, leadership: Mutex::default(), classics, evicting, evictions }
     }
 
     /// A group's members now, or the error that says it is unknown.
@@ -70,6 +79,62 @@ impl Coordinator {
         let mut leadership = self.leadership.lock();
         leadership.enter(term);
         leadership
+    }
+
+    /// Records that this leader can serve its members now, so that their sessions keep running.
+    pub(super) fn confirm_clocks(&self, term: u64) {
+        let now = Instant::now().into_std();
+        self.leadership(term).clock().confirm(now);
+        self.classics.confirm(term, now);
+    }
+
+    fn has_members(&self) -> bool {
+        self.groups.look(|groups| groups.iter().any(|(_, group, _)| group.members().len() > 0))
+            || !self.classics.names().is_empty()
+    }
+
+    /// Confirms the quorum regularly while this node leads groups with members. Runs as long as the replica.
+    async fn keep_sessions_running(self: Arc<Self>) {
+        let mut roles = self.group.watch_role();
+        let mut memberships = self.groups.changes();
+        let mut classics = self.classics.changes();
+        loop {
+            roles.borrow_and_update();
+            memberships.borrow_and_update();
+            classics.borrow_and_update();
+            let term = self.term();
+            let Some(term) = term.filter(|_| self.has_members()) else {
+                let changed = tokio::select! {
+                    changed = roles.changed() => changed,
+                    changed = memberships.changed(), if term.is_some() => changed,
+                    changed = classics.changed(), if term.is_some() => changed,
+                };
+                if changed.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let began = Instant::now();
+            let confirmed = self.leadership(term).clock().confirmed_at().map(Instant::from_std);
+            let next = match confirmed.map(|confirmed| confirmed + CONFIRM_EVERY) {
+                Some(next) if began < next => next,
+                // The first confirmation only starts the clocks, and the election has just shown a quorum.
+                None => {
+                    self.confirm_clocks(term);
+                    continue;
+                }
+                Some(_) => {
+                    if self.group.linearize(began + CLOCK_PATIENCE).await.is_ok() {
+                        self.confirm_clocks(term);
+                    }
+                    began + CONFIRM_EVERY
+                }
+            };
+            tokio::select! {
+                changed = roles.changed() => if changed.is_err() { return },
+                () = sleep_until(next) => {}
+            }
+        }
     }
 }
 
@@ -109,14 +174,29 @@ impl Session<'_> {
         let term = self.leads()?;
         let _confirms = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
         match self.coordinator.group.linearize(self.deadline).await {
-            Ok(_) if self.coordinator.term() == Some(term) => Ok(term),
+            Ok(_) if self.coordinator.term() == Some(term) => {
+                self.coordinator.confirm_clocks(term);
+                Ok(term)
+            }
             Ok(_) => Err(self.groups.router.led_by(self.coordinator.group.leader())),
             Err(why) => Err(self.groups.router.not_confirmed(self.target, why)),
         }
     }
 
-    /// Proposes a command to the coordinator's group; gives what it did.
+    /// Proposes a command and returns its result. If the coordinator is full, empty groups without offsets make way.
     pub(super) async fn decide(&self, command: &Command) -> Result<Applied, NotServed> {
+        loop {
+            let evictions = self.coordinator.evictions.load(Ordering::Relaxed);
+            let decided = self.propose(command).await;
+            let is_full = matches!(&decided, Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull);
+            if !is_full || !Box::pin(self.evict_vacant(evictions)).await? {
+                return decided;
+            }
+        }
+    }
+
+    async fn propose(&self, command: &Command) -> Result<Applied, NotServed> {
+        self.coordinator.groups.look(|groups| groups.check_proposal(command))?;
         let proposal = Proposal::command(storage::codec::encode(command));
         let outcome = propose(&self.coordinator.group, proposal, None, self.deadline).await;
         let appended = self.groups.router.appended(self.target, outcome)?;
@@ -127,33 +207,30 @@ impl Session<'_> {
         answer.map_err(NotServed::Failed)
     }
 
-    /// Replicates a classic group, if it changed where that matters.
-    pub(super) async fn store_classic(&self, term: u64, name: &GroupName) -> Result<(), NotServed> {
-        let classics = &self.coordinator.classics;
-        while let Some(classic) = classics.with(term, name, |group, _| group.to_store(now_ms())) {
-            let command = Command::StoreClassic { group: name.clone(), classic };
-            self.decide(&command).await?;
-            let Command::StoreClassic { classic, .. } = command else { break };
-            classics.with(term, name, |group, _| group.stored(&classic));
+    /// Removes the oldest groups that have neither members nor offsets, unless another request has done so since the
+    /// count of evictions was `evictions`. Returns whether capacity may have been freed.
+    async fn evict_vacant(&self, evictions: u64) -> Result<bool, NotServed> {
+        let Ok(_permit) = timeout_at(self.deadline, self.coordinator.evicting.acquire()).await
+        else {
+            let message = format!("{} is removing empty groups; retry", self.target.name);
+            return Err(Error::new(ErrorKind::NotReady, message).into());
+        };
+        if self.coordinator.evictions.load(Ordering::Relaxed) != evictions {
+            return Ok(true);
         }
-        Ok(())
-    }
-
-    /// Does what is due in the classic groups of the coordinator; says when to look again.
-    async fn tick_classics(&self, term: u64) -> Option<Instant> {
-        let classics = &self.coordinator.classics;
-        let mut next = None;
-        for name in classics.names() {
-            let due = classics.with(term, &name, |group, now| {
-                group.tick(now);
-                group.next()
-            });
-            if let Err(why) = self.store_classic(term, &name).await {
-                tracing::debug!(group = %name, ?why, "its state is not replicated yet");
-            }
-            next = due.map(Instant::from_std).into_iter().chain(next).min();
+        let commands: Vec<Command> = self.coordinator.groups.look(|groups| {
+            let abandon = |(idle_since_ms, group): (i64, &GroupName)| Command::Abandon {
+                group: group.clone(),
+                idle_since_ms,
+            };
+            groups.vacant().into_iter().take(COMMANDS_AT_ONCE).map(abandon).collect()
+        });
+        let proposals: Vec<_> = commands.iter().map(|command| self.propose(command)).collect();
+        if try_join_all(proposals).await?.is_empty() {
+            return Ok(false);
         }
-        next
+        self.coordinator.evictions.fetch_add(1, Ordering::Relaxed);
+        Ok(true)
     }
 }
 
@@ -167,6 +244,7 @@ impl ConsumerGroups {
         let mut open = self.coordinators.lock();
         open.insert(id, Arc::clone(&coordinator));
         drop(open);
+        self.tasks.spawn("coordinator sessions", Arc::clone(&coordinator).keep_sessions_running());
         self.tasks.spawn("coordinator", Arc::clone(self).keep_time(coordinator));
         Ok(())
     }
@@ -220,11 +298,13 @@ impl ConsumerGroups {
         let mut memberships = coordinator.groups.changes();
         let mut classics = coordinator.classics.changes();
         let mut images = self.router.images();
+        let mut settings = self.live.changes();
         let mut topics = Topics::default();
         loop {
             roles.borrow_and_update();
             memberships.borrow_and_update();
             classics.borrow_and_update();
+            settings.borrow_and_update();
             let image = Arc::clone(&images.borrow_and_update());
             let mut wake = None;
             if let Some(term) = coordinator.term() {
@@ -239,6 +319,7 @@ impl ConsumerGroups {
                 changed = memberships.changed() => if changed.is_err() { return },
                 changed = classics.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
+                changed = settings.changed() => if changed.is_err() { return },
                 () = sleep_until(wake.unwrap_or(looked)), if wake.is_some() => {}
             }
             sleep_until(looked + LOOK_AGAIN).await;
@@ -249,8 +330,20 @@ impl ConsumerGroups {
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
         let at = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
-        let due = coordinator.groups.look(|groups| {
-            coordinator.leadership(term).due(groups, topics, at, self.rebalance_delay)
+        let retention = RetentionPolicy {
+            offsets: self.live.now().offset_retention,
+            expires_unsubscribed: self.router.image().has_level(2),
+        };
+        let catalog = Catalog { topics, visibility: &self.acls };
+        let mut due = coordinator.groups.look(|groups| {
+            let mut leadership = coordinator.leadership(term);
+            leadership.set_retention(retention);
+            leadership.due_within(groups, catalog, at, self.rebalance_delay)
+        });
+        due.commands.retain(|command| {
+            // Classic members that are still joining would lose the offsets that they are about to fetch.
+            !matches!(command, Command::Abandon { group, .. } | Command::ExpireOffsets { group, .. }
+                if coordinator.classics.is_rebalancing(term, group))
         });
         let group = coordinator.group.id();
         let target = Target { group, name: self.router.name_of(group), candidates: Vec::new() };

@@ -1,7 +1,9 @@
 //! Consumer groups as they are shown: what the coordinator knows, with what the partitions' leaders say.
 
 use super::ConsumerGroups;
-use super::classic::{CONSUMER, GroupNow, topics_of};
+use super::classic::{GroupNow, topics_of};
+use super::origin::is_origin;
+use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
     ClassicGroup, ClassicMember, ClassicState, Committed, Delivery, GroupName, GroupState, Groups,
     Member, MemberId, Offsets, Partitions, Subscription,
@@ -181,12 +183,18 @@ fn member_view(member: &Member) -> MemberView {
     match &spec.subscription {
         Subscription::Topics(names) => topics = names.iter().map(ToString::to_string).collect(),
         Subscription::Pattern(pattern) => topic_pattern = Some(pattern.as_str().to_owned()),
+        Subscription::TopicsAndPattern(names, pattern) => {
+            topics = names.iter().map(ToString::to_string).collect();
+            topic_pattern = Some(pattern.as_str().to_owned());
+        }
         Subscription::Manual(partitions) => manual = places(partitions),
         Subscription::PatternExcept(pattern, except) => {
             topic_pattern = Some(pattern.as_str().to_owned());
             exclude_pattern = Some(except.as_str().to_owned());
         }
     }
+    let mut settings = spec.settings.clone();
+    settings.retain(|name, _| !is_origin(name));
     MemberView {
         member_id: spec.id.to_string(),
         instance_id: spec.instance.as_ref().map(ToString::to_string),
@@ -204,7 +212,7 @@ fn member_view(member: &Member) -> MemberView {
         },
         session_timeout_ms: spec.session_timeout_ms,
         rebalance_timeout_ms: spec.rebalance_timeout_ms,
-        settings: spec.settings.clone(),
+        settings,
     }
 }
 

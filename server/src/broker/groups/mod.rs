@@ -20,8 +20,10 @@
 mod calls;
 mod classic;
 mod classic_requests;
+mod classic_store;
 mod coordinator;
 mod describe;
+mod origin;
 mod poll;
 mod receipts;
 mod request;
@@ -35,20 +37,24 @@ pub(super) use calls::{
     GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
 };
 pub use classic::GroupNow;
+pub(crate) use classic_requests::FIRST_EPOCH;
 pub use classic_requests::{ClassicError, ClassicSession};
+pub(crate) use origin::member_host;
 pub use receipts::Receipt;
 pub use request::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, CommitOffsets, Delivered, Heartbeat, JoinGroup, Joined,
     NewOffset, OffsetReset, Poll, Polled, PolledPartition, ResetOffsets, ResetTo, SeekTo,
 };
 
+use super::access::Access;
 use super::cluster::{Change, Cluster};
 use super::replicas::{READ_DEADLINE, Replicas};
 use super::routing::{Call, Router, Serve, Target};
+use crate::config::LiveConfig;
 use crate::coordinator::limits::{REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 use crate::coordinator::{
     Committed, Committer, Delivery, GroupName, MemberAssignment, MemberId, MemberSpec,
-    OffsetCommit, Subscription, name,
+    OffsetCommit, Received, Subscription, name,
 };
 use crate::error::{Error, ErrorKind};
 use crate::partition::FetchFrom;
@@ -56,6 +62,7 @@ use crate::tasks::Tasks;
 use coordinator::Coordinator;
 use describe::is_of;
 use futures::future::try_join_all;
+use origin::MemberAcls;
 use parking_lot::Mutex;
 use protocol::TopicPartition;
 use protocol::api::{CommittedOffset, GroupSummary, GroupView, MemberView};
@@ -79,6 +86,8 @@ pub struct ConsumerGroups {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
+    acls: MemberAcls,
+    live: LiveConfig,
     /// The coordinators whose replicas are open here.
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
     /// What became of answers to polls.
@@ -92,17 +101,21 @@ pub struct ConsumerGroups {
 impl ConsumerGroups {
     pub(super) fn new(
         (router, replicas, cluster): (Arc<Router>, Arc<Replicas>, Arc<Cluster>),
+        access: Arc<Access>,
         rebalance_delay: Duration,
+        live: LiveConfig,
         tasks: Tasks,
     ) -> Self {
         Self {
             router,
             replicas,
             cluster,
+            acls: MemberAcls(access),
             coordinators: Mutex::default(),
             receipts: Receipts::default(),
             waiting_beats: Semaphore::new(WAITING_BEATS_MAX),
             rebalance_delay,
+            live,
             tasks,
         }
     }
@@ -164,6 +177,18 @@ impl ConsumerGroups {
         deadline: Instant,
     ) -> Result<(), Error> {
         let leave = |received| Leave { group: group.clone(), member: member.clone(), received };
+        self.ask_settled(group, member, leave, deadline).await
+    }
+
+    /// Removes a member without committing its last delivery, whose records the group then reads again.
+    pub async fn leave_without_commit(
+        &self,
+        group: &GroupName,
+        member: &MemberId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let received = Received::NOTHING;
+        let leave = |_| Leave { group: group.clone(), member: member.clone(), received };
         self.ask_settled(group, member, leave, deadline).await
     }
 

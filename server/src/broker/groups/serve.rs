@@ -12,8 +12,8 @@ use super::request::{AUTO_COMMIT, OffsetReset, begins_late, reset_of};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::coordinator::{
     Applied, Beat as Due, Command, CommitRule, Committed, Committer, Delivery, Denied, Group,
-    GroupName, Groups, MemberAssignment, MemberId, MemberSpec, OffsetCommit, Offsets, Partitions,
-    Reader, Subscription, Unsettled, offsets,
+    GroupName, Groups, Member, MemberAssignment, MemberId, MemberSpec, OffsetCommit, Offsets,
+    Partitions, Reader, Subscription, Unsettled, offsets,
 };
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
@@ -107,9 +107,21 @@ impl Serving<'_> {
         self.session.coordinator.members(self.name)
     }
 
-    fn hear(&self, term: u64, member: &MemberId) {
+    fn renew_session(&self, term: u64, member: &MemberId) {
         let now = Instant::now().into_std();
         self.session.coordinator.leadership(term).hear(self.name, member, now);
+    }
+
+    /// Renews a member's session, or completes its expulsion if that was already decided. A member that is in the group
+    /// afterwards has a full session.
+    async fn hear(&self, term: u64, member: &MemberId) -> Result<(), NotServed> {
+        self.renew_session(term, member);
+        let expulsion =
+            self.session.coordinator.leadership(term).pending_expulsion(self.name, member);
+        if let Some(expulsion) = expulsion {
+            Box::pin(self.session.decide(&expulsion)).await?;
+        }
+        Ok(())
     }
 
     /// Works on what a member that is read for was given.
@@ -123,13 +135,33 @@ impl Serving<'_> {
         let (group, spec, at_ms) = (self.name.clone(), spec.clone(), now_ms());
         let term = self.session.leads()?;
         let applied =
-            self.session.decide(&Command::Join { group, spec: spec.clone(), at_ms }).await?;
+            self.session.decide(&Command::Join { group, spec: spec.clone(), at_ms }).await;
+        if matches!(&applied, Err(NotServed::Failed(error)) if error.kind == ErrorKind::MemberExists)
+        {
+            self.restart(term, &spec.id);
+        }
+        let applied = applied?;
         let (Applied::Joined(assignment) | Applied::Acknowledged(assignment)) = applied else {
             return Err(unexpected(&applied).into());
         };
-        self.hear(term, &spec.id);
         self.begin(&spec, *metadata_revision).await;
+        self.renew_session(term, &spec.id);
         Ok(assignment)
+    }
+
+    /// Redelivers what a member may not have processed. A join under its id shows that its process was restarted, and the
+    /// new process may go on polling although that join was refused.
+    fn restart(&self, term: u64, member: &MemberId) {
+        let Ok(group) = self.members() else { return };
+        let spec = group.member(member).map(Member::spec);
+        let Some(spec) = spec.ok().filter(|spec| spec.delivery == Delivery::Server) else { return };
+        self.reader(term, spec, |reader| {
+            if commits_itself(spec) {
+                reader.deliveries.restart();
+            } else {
+                reader.deliveries.restart_at_committed();
+            }
+        });
     }
 
     async fn subscribe(&self, call: &Subscribe) -> Result<(), NotServed> {
@@ -168,13 +200,17 @@ impl Serving<'_> {
         loop {
             roles.borrow_and_update();
             memberships.borrow_and_update();
+            self.hear(term, member).await?;
             let group = self.members()?;
             let spec = group.member(member)?.spec();
-            self.hear(term, member);
             let assignment = match group.beat(member, generation)? {
                 Due::Steady(assignment) => assignment,
                 Due::Acknowledge => {
-                    return self.acknowledge(member, group.generation()).await;
+                    let assignment = self.acknowledge(member, group.generation()).await?;
+                    // The time that replication took must not be missing from the session.
+                    self.hear(term, member).await?;
+                    self.members()?.member(member)?;
+                    return Ok(assignment);
                 }
             };
             let until = began + (*wait).min(beat_every(spec.session_timeout_ms));
@@ -285,7 +321,7 @@ impl Serving<'_> {
         offsets::check(&rows)?;
         let term = self.session.leads()?;
         if let Committer::Member { id, .. } = &by {
-            self.hear(term, id);
+            self.hear(term, id).await?;
         }
         let (group, at_ms) = (self.name.clone(), now_ms());
         let command = Command::Commit { group, by, offsets: rows, rule, metadata_revision, at_ms };
@@ -299,7 +335,11 @@ impl Serving<'_> {
                 .map(drop)
                 .map_err(NotServed::Failed);
         }
-        self.session.decide(&command).await.map(drop)
+        self.session.decide(&command).await?;
+        if let Command::Commit { by: Committer::Member { id, .. }, .. } = &command {
+            self.renew_session(term, id);
+        }
+        Ok(())
     }
 
     /// Commits for a member that is read for what it has received, if that is news.
@@ -363,13 +403,11 @@ impl Serving<'_> {
     /// The group's members as of now, if this one is read for. It is a sign of life.
     async fn read_for(&self, member: &MemberId) -> Result<(u64, Arc<Group>), NotServed> {
         let term = self.session.confirm().await?;
+        self.hear(term, member).await?;
         let group = self.members()?;
         let delivery = group.member(member)?.spec().delivery;
         match delivery {
-            Delivery::Server => {
-                self.hear(term, member);
-                Ok((term, group))
-            }
+            Delivery::Server => Ok((term, group)),
             Delivery::Client => {
                 let message = format!("member {member} fetches by itself: it joined so");
                 Err(Error::new(ErrorKind::InvalidRequest, message).into())
@@ -390,7 +428,7 @@ impl Serving<'_> {
             let deliveries = &mut reader.deliveries;
             deliveries.renew(topics);
             deliveries.keep(known.owned());
-            let is_idle = !deliveries.settle(*received)?;
+            let is_idle = !deliveries.settle_for_poll(*received)?;
             let is_due = reader.committed.is_none_or(|last| last.elapsed() >= AUTO_COMMIT_EVERY);
             Ok(is_idle || is_due)
         });

@@ -5,7 +5,9 @@ use super::ConsumerGroups;
 use super::coordinator::{Session, now_ms};
 use super::request::begins_late;
 use crate::broker::routing::NotServed;
-use crate::coordinator::{Command, GroupName, MemberId, OffsetCommit, Starts, Topics, starts};
+use crate::coordinator::{
+    Catalog, Command, GroupName, MemberId, OffsetCommit, Starts, Topics, starts,
+};
 use crate::partition::Freshness;
 use futures::StreamExt;
 use futures::stream;
@@ -57,7 +59,8 @@ impl Session<'_> {
         let due = self.coordinator.groups.look(|groups| {
             let members = groups.group(group)?;
             let offsets = groups.offsets(group)?;
-            Ok::<_, NotServed>(starts::due(members, offsets, topics, newcomer, begins_late))
+            let catalog = Catalog { topics, visibility: &self.groups.acls };
+            Ok::<_, NotServed>(starts::due_within(members, offsets, catalog, newcomer, begins_late))
         })?;
         let Starts { first, end } = due;
         let mut found: Vec<(TopicPartition, u64)> = first.into_iter().map(|at| (at, 0)).collect();

@@ -16,19 +16,25 @@
 //! - [`ClassicGroup`]: what is replicated;
 //! - [`Rebalancer`]: the group as the coordinator's leader has it, a state machine without a clock of its own.
 
+mod consumer;
+mod messages;
 mod rebalancer;
 #[cfg(test)]
 mod tests;
 
-pub use rebalancer::{
-    ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Protocols, Rebalancer, Refused,
-    SyncAnswer, SyncRequest, Syncing,
+pub use messages::{
+    ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Protocols, Refused, SyncAnswer,
+    SyncRequest, Syncing,
 };
+pub use rebalancer::Rebalancer;
 
 use super::name::GroupName;
 use super::partitions::LENGTH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The protocol type of consumers, whose metadata and assignments the coordinator can read.
+pub const CONSUMER: &str = "consumer";
 
 /// What a member takes beside its texts and bytes: numbers and lengths.
 const MEMBER_BYTES_MAX: usize = 96;

@@ -3,139 +3,17 @@
 //!
 //! The rules are those of Kafka's `GroupCoordinator`; where a client is known to depend on one it says so.
 
+use super::messages::{
+    ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest,
+    Syncing,
+};
 use super::{ClassicGroup, ClassicMember};
-use crate::coordinator::limits::{MEMBERS_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-use serde::{Deserialize, Serialize};
+use crate::coordinator::limits::{JOINING_BYTES_MAX, MEMBERS_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How long an id is kept for a member that was told to join with it.
+/// The longest time that an unused member id is kept. A shorter session timeout ends it sooner.
 const PENDING_MAX: Duration = Duration::from_secs(45);
-
-/// The protocols of a member with their metadata, the one that it likes best first.
-pub type Protocols = Vec<(String, Vec<u8>)>;
-
-/// Why a request is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refused {
-    /// The group has no such member.
-    UnknownMember,
-    /// Another process has the name of this static member.
-    Fenced,
-    /// The member says another generation than the present one.
-    Generation,
-    /// The group rebalances: join anew.
-    Rebalancing,
-    /// The member does something else than the others, or knows no protocol that all know.
-    Protocol,
-    /// The session timeout is out of bounds.
-    SessionTimeout,
-    /// The group has as many members as it may have.
-    Full,
-}
-
-/// A member that joins, or joins anew.
-#[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "two features of the protocol, each by itself")]
-pub struct JoinRequest {
-    /// Its id; empty if it has none yet.
-    pub member_id: String,
-    /// What it is, with the protocols that it knows.
-    pub member: ClassicMember,
-    /// What the group does.
-    pub protocol_type: String,
-    /// Whether a member without an id is told one first, and joins with that (KIP-394).
-    pub needs_id: bool,
-    /// Whether it can be told that it leads and need not assign (KIP-814).
-    pub may_skip: bool,
-    /// The id that it gets if it needs one.
-    pub new_id: String,
-}
-
-/// How far a join has come.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Joining {
-    /// It is answered.
-    Answer(JoinAnswer),
-    /// It is to join again with this id.
-    IdRequired(String),
-    /// It waits, as this member: see [`Rebalancer::joined`].
-    Waits(String),
-}
-
-/// What a member is told that has joined.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinAnswer {
-    /// The member's id within its group.
-    pub member_id: String,
-    /// The generation that begins.
-    pub generation: i32,
-    /// The protocol that all know.
-    pub protocol: String,
-    /// The member that assigns.
-    pub leader: String,
-    /// To the leader: the members with their metadata.
-    pub members: Vec<(String, Option<String>, Vec<u8>)>,
-    /// To the leader: whether the assignments that there are stay.
-    pub skip_assignment: bool,
-}
-
-/// A member that asks for its assignment.
-#[derive(Debug, Clone)]
-pub struct SyncRequest {
-    /// The member's id within its group.
-    pub member_id: String,
-    /// Its static name.
-    pub instance: Option<String>,
-    /// The generation that it joined.
-    pub generation: i32,
-    /// What it takes the group to do, and how, if it says so.
-    pub protocol: (Option<String>, Option<String>),
-    /// From the leader: what each member gets.
-    pub assignments: Vec<(String, Vec<u8>)>,
-}
-
-/// How far a sync has come.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Syncing {
-    /// It is answered.
-    Answer(SyncAnswer),
-    /// It waits for the leader of the group: see [`Rebalancer::synced`].
-    Waits,
-}
-
-/// What a member is told to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SyncAnswer {
-    /// What the group does.
-    pub protocol_type: String,
-    /// How it shares its work.
-    pub protocol: String,
-    /// The bytes that the leader meant for it.
-    pub assignment: Vec<u8>,
-}
-
-/// A member that leaves, by its id or its static name.
-#[derive(Debug, Clone)]
-pub struct LeaveRequest {
-    /// Its id; may be empty if it has a static name.
-    pub member_id: String,
-    /// Its static name.
-    pub instance: Option<String>,
-}
-
-/// How far a group is, as Kafka calls it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClassicState {
-    /// It has no members.
-    Empty,
-    /// A rebalance has begun and waits for the members to join.
-    PreparingRebalance,
-    /// The leader assigns.
-    CompletingRebalance,
-    /// Every member knows what it is to do.
-    Stable,
-}
 
 /// How far a group is, and until when at the latest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,8 +45,17 @@ enum Step {
     Absent,
     /// Its join waits for the others.
     Joins,
-    /// It has asked for its assignment.
+    /// Its `SyncGroup` request waits for the assignments to be stored.
+    Syncs,
+    /// It has received its assignment.
     Synced,
+}
+
+impl Step {
+    /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session does not run.
+    fn is_waiting(self) -> bool {
+        matches!(self, Self::Joins | Self::Syncs)
+    }
 }
 
 /// A classic group, led from here.
@@ -181,6 +68,10 @@ pub struct Rebalancer {
     pending: BTreeMap<String, Instant>,
     /// Whether the group is as it was replicated last, where that matters.
     is_stored: bool,
+    /// The last generation whose state the coordinator refused to store, and the reason.
+    rejected: Option<(i32, Refused)>,
+    /// Counts removals and replacements of members, which end the requests that those members are waiting in.
+    departures: u64,
     /// How long a new group waits for more members.
     first_delay: Duration,
 }
@@ -190,12 +81,27 @@ impl Rebalancer {
     pub fn restore(group: ClassicGroup, first_delay: Duration, now: Instant) -> Self {
         let presence = group.members.keys().map(|id| (id.clone(), Presence::new(now))).collect();
         let state = if group.members.is_empty() { State::Empty } else { State::Stable };
-        Self { group, state, presence, pending: BTreeMap::new(), is_stored: true, first_delay }
+        Self {
+            group,
+            state,
+            presence,
+            pending: BTreeMap::new(),
+            is_stored: true,
+            rejected: None,
+            departures: 0,
+            first_delay,
+        }
     }
 
     /// What those who wait look at: it differs once there may be an answer for them.
     pub fn phase(&self) -> impl PartialEq + use<> {
-        (self.state, self.group.generation, self.is_stored)
+        (
+            self.state,
+            self.group.generation,
+            self.is_stored,
+            self.departures,
+            self.pending.is_empty(),
+        )
     }
 
     /// Whether nothing is lost if it is forgotten here and restored from what is replicated.
@@ -229,6 +135,9 @@ impl Rebalancer {
         if !self.fits(&join.member_id, member, protocol_type) {
             return Err(Refused::Protocol);
         }
+        if self.group.encoded_bytes_max() + member.encoded_bytes_max() > JOINING_BYTES_MAX {
+            return Err(Refused::Full);
+        }
         if join.member_id.is_empty() {
             return self.join_new(join, now);
         }
@@ -256,16 +165,17 @@ impl Rebalancer {
     }
 
     fn join_new(&mut self, join: JoinRequest, now: Instant) -> Result<Joining, Refused> {
-        if self.group.members.len() + self.pending.len() >= MEMBERS_MAX {
-            return Err(Refused::Full);
-        }
         let instance = join.member.instance.clone();
         if let Some(old) = instance.and_then(|instance| self.of_instance(&instance)) {
             return Ok(self.replace(&old, join, now));
         }
+        if self.group.members.len() + self.pending.len() >= MEMBERS_MAX {
+            return Err(Refused::Full);
+        }
         let id = join.new_id.clone();
         if join.needs_id && join.member.instance.is_none() {
-            self.pending.insert(id.clone(), now + PENDING_MAX);
+            let session = Duration::from_millis(join.member.session_timeout_ms.into());
+            self.pending.insert(id.clone(), now + session.min(PENDING_MAX));
             return Ok(Joining::IdRequired(id));
         }
         Ok(self.add(id, join, now))
@@ -281,21 +191,26 @@ impl Rebalancer {
         self.wait(id, now)
     }
 
-    /// A static member's new process takes its place. If it wants the same, nothing moves (KIP-345).
+    /// Replaces a static member with its restarted process, without a rebalance if its assignment still fits (KIP-345).
+    ///
+    /// The metadata bytes cannot be compared: they hold the generation and the partitions of the process that sent them.
     fn replace(&mut self, old: &str, join: JoinRequest, now: Instant) -> Joining {
         let id = join.new_id.clone();
+        let keeps_assignment = self.group.protocol_type == join.protocol_type
+            && self.group.can_inherit(old, &join.member);
+        self.group.protocol_type.clone_from(&join.protocol_type);
         let before = self.group.members.remove(old).unwrap_or_default();
         self.presence.remove(old);
+        self.departures += 1;
         let (leads, may_skip) = (self.group.leader == old, join.may_skip);
         if leads {
             self.group.leader.clone_from(&id);
         }
-        let is_same = before.protocols == join.member.protocols;
         let member = ClassicMember { assignment: before.assignment, ..join.member };
         self.group.members.insert(id.clone(), member);
         self.presence.insert(id.clone(), Presence::new(now));
         self.is_stored = false;
-        if self.state != State::Stable || !is_same {
+        if self.state != State::Stable || !keeps_assignment || !self.keeps_protocol() {
             self.rebalance(now);
             return self.wait(id, now);
         }
@@ -306,6 +221,11 @@ impl Rebalancer {
             answer.members.clear();
         }
         Joining::Answer(answer)
+    }
+
+    /// Returns whether the members would choose the group's protocol again.
+    fn keeps_protocol(&self) -> bool {
+        self.chosen() == self.group.protocol
     }
 
     fn update(&mut self, id: &str, join: JoinRequest) {
@@ -364,9 +284,7 @@ impl Rebalancer {
             return Err(Refused::Protocol);
         }
         self.hear(&sync.member_id, now);
-        if let Some(presence) = self.presence.get_mut(&sync.member_id) {
-            presence.step = Step::Synced;
-        }
+        self.check_rejected(sync.generation)?;
         match self.state {
             State::Empty => return Err(Refused::UnknownMember),
             State::Joining { .. } => return Err(Refused::Rebalancing),
@@ -379,6 +297,9 @@ impl Rebalancer {
                 self.is_stored = false;
             }
             State::Syncing { .. } | State::Stable => {}
+        }
+        if let Some(presence) = self.presence.get_mut(&sync.member_id) {
+            presence.step = if self.state == State::Stable { Step::Synced } else { Step::Syncs };
         }
         Ok(self.synced(&sync.member_id).map_or(Syncing::Waits, Syncing::Answer))
     }
@@ -394,6 +315,7 @@ impl Rebalancer {
         if !self.group.members.contains_key(id) {
             return Err(Refused::UnknownMember);
         }
+        self.check_rejected(generation)?;
         if self.group.generation != generation || matches!(self.state, State::Joining { .. }) {
             return Err(Refused::Rebalancing);
         }
@@ -473,9 +395,14 @@ impl Rebalancer {
         }
     }
 
+    /// Returns whether the group has changed in a way that must be replicated.
+    pub fn needs_store(&self) -> bool {
+        !self.is_stored && !matches!(self.state, State::Joining { .. })
+    }
+
     /// The state to replicate, if it changed where that matters. [`Rebalancer::stored`] is to follow.
     pub fn to_store(&self, now_ms: i64) -> Option<ClassicGroup> {
-        if self.is_stored || matches!(self.state, State::Joining { .. }) {
+        if !self.needs_store() {
             return None;
         }
         let emptied_at_ms = self.group.members.is_empty().then_some(now_ms);
@@ -493,6 +420,27 @@ impl Rebalancer {
         }
     }
 
+    /// Records that the coordinator refused to store `state` and would refuse it again.
+    ///
+    /// Every `SyncGroup` request of that generation fails with `reason`, and the group rebalances.
+    pub fn reject(&mut self, state: &ClassicGroup, reason: Refused, now: Instant) {
+        if self.group.generation != state.generation {
+            return;
+        }
+        if self.state == State::Empty {
+            // An empty group that was never stored leaves nothing behind.
+            self.is_stored = true;
+        } else {
+            self.rejected = Some((state.generation, reason));
+            self.rebalance(now);
+        }
+    }
+
+    fn check_rejected(&self, generation: i32) -> Result<(), Refused> {
+        let rejected = self.rejected.filter(|(rejected, _)| *rejected == generation);
+        rejected.map_or(Ok(()), |(_, reason)| Err(reason))
+    }
+
     /// When something is due by itself. Assignments that are there end a rebalance once they are replicated, at no time.
     pub fn next(&self) -> Option<Instant> {
         let until = match self.state {
@@ -500,17 +448,20 @@ impl Rebalancer {
             State::Syncing { until } => self.is_stored.then_some(until),
             State::Empty | State::Stable => None,
         };
-        let sessions = self.presence.iter().filter(|(_, presence)| presence.step != Step::Joins);
+        let sessions = self.presence.iter().filter(|(_, presence)| !presence.step.is_waiting());
         let sessions = sessions.map(|(id, presence)| presence.heard + self.session(id));
         until.into_iter().chain(sessions).chain(self.pending.values().copied()).min()
     }
 
     /// Does what is due: members that were silent for too long go, a rebalance does not wait for ever.
     pub fn tick(&mut self, now: Instant) {
+        if self.state == State::Stable {
+            self.end_syncs(now);
+        }
         let pending = self.pending.len();
         self.pending.retain(|_, until| *until > now);
         let silent = |(id, presence): &(&String, &Presence)| {
-            presence.step != Step::Joins && presence.heard + self.session(id) <= now
+            !presence.step.is_waiting() && presence.heard + self.session(id) <= now
         };
         let gone: Vec<_> = self.presence.iter().filter(silent).map(|(id, _)| id.clone()).collect();
         if !gone.is_empty() {
@@ -523,7 +474,7 @@ impl Rebalancer {
             State::Syncing { until } if until <= now && self.is_stored => {
                 // Who did not ask for its assignment is not there any more.
                 let late =
-                    self.presence.iter().filter(|(_, presence)| presence.step != Step::Synced);
+                    self.presence.iter().filter(|(_, presence)| presence.step != Step::Syncs);
                 let late: Vec<String> = late.map(|(id, _)| id.clone()).collect();
                 self.remove(late, now);
             }
@@ -531,10 +482,18 @@ impl Rebalancer {
         }
     }
 
+    /// Starts a full session for each member whose `SyncGroup` request has stopped waiting.
+    fn end_syncs(&mut self, now: Instant) {
+        for presence in self.presence.values_mut().filter(|presence| presence.step == Step::Syncs) {
+            *presence = Presence { heard: now, step: Step::Synced };
+        }
+    }
+
     fn remove(&mut self, ids: impl IntoIterator<Item = String>, now: Instant) {
         for id in ids {
             self.group.members.remove(&id);
             self.presence.remove(&id);
+            self.departures += 1;
         }
         if self.group.members.is_empty() {
             if self.state != State::Empty {
@@ -563,6 +522,7 @@ impl Rebalancer {
             State::Syncing { .. } | State::Stable => now + self.longest_rebalance(),
         };
         self.state = State::Joining { until };
+        self.end_syncs(now);
         for presence in self.presence.values_mut() {
             presence.step = Step::Absent;
         }
@@ -661,7 +621,7 @@ impl Rebalancer {
     }
 
     /// A static member is known by its name: another id under it is that of a process that was replaced.
-    fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), Refused> {
+    pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), Refused> {
         let Some(instance) = instance else { return Ok(()) };
         match self.of_instance(instance) {
             Some(owner) if owner != id => Err(Refused::Fenced),

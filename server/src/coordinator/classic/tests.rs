@@ -1,6 +1,8 @@
 //! Classic groups step by step, with a clock that the test moves.
 
 use super::*;
+use crate::coordinator::limits::MEMBERS_MAX;
+use protocol::kafka::consumer::{encode_assignment, encode_subscription};
 use std::time::{Duration, Instant};
 
 const DELAY: Duration = Duration::from_millis(50);
@@ -161,6 +163,124 @@ fn a_static_member_comes_back_without_a_rebalance_and_fences_its_old_process() {
     // One that cannot skip the assignment is not told that it leads.
     let Ok(Joining::Answer(answer)) = group.join(named("c", false), now) else { panic!() };
     assert_eq!((answer.leader.as_str(), answer.members.len()), ("b", 0));
+}
+
+/// Returns version 1 of a consumer's subscription, with the partitions of `t` that it owns.
+fn subscription(topics: &[&str], owned: &[i32]) -> Vec<u8> {
+    let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
+    let mut bytes = encode_subscription(&topics).to_vec();
+    bytes[1] = 1;
+    let partitions = encode_assignment(&[("t".to_owned(), owned.to_vec())]);
+    // An assignment is a version, the same list of partitions, and null user data.
+    bytes.extend_from_slice(&partitions[2..partitions.len() - 4]);
+    bytes
+}
+
+fn static_member(instance: &str, protocols: &[&str], metadata: &[u8]) -> ClassicMember {
+    let protocols = protocols.iter().map(|name| ((*name).to_owned(), metadata.to_vec())).collect();
+    ClassicMember { instance: Some(instance.to_owned()), protocols, ..member(&[]) }
+}
+
+/// Returns a stable group of the static members `a` and `b`. Member `a` leads, and owned `owned` when it joined.
+fn static_pair(protocol_type: &str, owned: &[i32], now: Instant) -> Rebalancer {
+    let member = |id: &str, owned: &[i32], assigned: i32| {
+        let assignment = encode_assignment(&[("t".to_owned(), vec![assigned])]).to_vec();
+        let member = static_member(id, &["range", "sticky"], &subscription(&["t", "u"], owned));
+        (id.to_owned(), ClassicMember { assignment, ..member })
+    };
+    let group = ClassicGroup {
+        generation: 3,
+        protocol_type: protocol_type.to_owned(),
+        protocol: "range".to_owned(),
+        leader: "a".to_owned(),
+        members: [member("a", owned, 0), member("b", &[1], 1)].into(),
+        emptied_at_ms: None,
+    };
+    Rebalancer::restore(group, DELAY, now)
+}
+
+#[test]
+fn a_restarted_static_member_causes_a_rebalance_only_if_its_assignment_no_longer_fits() {
+    let both: &[&str] = &["range", "sticky"];
+    let rows: [(&str, &str, &[i32], &[&str], &[&str], bool); 6] = [
+        ("it owned partitions", CONSUMER, &[0], both, &["u", "t"], false),
+        ("it lists fewer protocols", CONSUMER, &[0], &["range"], &["t", "u"], false),
+        ("it is not a consumer", "connect", &[0], both, &["t"], false),
+        ("its topics changed", CONSUMER, &[0], both, &["t"], true),
+        ("the protocol changes", CONSUMER, &[0], &["sticky"], &["t", "u"], true),
+        ("it was revoking a partition", CONSUMER, &[0, 2], both, &["t", "u"], true),
+    ];
+    for (case, protocol_type, owned, protocols, topics, rebalances) in rows {
+        let now = Instant::now();
+        let mut group = static_pair(protocol_type, owned, now);
+        let member = static_member("a", protocols, &subscription(topics, &[]));
+        let restart = JoinRequest { member, protocol_type: protocol_type.to_owned(), ..join("c") };
+        let joining = group.join(restart, now).unwrap();
+        assert_eq!(matches!(joining, Joining::Waits(_)), rebalances, "{case}");
+        assert_eq!(group.heartbeat("b", Some("b"), 3, now).is_err(), rebalances, "{case}");
+    }
+}
+
+#[test]
+fn a_static_member_can_restart_in_a_full_group() {
+    let now = Instant::now();
+    let mut group = static_pair(CONSUMER, &[0], now);
+    let newcomer = |number: usize| JoinRequest { needs_id: true, ..join(&format!("m{number}")) };
+    for number in 2..MEMBERS_MAX {
+        group.join(newcomer(number), now).unwrap();
+    }
+    assert_eq!(group.join(newcomer(MEMBERS_MAX), now), Err(Refused::Full));
+    let member = static_member("b", &["range"], &subscription(&["t", "u"], &[]));
+    assert!(matches!(group.join(JoinRequest { member, ..join("c") }, now), Ok(Joining::Answer(_))));
+}
+
+/// Returns a group in which `b` waits in `SyncGroup` for its leader `a`.
+fn syncing(now: Instant) -> Rebalancer {
+    let mut group = stable(&["a", "b"], now);
+    group.join(again("a"), now).unwrap();
+    group.join(again("b"), now).unwrap();
+    assert_eq!(group.sync(sync("b", 2, &[]), now), Ok(Syncing::Waits));
+    group
+}
+
+#[test]
+fn a_session_does_not_run_while_its_member_waits_for_the_assignment() {
+    let mut now = Instant::now();
+    let mut group = syncing(now);
+    for _ in 0..6 {
+        now += SESSION / 2;
+        assert_eq!(group.heartbeat("a", None, 2, now), Ok(()));
+    }
+    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(Syncing::Waits));
+    group.stored(&group.to_store(0).unwrap());
+    assert_eq!(group.sync_result("b", 2, now).unwrap().unwrap().assignment, b"b");
+    assert_eq!(group.next(), Some(now + SESSION));
+}
+
+#[test]
+fn a_state_that_cannot_be_stored_fails_every_sync_of_its_generation() {
+    let now = Instant::now();
+    let mut group = syncing(now);
+    assert_eq!(group.sync(sync("a", 2, &["a", "b"]), now), Ok(Syncing::Waits));
+    group.reject(&group.to_store(0).unwrap(), Refused::Full, now);
+    assert_eq!(group.sync_result("a", 2, now), Err(Refused::Full));
+    assert_eq!(group.sync_result("b", 2, now), Err(Refused::Full));
+    assert_eq!(group.sync(sync("b", 2, &[]), now), Err(Refused::Full));
+    assert_eq!(group.to_store(0), None);
+
+    group.join(again("a"), now).unwrap();
+    group.join(again("b"), now).unwrap();
+    settle(&mut group, &["a", "b"], now);
+}
+
+#[test]
+fn an_unused_member_id_ends_with_its_session() {
+    let now = Instant::now();
+    let mut group = stable(&["a"], now);
+    group.join(JoinRequest { needs_id: true, ..join("unused") }, now).unwrap();
+    assert_eq!(group.join(again("a"), now), Ok(Joining::Waits("a".to_owned())));
+    assert_eq!(group.next(), Some(now + SESSION));
+    assert_eq!(group.join_result("a", now + SESSION).unwrap().unwrap().generation, 2);
 }
 
 #[test]

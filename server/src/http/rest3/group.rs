@@ -145,10 +145,11 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     AtGroup(group): AtGroup,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&group).await?;
+    let view = who.group(&state, &group).await?;
     Ok(Json(thing(&links, &(&view).into())))
 }
 
@@ -163,10 +164,11 @@ pub(super) async fn show(
 )]
 pub(super) async fn consumers(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     AtGroup(group): AtGroup,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&group).await?;
+    let view = who.group(&state, &group).await?;
     let things: Vec<Value> =
         view.members.iter().map(|member| consumer(&links, &view.group, member)).collect();
     let below = format!("{}/consumers", path(&view.group));
@@ -185,10 +187,11 @@ pub(super) async fn consumers(
 )]
 pub(super) async fn show_consumer(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     named: Named,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&named.group()?).await?;
+    let view = who.group(&state, &named.group()?).await?;
     Ok(Json(consumer(&links, &view.group, member(&view, &named)?)))
 }
 
@@ -205,10 +208,11 @@ pub(super) async fn show_consumer(
 )]
 pub(super) async fn assignments(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     named: Named,
 ) -> Result<Json<Value>, Error> {
-    let view = state.broker.groups().describe(&named.group()?).await?;
+    let view = who.group(&state, &named.group()?).await?;
     let (group, member) = (&view.group, member(&view, &named)?);
     let has = member.assigned.iter();
     let things: Vec<Value> =
@@ -233,11 +237,12 @@ pub(super) async fn assignments(
 )]
 pub(super) async fn show_assignment(
     State(state): State<HttpState>,
+    who: Who,
     links: Links,
     named: Named,
 ) -> Result<Json<Value>, Error> {
     let (topic, partition) = (named.topic()?, named.partition()?);
-    let view = state.broker.groups().describe(&named.group()?).await?;
+    let view = who.group(&state, &named.group()?).await?;
     let member = member(&view, &named)?;
     let place = PlaceView { topic: topic.to_string(), partition: partition.0 };
     if !member.assigned.contains(&place) {

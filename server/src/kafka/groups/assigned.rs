@@ -8,7 +8,9 @@
 //!   epoch -2        a static member stops for a while: its place is kept for as long as its session lasts
 //! ```
 
-use crate::broker::{Heartbeat, JoinGroup, OffsetReset};
+use crate::broker::{FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
+use crate::coordinator::limits::TIMEOUT_MS_MIN;
+use crate::coordinator::name::NAME_BYTES_MAX;
 use crate::coordinator::{
     Delivery, GroupName, InstanceId, MemberAssignment, MemberId, Partitions, Subscription,
     TopicPattern,
@@ -80,19 +82,22 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
     if epoch == LEAVES {
         groups.leave(&group, &id, deadline).await.map_err(|error| refused(&error))?;
     }
+    if epoch == PAUSES {
+        pause(client, &group, &id).await;
+    }
     if epoch < 0 {
         return Ok(Response { member_id, member_epoch: epoch.max(PAUSES), ..Response::default() });
     }
     let now = if epoch == 0 {
         join(client, &group, &id, &request).await?
     } else {
-        if let Some(subscription) = subscription(&request)? {
+        if let Some(subscription) = subscription(client, &group, &request)? {
             let subscribed = groups.subscribe(&group, &id, subscription, deadline).await;
             subscribed.map_err(|error| refused(&error))?;
         }
         said(client, &group, &id, None, Duration::ZERO).await?
     };
-    if u32::try_from(epoch).is_ok_and(|epoch| epoch > now.epoch) {
+    if u32::try_from(epoch).is_ok_and(|epoch| epoch > now.epoch.max(FIRST_EPOCH)) {
         let message = format!("member {id} says epoch {epoch}; it is in {}", now.epoch);
         return Err((ErrorCode::FENCED_MEMBER_EPOCH, message));
     }
@@ -103,12 +108,23 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
     };
     Ok(Response {
         member_id,
-        member_epoch: i32::try_from(now.epoch).unwrap_or(i32::MAX),
+        member_epoch: i32::try_from(now.epoch.max(FIRST_EPOCH)).unwrap_or(i32::MAX),
         heartbeat_interval_ms: i32::try_from(HEARTBEAT_EVERY.as_millis()).unwrap_or(i32::MAX),
         // It always goes with the answer: one that was lost is then made good by the next.
         assignment: Nullable(Some(by_topic(client, &now.assigned))),
         ..Response::default()
     })
+}
+
+/// Gives a static member that is shutting down a full session to return in, and releases what it was asked to revoke.
+///
+/// The member stops whatever the response is. If this fails, its earlier timeouts apply.
+async fn pause(client: &Client, group: &GroupName, id: &MemberId) {
+    if let Ok(now) = said(client, group, id, None, Duration::ZERO).await
+        && !now.revoke.is_empty()
+    {
+        said(client, group, id, Some(now.generation), Duration::ZERO).await.ok();
+    }
 }
 
 /// What a member has to say at the least.
@@ -158,23 +174,30 @@ async fn join(
     let groups = client.broker().groups();
     let deadline = Instant::now() + PATIENCE;
     let instance = request.instance_id.as_deref().map(InstanceId::new).transpose();
-    let subscription = subscription(request)?.unwrap_or_else(Subscription::nothing);
+    let subscription = subscription(client, group, request)?.unwrap_or_else(Subscription::nothing);
+    let image = client.broker().cluster().metadata();
+    let may_be_assigned = subscription.pattern().is_some()
+        || subscription.named().into_iter().flatten().any(|topic| image.topic(topic).is_ok());
+    let client_id = client.client_id();
     let join = JoinGroup {
         group: group.clone(),
         member: Some(id.clone()),
         instance: instance.map_err(|error| refused(&error))?,
-        client: client.id_said.get().cloned().unwrap_or_default(),
+        client: client_id[..client_id.floor_char_boundary(NAME_BYTES_MAX)].to_owned(),
         subscription: subscription.clone(),
         assignor: request.server_assignor.as_deref().map(assignor).transpose()?,
         delivery: Delivery::Client,
         session_timeout: None,
-        rebalance_timeout: u64::try_from(request.rebalance_timeout_ms)
+        rebalance_timeout: u32::try_from(request.rebalance_timeout_ms)
             .ok()
-            .map(Duration::from_millis),
+            .map(|ms| Duration::from_millis(ms.max(TIMEOUT_MS_MIN).into())),
         auto_commit: false,
         auto_offset_reset: OffsetReset::default(),
         settings: BTreeMap::new(),
     };
+    let identity = client.login.with_identity(Identity::clone);
+    let join =
+        join.with_origin(&identity.unwrap_or_else(|| Identity::of_connection(None)), client.ip);
     let now = match groups.join(join, deadline).await {
         Ok(joined) => joined.assignment,
         Err(error) if error.kind == ErrorKind::MemberExists => {
@@ -185,15 +208,10 @@ async fn join(
         }
         Err(error) => return Err(refused(&error)),
     };
-    if now.generation > 0 {
+    if now.generation > 0 || !may_be_assigned {
         return Ok(now);
     }
-    // No member is in epoch 0.
-    let now = said(client, group, id, Some(0), FIRST_WAIT).await?;
-    if now.generation > 0 {
-        return Ok(now);
-    }
-    Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, format!("group {group} is not assigned yet")))
+    said(client, group, id, Some(0), FIRST_WAIT).await
 }
 
 async fn said(
@@ -231,27 +249,41 @@ fn assignor(name: &str) -> Result<Assignor, Refused> {
     }
 }
 
-/// What a member wants to read, if it says so in this heartbeat.
-fn subscription(request: &Request) -> Result<Option<Subscription>, Refused> {
+/// Returns the member's subscription if this heartbeat sets or changes it. A field that is null keeps its value.
+fn subscription(
+    client: &Client,
+    group: &GroupName,
+    request: &Request,
+) -> Result<Option<Subscription>, Refused> {
     let names = request.subscribed_topic_names.as_deref();
     let pattern = request.subscribed_topic_regex.as_deref();
     if names.is_none() && pattern.is_none() {
         return Ok(None);
     }
-    let names = names.unwrap_or_default();
-    let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
-        let names: Result<BTreeSet<TopicName>, _> =
-            names.iter().map(|name| TopicName::new(name)).collect();
-        let names =
-            names.map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, error.to_string()))?;
-        return Ok(Some(Subscription::Topics(names)));
+    let keeps_both = client.broker().cluster().metadata().has_level(2);
+    let current = (keeps_both && request.member_epoch > 0)
+        .then(|| client.broker().groups().subscription_here(group, &request.member_id))
+        .flatten();
+    let names: BTreeSet<TopicName> = match names {
+        // No topic can have an invalid name, so such a name selects nothing, as in Kafka.
+        Some(names) => names.iter().filter_map(|name| TopicName::new(name).ok()).collect(),
+        None => current.as_ref().and_then(Subscription::named).cloned().unwrap_or_default(),
     };
-    // Names have no other character that means something in a pattern.
-    let names = names.iter().map(|name| format!("|{}", name.replace('.', r"\.")));
-    let pattern = TopicPattern::new(&format!("(?:{pattern}){}", names.collect::<String>()));
-    let pattern =
-        pattern.map_err(|error| (ErrorCode::INVALID_REGULAR_EXPRESSION, error.message))?;
-    Ok(Some(Subscription::Pattern(pattern)))
+    let pattern = pattern.or_else(|| current.as_ref()?.pattern().map(TopicPattern::as_str));
+    let compile = |pattern: &str| {
+        TopicPattern::new(pattern)
+            .map_err(|error| (ErrorCode::INVALID_REGULAR_EXPRESSION, error.message))
+    };
+    Ok(Some(match pattern.filter(|pattern| !pattern.is_empty()) {
+        None => Subscription::Topics(names),
+        Some(pattern) if names.is_empty() => Subscription::Pattern(compile(pattern)?),
+        Some(pattern) if keeps_both => Subscription::TopicsAndPattern(names, compile(pattern)?),
+        Some(pattern) => {
+            // The dot is the only character of a topic name that has a meaning in a pattern.
+            let names = names.iter().map(|name| format!("|{}", name.as_str().replace('.', r"\.")));
+            Subscription::Pattern(compile(&format!("(?:{pattern}){}", names.collect::<String>()))?)
+        }
+    }))
 }
 
 fn by_topic(client: &Client, partitions: &Partitions) -> Assignment {

@@ -1,14 +1,17 @@
 //! Groups as they are shown, and their end: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe`, `DeleteGroups`.
 
-use crate::broker::{ClassicError, GroupNow};
-use crate::coordinator::{ClassicState, Group, GroupState, Member, Partitions, Subscription};
+use crate::broker::{ClassicError, FIRST_EPOCH, GroupNow, member_host};
+use crate::coordinator::classic::CONSUMER;
+use crate::coordinator::{ClassicMember, ClassicState, Group, GroupState, Member, Partitions};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
 use crate::security::{Operation, ResourceKind};
 use bytes::Bytes;
-use protocol::kafka::consumer::encode_assignment;
+use protocol::kafka::consumer::{
+    assigned_partitions, encode_assignment, encode_subscription, subscribed_topics,
+};
 use protocol::kafka::{
     ErrorCode, consumer_group_describe, delete_groups, describe_groups, list_groups,
 };
@@ -18,8 +21,6 @@ use tokio::time::Instant;
 
 /// How long deleting a group may take.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What members of most groups do.
-const CONSUMER: &str = "consumer";
 
 /// A group in words that clients know.
 struct Shown {
@@ -41,7 +42,7 @@ fn shown(group: &GroupNow) -> Shown {
             Shown { state, is_classic: true, protocol_type: group.protocol_type.clone() }
         }
         // Only offsets were committed to it: it is of no kind yet, which clients know as this.
-        GroupNow::Native(group) if group.generation() == 0 => {
+        GroupNow::Native(group) if !group.was_joined() => {
             Shown { state: "Empty", is_classic: true, protocol_type: String::new() }
         }
         GroupNow::Native(group) => {
@@ -108,7 +109,7 @@ pub(in crate::kafka) async fn describe(
                 let shown = shown(&group);
                 row.group_state = shown.state.to_owned();
                 row.protocol_type = shown.protocol_type;
-                (row.protocol_data, row.members) = members(&group);
+                (row.protocol_data, row.members) = members(client, &group);
             }
             // Before version 6 an unknown group is a dead one, and no error.
             Err(ErrorCode::GROUP_ID_NOT_FOUND) if version < 6 => {}
@@ -138,22 +139,30 @@ async fn now(client: &Client, name: &str) -> Result<GroupNow, ErrorCode> {
     })
 }
 
-fn members(group: &GroupNow) -> (String, Vec<describe_groups::DescribedGroupMember>) {
+fn members(
+    client: &Client,
+    group: &GroupNow,
+) -> (String, Vec<describe_groups::DescribedGroupMember>) {
     match group {
         GroupNow::Classic { group, .. } => {
-            let member = |(id, member): (&String, &crate::coordinator::ClassicMember)| {
+            let member = |(id, member): (&String, &ClassicMember)| {
+                let mut metadata = Bytes::copy_from_slice(member.metadata(&group.protocol));
+                let mut assignment = Bytes::copy_from_slice(&member.assignment);
+                if group.protocol_type == CONSUMER {
+                    hide_topics(client, &mut metadata, &mut assignment);
+                }
                 describe_groups::DescribedGroupMember {
                     member_id: id.clone(),
                     group_instance_id: member.instance.clone(),
                     client_id: member.client_id.clone(),
                     client_host: member.client_host.clone(),
-                    member_metadata: Bytes::copy_from_slice(member.metadata(&group.protocol)),
-                    member_assignment: Bytes::copy_from_slice(&member.assignment),
+                    member_metadata: metadata,
+                    member_assignment: assignment,
                 }
             };
             (group.protocol.clone(), group.members.iter().map(member).collect())
         }
-        GroupNow::Native(group) if group.generation() == 0 => (String::new(), Vec::new()),
+        GroupNow::Native(group) if !group.was_joined() => (String::new(), Vec::new()),
         GroupNow::Native(group) => {
             let member = |(id, member): (&crate::coordinator::MemberId, &Member)| {
                 let spec = member.spec();
@@ -161,7 +170,8 @@ fn members(group: &GroupNow) -> (String, Vec<describe_groups::DescribedGroupMemb
                     member_id: id.to_string(),
                     group_instance_id: spec.instance.as_ref().map(ToString::to_string),
                     client_id: spec.client.clone(),
-                    member_assignment: encode_assignment(&by_topic(member.owned())),
+                    client_host: host(member),
+                    member_assignment: encode_assignment(&by_topic(client, member.owned())),
                     ..Default::default()
                 }
             };
@@ -170,17 +180,37 @@ fn members(group: &GroupNow) -> (String, Vec<describe_groups::DescribedGroupMemb
     }
 }
 
+/// Rewrites a classic consumer's subscription and assignment without the topics that the client may not describe.
+fn hide_topics(client: &Client, metadata: &mut Bytes, assignment: &mut Bytes) {
+    let rights = client.rights();
+    let is_visible = |topic: &String| rights.may(Operation::Describe, ResourceKind::Topic, topic);
+    let mut topics = subscribed_topics(metadata.clone()).unwrap_or_default();
+    let mut partitions = assigned_partitions(assignment.clone()).unwrap_or_default();
+    if topics.iter().chain(partitions.iter().map(|(topic, _)| topic)).all(is_visible) {
+        return;
+    }
+    topics.retain(is_visible);
+    partitions.retain(|(topic, _)| is_visible(topic));
+    (*metadata, *assignment) = (encode_subscription(&topics), encode_assignment(&partitions));
+}
+
+/// Returns the address from which a member joined, in the format of Java's `InetAddress`.
+fn host(member: &Member) -> String {
+    member_host(member.spec()).map_or_else(String::new, |host| format!("/{host}"))
+}
+
 fn assignor(group: &Group) -> String {
     group.basis().map(|basis| basis.assignor).unwrap_or_default().name().to_owned()
 }
 
-fn by_topic(partitions: &Partitions) -> Vec<(String, Vec<i32>)> {
+/// Groups partitions by topic, without the topics that the client may not describe.
+fn by_topic(client: &Client, partitions: &Partitions) -> Vec<(String, Vec<i32>)> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for at in partitions {
         let number = i32::try_from(at.partition.0).unwrap_or(i32::MAX);
         topics.entry(at.topic.to_string()).or_default().push(number);
     }
-    topics.into_iter().collect()
+    topics.into_iter().filter(|(topic, _)| client.sees(ResourceKind::Topic, topic)).collect()
 }
 
 /// Answers `ConsumerGroupDescribe`: groups whose coordinator assigns. Clients ask about others with `DescribeGroups`.
@@ -197,7 +227,7 @@ pub(in crate::kafka) async fn describe_consumer(
             ..Default::default()
         };
         match now(client, &name).await {
-            Ok(GroupNow::Native(group)) if group.generation() > 0 => {
+            Ok(GroupNow::Native(group)) if group.was_joined() => {
                 fill(client, &group, &mut row);
                 row.authorized_operations = client.on_group(is_asked, &name);
             }
@@ -216,27 +246,25 @@ fn fill(client: &Client, group: &Group, row: &mut consumer_group_describe::Descr
     use consumer_group_describe::{Assignment, TopicPartitions};
     let image = client.broker().cluster().metadata();
     let assignment = |partitions: &Partitions| {
-        let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
+        let topics = by_topic(client, partitions).into_iter().map(|(name, partitions)| {
             let id = lookup::topic(&image, &name, uuid::Uuid::nil()).map(|named| named.topic.id);
             TopicPartitions { topic_id: id.unwrap_or_default(), topic_name: name, partitions }
         });
         Assignment { topic_partitions: topics.collect() }
     };
-    let epoch = |epoch: u32| i32::try_from(epoch).unwrap_or(i32::MAX);
+    let epoch = |epoch: u32| i32::try_from(epoch.max(FIRST_EPOCH)).unwrap_or(i32::MAX);
     let member = |(id, member): (&crate::coordinator::MemberId, &Member)| {
         let spec = member.spec();
-        let topics = match &spec.subscription {
-            Subscription::Topics(topics) => topics.iter().map(ToString::to_string).collect(),
-            Subscription::Pattern(_)
-            | Subscription::PatternExcept(..)
-            | Subscription::Manual(_) => Vec::new(),
-        };
+        let topics = spec.subscription.named().into_iter().flatten().map(ToString::to_string);
+        let topics = topics.filter(|topic| client.sees(ResourceKind::Topic, topic)).collect();
         consumer_group_describe::Member {
             member_id: id.to_string(),
             instance_id: spec.instance.as_ref().map(ToString::to_string),
             member_epoch: epoch(member.epoch()),
             client_id: spec.client.clone(),
+            client_host: host(member),
             subscribed_topic_names: topics,
+            subscribed_topic_regex: spec.subscription.pattern().map(|it| it.as_str().to_owned()),
             assignment: assignment(member.owned()),
             target_assignment: assignment(member.target()),
             member_type: 1,

@@ -1,6 +1,6 @@
 //! How far groups have read: `OffsetCommit`, `OffsetFetch`, `OffsetDelete`. What is stored is shared with the HTTP interface.
 
-use crate::broker::{ClassicSession, FetchFrom, GroupNow, NewOffset};
+use crate::broker::{ClassicSession, FIRST_EPOCH, FetchFrom, GroupNow, NewOffset};
 use crate::coordinator::GroupName;
 use crate::coordinator::limits::METADATA_BYTES_MAX;
 use crate::error::ErrorKind;
@@ -19,11 +19,13 @@ use uuid::Uuid;
 
 /// How long a commit may take.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848 member may use.
+const COMMIT_WITH_EPOCH: i16 = 9;
 
 /// Answers `OffsetCommit`: what can be stored is, all of it or nothing.
 pub(in crate::kafka) async fn commit(
     client: &Client,
-    _: i16,
+    version: i16,
     request: offset_commit::Request,
 ) -> offset_commit::Response {
     use offset_commit::{ResponsePartition, ResponseTopic};
@@ -47,6 +49,16 @@ pub(in crate::kafka) async fn commit(
     }
     let stored = match client.group(&request.group_id, Operation::Read) {
         Ok(_) if offsets.is_empty() => Ok(Vec::new()),
+        Ok(name)
+            if version < COMMIT_WITH_EPOCH
+                && client
+                    .broker()
+                    .groups()
+                    .subscription_here(&name, &request.member_id)
+                    .is_some() =>
+        {
+            Err(ErrorCode::UNSUPPORTED_VERSION)
+        }
         Ok(name) => {
             let member = ClassicSession {
                 id: &request.member_id,
@@ -215,12 +227,12 @@ async fn check_member(
 ) -> Result<(), ErrorCode> {
     let group = client.broker().groups().group_now(name).await;
     let group = match group.map_err(|error| errors::of_group(&error))? {
-        GroupNow::Native(group) if group.generation() > 0 => group,
+        GroupNow::Native(group) if group.was_joined() => group,
         GroupNow::Native(_) | GroupNow::Classic { .. } => return Ok(()),
     };
     let member = group.members().find(|(member, _)| member.as_str() == id);
     let (_, member) = member.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-    if (member.epoch()..=group.generation()).contains(&epoch) {
+    if (member.epoch()..=group.generation().max(FIRST_EPOCH)).contains(&epoch) {
         Ok(())
     } else {
         Err(ErrorCode::STALE_MEMBER_EPOCH)

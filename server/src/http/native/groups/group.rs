@@ -98,11 +98,22 @@ pub(super) async fn lag(
 #[utoipa::path(
     get, path = "/v1/groups/{group}/lag/history", tag = "groups",
     params(("group" = String, Path, description = "The group")),
-    responses((status = 200, description = "Its lag over time; nothing of a group that nobody knows", body = LagHistory))
+    responses((status = 200, description = "Its lag over time; empty if the group is unknown or has offsets of a topic that the caller may not describe", body = LagHistory))
 )]
 pub(super) async fn lag_history(
     State(state): State<HttpState>,
+    who: Who,
     AtGroup(group): AtGroup,
-) -> Json<LagHistory> {
-    Json(LagHistory { samples: state.broker.monitor().lag_history(group.as_str()).await })
+) -> Result<Json<LagHistory>, Error> {
+    let mut samples = state.broker.monitor().lag_history(group.as_str()).await;
+    // A sample is a sum over all topics of the group, from which a hidden one cannot be subtracted.
+    let is_hidden = |topic: &str| !who.sees(ResourceKind::Topic, topic);
+    let image = state.broker.cluster().metadata();
+    if !samples.is_empty() && image.topics().any(|(topic, _)| is_hidden(topic.as_str())) {
+        let offsets = state.broker.groups().committed_offsets(&group, None).await?;
+        if offsets.iter().any(|offset| is_hidden(&offset.topic)) {
+            samples.clear();
+        }
+    }
+    Ok(Json(LagHistory { samples }))
 }

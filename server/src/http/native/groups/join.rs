@@ -65,7 +65,7 @@ pub(super) struct NewMember {
     #[schema(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
     /// How long it may keep what it is to give away; 60000 if not said.
-    #[schema(minimum = 100, maximum = 3_600_000)]
+    #[schema(minimum = 100, maximum = 2_147_483_647)]
     rebalance_timeout_ms: Option<u32>,
     /// A name that stays over restarts: who comes again under it takes over what it had, without a
     /// rebalance.
@@ -82,7 +82,8 @@ pub(super) struct NewMember {
     /// What it calls itself, for people to read.
     #[schema(max_length = 255)]
     client_id: String,
-    /// Its id; one is made if it says none.
+    /// The member's id; generated if omitted. If the id is in use, the join is refused with 409 and that member's
+    /// unconfirmed records are delivered again.
     #[schema(max_length = 255)]
     member_id: Option<String>,
 }
@@ -200,8 +201,8 @@ pub(super) async fn join(
     Document(wanted): Document<NewMember>,
 ) -> Result<(StatusCode, HeaderMap, Json<Member>), Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
-    let join = wanted.join(group.clone())?;
-    who.check_reads(&join.subscription)?;
+    let join = who.joining(wanted.join(group.clone())?);
+    who.check_reads(&state, &join.subscription)?;
     let joined = state.broker.groups().join(join, deadline).await?;
     let Joined { member, assignment, session_timeout, heartbeat_interval } = joined;
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use protocol::api::{MemberView, PlaceView};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// What a member wants instead: one of the three.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -46,6 +46,19 @@ pub(super) struct Beat {
     wait_ms: u64,
 }
 
+/// The options for leaving a group.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LeaveParams {
+    /// Whether the last delivery of a member with `auto_commit` is committed; true if omitted. Pass false if its records
+    /// were not all processed.
+    commit: Option<bool>,
+    /// The timeout of the request in milliseconds, at most 120000; 30000 if omitted.
+    #[param(minimum = 0, maximum = 120_000)]
+    timeout_ms: Option<u64>,
+}
+
 /// Describes a member.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/members/{member}", tag = "groups",
@@ -57,9 +70,10 @@ pub(super) struct Beat {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
+    who: Who,
     AtMember(group, member): AtMember,
 ) -> Result<Json<MemberView>, Error> {
-    state.broker.groups().member(&group, &member).await.map(Json)
+    Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
 /// A member wants something else.
@@ -86,10 +100,10 @@ pub(super) async fn subscribe(
         let message = "nothing to change: topics, topic_pattern or partitions is taken";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    who.check_reads(&wants)?;
+    who.check_reads(&state, &wants)?;
     let deadline = state.deadline(asks.timeout_ms)?;
     state.broker.groups().subscribe(&group, &member, wants, deadline).await?;
-    state.broker.groups().member(&group, &member).await.map(Json)
+    Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
 /// A member goes; what it had goes to others at once.
@@ -98,16 +112,21 @@ pub(super) async fn subscribe(
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
-        TimeParams
+        LeaveParams
     ),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn leave(
     State(state): State<HttpState>,
     AtMember(group, member): AtMember,
-    QueryParams(asks): QueryParams<TimeParams>,
+    QueryParams(asks): QueryParams<LeaveParams>,
 ) -> Result<StatusCode, Error> {
-    state.broker.groups().leave(&group, &member, state.deadline(asks.timeout_ms)?).await?;
+    let (groups, deadline) = (state.broker.groups(), state.deadline(asks.timeout_ms)?);
+    if asks.commit.unwrap_or(true) {
+        groups.leave(&group, &member, deadline).await?;
+    } else {
+        groups.leave_without_commit(&group, &member, deadline).await?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -2,7 +2,7 @@
 //! group has come.
 
 use crate::broker::{CommitOffsets, NewOffset};
-use crate::coordinator::{Committer, MemberId};
+use crate::coordinator::{Committer, GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{AtGroup, AtMember, QueryParams};
@@ -14,6 +14,7 @@ use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use protocol::TopicPartition;
 use protocol::api::CommittedOffset;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -104,6 +105,17 @@ fn read_all(who: &Who, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> 
     Ok(offsets)
 }
 
+/// Returns the partitions in which a group has committed offsets, of the topics that the caller may describe.
+pub(super) async fn visible_partitions(
+    state: &HttpState,
+    who: &Who,
+    group: &GroupName,
+) -> Result<Vec<TopicPartition>, Error> {
+    let rows = state.broker.groups().committed_offsets(group, None).await?;
+    let visible = rows.iter().filter(|row| who.sees(ResourceKind::Topic, &row.topic));
+    visible.map(|row| place_at(&row.topic, row.partition)).collect()
+}
+
 /// What a group has committed.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
@@ -163,10 +175,7 @@ pub(super) async fn delete(
     let which = if let Some(named) = asks.partitions.as_deref() {
         query_places(named)?
     } else {
-        let all = state.broker.groups().committed_offsets(&group, None).await?;
-        all.iter()
-            .map(|each| place_at(&each.topic, each.partition))
-            .collect::<Result<_, Error>>()?
+        visible_partitions(&state, &who, &group).await?
     };
     who.check_partitions(Operation::Read, &which)?;
     state.broker.groups().delete_offsets(&group, which, deadline).await?;

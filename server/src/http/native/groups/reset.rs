@@ -1,11 +1,12 @@
 //! `POST /v1/groups/{group}/reset`: where a group that has no members goes on.
 
+use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
 use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::native::topic::TimeParams;
-use crate::http::records::{few, place_at, places};
+use crate::http::records::{few, places};
 use crate::http::state::HttpState;
 use crate::http::who::Who;
 use crate::security::Operation;
@@ -26,7 +27,7 @@ pub(super) struct Reset {
     /// In these topics, whole.
     #[serde(default)]
     topics: Vec<String>,
-    /// In these partitions. Without topics and partitions: everywhere that something is committed.
+    /// In these partitions. Without topics and partitions: all committed offsets of topics that the caller may describe.
     #[serde(default)]
     partitions: Vec<PlaceView>,
     /// Only tell what it would do.
@@ -124,8 +125,10 @@ pub(super) async fn reset(
         topics.iter().map(|name| TopicName::new(name)).collect();
     let (to, topics, mut partitions) = (to.read()?, topics?, places(&partitions)?);
     if topics.is_empty() && partitions.is_empty() {
-        for row in state.broker.groups().committed_offsets(&group, None).await? {
-            partitions.push(place_at(&row.topic, row.partition)?);
+        partitions = visible_partitions(&state, &who, &group).await?;
+        // The broker would take an empty selection for all partitions, including the hidden ones.
+        if partitions.is_empty() {
+            return Ok(Json(ResetDone { dry_run, offsets: Vec::new() }));
         }
     }
     who.check_topics(Operation::Read, &topics)?;

@@ -128,8 +128,8 @@ pub(super) async fn stream(
     }
     let place = budget.follow()?;
     let commits = asks.auto_commit.unwrap_or(false).then(Commits::new);
-    let join = asks.join(group.clone())?;
-    who.check_reads(&join.subscription)?;
+    let join = who.joining(asks.join(group.clone())?);
+    who.check_reads(&state, &join.subscription)?;
     // A static member is waited for: it comes back to what it had.
     let leaves = join.instance.is_none();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;

@@ -57,7 +57,7 @@ pub(super) async fn assign(
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     if let Some(wants) = wants {
-        who.check_reads(&wants)?;
+        who.check_reads(&state, &wants)?;
         let deadline = state.deadline(None)?;
         state.broker.groups().subscribe(&group, &member, wants, deadline).await.map_err(as_v2)?;
         settle(&state, &group, &member, &partitions).await.map_err(as_v2)?;
@@ -105,9 +105,10 @@ async fn settle(
 pub(super) async fn show(
     State(state): State<HttpState>,
     AtInstance { group, member }: AtInstance,
+    who: Who,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let MemberView { assigned, .. } =
-        state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
+        who.visible(state.broker.groups().member(&group, &member).await.map_err(as_v2)?);
     answer(&headers, &Places { partitions: assigned })
 }

@@ -5,9 +5,10 @@ use crate::broker::{JoinGroup, OffsetReset};
 use crate::coordinator::{Delivery, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
 use crate::http::document::Document;
-use crate::http::extract::AtGroup;
+use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::origin::Origin;
 use crate::http::state::HttpState;
+use crate::http::who::Who;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 /// How long an instance may be left alone (the original's `consumer.instance.timeout.ms`).
@@ -60,7 +61,7 @@ pub(super) struct NewInstance {
     /// Taken, and not waited for: a request ends with the first record.
     #[serde(rename = "fetch.min.bytes")]
     fetch_min_bytes: Option<Word>,
-    /// How long a request for records waits, unless it says so; 1000 if missing.
+    /// How long a request for records waits, unless it says so; 1000 if missing or negative.
     #[serde(rename = "consumer.request.timeout.ms")]
     consumer_request_timeout_ms: Option<Word>,
 }
@@ -92,6 +93,15 @@ pub(super) struct Instance {
     instance_id: String,
     /// Its URL, as the caller reaches us.
     base_uri: String,
+}
+
+/// The options for deleting an instance, which are an extension of the REST Proxy API.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct DeleteParams {
+    /// Whether the last records of an instance with automatic commits are committed; true if omitted. Pass false if they
+    /// were not all processed.
+    commit: Option<bool>,
 }
 
 /// An option of an instance that cannot be.
@@ -131,9 +141,9 @@ impl NewInstance {
         let commits = if self.enable_auto_commit.is_some() { NEXT } else { "last" };
         let auto_commit = auto_commit(self.auto_commit_enable, self.enable_auto_commit)?;
         if let Some(bytes) = &self.fetch_min_bytes
-            && !bytes.to_string().parse().is_ok_and(|bytes: i64| (-1..=10_000_000).contains(&bytes))
+            && !bytes.to_string().parse().is_ok_and(|bytes: i64| bytes <= 10_000_000)
         {
-            return Err(invalid("fetch.min.bytes", bytes, "-1 to 10000000"));
+            return Err(invalid("fetch.min.bytes", bytes, "at most 10000000"));
         }
         match lower(self.isolation_level).as_deref() {
             None | Some("read_committed" | "read_uncommitted") => {}
@@ -151,14 +161,13 @@ impl NewInstance {
             (FORMAT.to_owned(), format.to_owned()),
             (COMMITS.to_owned(), commits.to_owned()),
         ]);
-        if let Some(ms) = &self.consumer_request_timeout_ms {
-            let ms = ms.to_string().parse::<u32>();
-            let ms = ms.map_err(|_error| {
-                let said = self.consumer_request_timeout_ms.as_ref();
-                let said = said.map(ToString::to_string).unwrap_or_default();
-                invalid(REQUEST_TIMEOUT, &said, "milliseconds")
-            })?;
-            settings.insert(REQUEST_TIMEOUT.to_owned(), ms.to_string());
+        if let Some(value) = &self.consumer_request_timeout_ms {
+            let ms = value.to_string().parse::<i64>();
+            let ms = ms.map_err(|_error| invalid(REQUEST_TIMEOUT, value, "milliseconds"))?;
+            // A negative value selects the default.
+            if ms >= 0 {
+                settings.insert(REQUEST_TIMEOUT.to_owned(), ms.to_string());
+            }
         }
         Ok(JoinGroup {
             group,
@@ -188,14 +197,16 @@ impl NewInstance {
         (Instance = "application/vnd.kafka.v2+json"), (Instance = "application/json"),
     )))
 )]
+#[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn create(
     State(state): State<HttpState>,
+    who: Who,
     at: AtGroup,
     Origin(origin): Origin,
     headers: HeaderMap,
     Document(wanted): Document<NewInstance>,
 ) -> Result<Response, Error> {
-    let join = wanted.join(at)?;
+    let join = who.joining(wanted.join(at)?);
     let group = join.group.clone();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let id = joined.member.as_str();
@@ -210,14 +221,21 @@ pub(super) async fn create(
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
+        DeleteParams
     ),
     responses((status = 204, description = "It is gone"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     AtInstance { group, member }: AtInstance,
+    QueryParams(options): QueryParams<DeleteParams>,
 ) -> Result<StatusCode, Error> {
-    let deadline = state.deadline(None)?;
-    state.broker.groups().leave(&group, &member, deadline).await.map_err(as_v2)?;
+    let (groups, deadline) = (state.broker.groups(), state.deadline(None)?);
+    let left = if options.commit.unwrap_or(true) {
+        groups.leave(&group, &member, deadline).await
+    } else {
+        groups.leave_without_commit(&group, &member, deadline).await
+    };
+    left.map_err(as_v2)?;
     Ok(StatusCode::NO_CONTENT)
 }

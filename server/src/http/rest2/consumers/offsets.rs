@@ -197,7 +197,7 @@ pub(super) async fn committed(
     let which = match (which.partitions, asks.partitions.as_deref()) {
         (Some(named), _) => places(&named)?,
         (None, Some(named)) => query_places(named)?,
-        (None, None) => places(&view.assigned)?,
+        (None, None) => places(&who.visible(view).assigned)?,
     };
     who.check_partitions(Operation::Describe, &which)?;
     let rows = state.broker.groups().committed_offsets(&group, Some(which)).await.map_err(as_v2)?;

@@ -58,7 +58,7 @@ pub(super) async fn subscribe(
         let message = "neither topics nor topic_pattern: one of them says what is wanted";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
-    who.check_reads(&wants)?;
+    who.check_reads(&state, &wants)?;
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
     if !now.manual.is_empty() {
         let message = format!("instance {member} was assigned partitions: it cannot subscribe too");
@@ -83,10 +83,11 @@ pub(super) async fn subscribe(
 pub(super) async fn show(
     State(state): State<HttpState>,
     AtInstance { group, member }: AtInstance,
+    who: Who,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
-    answer(&headers, &Subscribed { topics: topics(now) })
+    answer(&headers, &Subscribed { topics: topics(who.visible(now)) })
 }
 
 fn topics(view: MemberView) -> Vec<String> {

@@ -1,0 +1,95 @@
+//! The clock on which sessions and rebalance timeouts run. It stops while the coordinator cannot serve its members.
+//!
+//! A member must not be expelled for a silence that the coordinator caused: its process was paused, or it had no quorum.
+//! The leader therefore confirms every [`CONFIRM_EVERY`] that a majority still follows it, and the clock runs for at most
+//! [`RUNS_AHEAD_MAX`] after the last confirmation. However long an outage lasts, it takes no more than that from a session.
+
+use std::time::{Duration, Instant};
+
+/// How often the leader of a coordinator with members confirms its quorum.
+pub const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+/// How long the clock runs after the last confirmation.
+const RUNS_AHEAD_MAX: Duration = CONFIRM_EVERY.saturating_mul(2);
+
+/// One reading of the leader's clocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    /// The monotonic clock, for timeouts.
+    pub now: Instant,
+    /// For what is stored, in milliseconds since 1970.
+    pub ms: i64,
+}
+
+/// Converts real time into session time, which leaves out the coordinator's outages.
+///
+/// Before the first confirmation the two are equal.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SessionClock {
+    confirmed: Option<Reading>,
+}
+
+/// One moment on both clocks.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    real: Instant,
+    session: Instant,
+}
+
+impl SessionClock {
+    /// Records that the coordinator could serve its members at the real time `now`.
+    pub fn confirm(&mut self, now: Instant) {
+        if self.confirmed_at().is_none_or(|last| last < now) {
+            self.confirmed = Some(Reading { real: now, session: self.read(now) });
+        }
+    }
+
+    /// Returns the real time of the last confirmation.
+    pub fn confirmed_at(&self) -> Option<Instant> {
+        self.confirmed.map(|last| last.real)
+    }
+
+    /// Returns the session time at the real time `now`.
+    pub fn read(&self, now: Instant) -> Instant {
+        self.confirmed.map_or(now, |last| {
+            last.session + now.saturating_duration_since(last.real).min(RUNS_AHEAD_MAX)
+        })
+    }
+
+    /// Returns the real time at which to check whether the session time `due` has come.
+    pub fn wake_at(&self, due: Instant, now: Instant) -> Instant {
+        let left = due.saturating_duration_since(self.read(now));
+        let is_stopped = self.confirmed_at().is_some_and(|last| last + RUNS_AHEAD_MAX <= now);
+        // A stopped clock gets no closer to `due`, so a short wait would become a busy loop.
+        now + if is_stopped { left.max(CONFIRM_EVERY) } else { left }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OUTAGE: Duration = Duration::from_secs(10);
+
+    #[test]
+    fn a_confirmed_clock_keeps_real_time() {
+        let (mut clock, start) = (SessionClock::default(), Instant::now());
+        for step in 0..100 {
+            let now = start + CONFIRM_EVERY * step;
+            clock.confirm(now);
+            assert_eq!(clock.read(now + CONFIRM_EVERY), now + CONFIRM_EVERY);
+            assert_eq!(clock.wake_at(now + OUTAGE, now), now + OUTAGE);
+        }
+    }
+
+    #[test]
+    fn an_outage_is_left_out() {
+        let (mut clock, start) = (SessionClock::default(), Instant::now());
+        clock.confirm(start);
+        let (stopped, end) = (start + RUNS_AHEAD_MAX, start + OUTAGE);
+        assert_eq!(clock.read(end), stopped);
+        assert_eq!(clock.wake_at(stopped + Duration::from_millis(1), end), end + CONFIRM_EVERY);
+        clock.confirm(end);
+        assert_eq!(clock.read(end + CONFIRM_EVERY), stopped + CONFIRM_EVERY);
+        assert_eq!(clock.wake_at(stopped + OUTAGE, end), end + OUTAGE);
+    }
+}

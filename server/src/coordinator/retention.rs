@@ -1,0 +1,245 @@
+//! Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines it.
+//!
+//! | what | is removed |
+//! |---|---|
+//! | a group without members | the retention time after its last member left and its last commit |
+//! | a group without members and offsets | after [`VACANT_MAX`], or the retention time if that is shorter |
+//! | an offset of a group with members | the retention time after its commit and after its topic's last subscriber left |
+//!
+//! Only the leader knows since when a topic has had no subscriber. A new leader starts that period again, so an offset
+//! may be kept longer than the retention time, but never shorter.
+
+use super::clock::Moment;
+use super::command::Command;
+use super::group::Group;
+use super::groups::Groups;
+use super::name::GroupName;
+use super::offsets::Offsets;
+use super::partitions::Partitions;
+use super::sessions::Due;
+use super::subscription::{Resolver, Subscription};
+use super::target::Topics;
+use protocol::TopicName;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// How long a group without members and offsets stays visible, as with Kafka's default check interval.
+const VACANT_MAX: Duration = Duration::from_mins(10);
+/// The longest time between two checks.
+const CHECK_EVERY_MAX: Duration = Duration::from_mins(1);
+
+/// How long a coordinator keeps what is no longer used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetentionPolicy {
+    /// How long unused offsets are kept.
+    pub offsets: Duration,
+    /// Whether single offsets of a group with members expire, which requires feature level 2.
+    pub expires_unsubscribed: bool,
+}
+
+impl Default for RetentionPolicy {
+    fn default() -> Self {
+        Self { offsets: Duration::from_hours(24 * 7), expires_unsubscribed: false }
+    }
+}
+
+/// What one leader remembers in order to expire offsets.
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    checked: Option<Instant>,
+    /// The topics with committed offsets that no member subscribes to, and since when.
+    unsubscribed: BTreeMap<GroupName, BTreeMap<TopicName, Instant>>,
+}
+
+impl Retention {
+    /// Checks for expired groups and offsets if it is time to, and returns the commands that remove them.
+    pub(super) fn due(
+        &mut self,
+        groups: &Groups,
+        topics: &Topics,
+        Moment { now, ms }: Moment,
+        policy: RetentionPolicy,
+    ) -> Due {
+        let mut due = Due { commands: Vec::new(), next: None };
+        if groups.iter().len() == 0 {
+            self.unsubscribed.clear();
+            return due;
+        }
+        let every = (policy.offsets / 4).min(CHECK_EVERY_MAX);
+        if let Some(next) = self.checked.map(|last| last + every).filter(|next| now < *next) {
+            due.look_at(next);
+            return due;
+        }
+        self.checked = Some(now);
+        due.look_at(now + every);
+
+        let retention_ms = milliseconds(policy.offsets);
+        due.commands = groups.abandoned(ms, retention_ms);
+        let only_vacant = milliseconds(VACANT_MAX)..retention_ms;
+        for (idle_since_ms, group) in groups.vacant() {
+            if only_vacant.contains(&ms.saturating_sub(idle_since_ms)) {
+                due.commands.push(Command::Abandon { group: group.clone(), idle_since_ms });
+            }
+        }
+
+        self.note_unsubscribed(groups, topics, now);
+        let committed_by_ms = ms.saturating_sub(retention_ms);
+        for (name, unsubscribed) in self.unsubscribed.iter().filter(|_| policy.expires_unsubscribed)
+        {
+            let rows = groups.offsets(name).into_iter().flat_map(Offsets::iter);
+            let expired = rows.filter(|(at, stored)| {
+                let is_old = |since: &Instant| now.duration_since(*since) >= policy.offsets;
+                stored.committed_at_ms <= committed_by_ms
+                    && unsubscribed.get(&at.topic).is_some_and(is_old)
+            });
+            let partitions: Partitions = expired.map(|(at, _)| at.clone()).collect();
+            if !partitions.is_empty() {
+                let group = name.clone();
+                due.commands.push(Command::ExpireOffsets { group, partitions, committed_by_ms });
+            }
+        }
+        due
+    }
+
+    fn note_unsubscribed(&mut self, groups: &Groups, topics: &Topics, now: Instant) {
+        let mut before = std::mem::take(&mut self.unsubscribed);
+        for (name, group, offsets) in groups.iter().filter(|(.., offsets)| !offsets.is_empty()) {
+            let in_use = match groups.classic(name) {
+                Ok(classic) if !classic.members.is_empty() => classic.topics_in_use(),
+                Ok(_) | Err(_) => topics_in_use(group, topics),
+            };
+            let Some(in_use) = in_use else { continue };
+            let before = before.remove(name).unwrap_or_default();
+            let unused = offsets.iter().map(|(at, _)| &at.topic);
+            let unused = unused.filter(|topic| !in_use.contains(topic.as_str()));
+            let since = |topic: &TopicName| (topic.clone(), *before.get(topic).unwrap_or(&now));
+            self.unsubscribed.insert(name.clone(), unused.map(since).collect());
+        }
+    }
+}
+
+/// Returns the topics that some member subscribes to, claims or owns, or `None` for a group without members.
+fn topics_in_use(group: &Group, topics: &Topics) -> Option<BTreeSet<String>> {
+    let mut resolver = Resolver::new(&topics.shapes);
+    let mut in_use = BTreeSet::new();
+    for (_, member) in group.members() {
+        let subscription = &member.spec().subscription;
+        in_use.extend(resolver.shared(subscription));
+        in_use.extend(member.owned().iter().map(|at| at.topic.clone()));
+        if let Subscription::Manual(claims) = subscription {
+            in_use.extend(claims.iter().map(|at| at.topic.clone()));
+        }
+    }
+    (group.members().len() > 0).then(|| in_use.iter().map(ToString::to_string).collect())
+}
+
+fn milliseconds(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::fixtures::{group, join, member, spec, topics, topics_wanted, tp};
+    use crate::coordinator::{CommitRule, Committer, OffsetCommit};
+    use storage::Offset;
+
+    const DAY: Duration = Duration::from_hours(24);
+    const POLICY: RetentionPolicy =
+        RetentionPolicy { offsets: DAY.saturating_mul(7), expires_unsubscribed: true };
+
+    struct Coordinator {
+        groups: Groups,
+        retention: Retention,
+        start: Instant,
+    }
+
+    impl Coordinator {
+        /// Returns a coordinator whose group `g` has one member, which subscribes to `t` and `u`.
+        fn new() -> Self {
+            let mut groups = Groups::default();
+            groups.apply(join("g", spec("m", &["t", "u"]))).unwrap();
+            Self { groups, retention: Retention::default(), start: Instant::now() }
+        }
+
+        fn commit(&mut self, topic: &str, at: Duration) {
+            let row = OffsetCommit {
+                partition: tp(topic, 0),
+                topic_id: uuid::Uuid::nil(),
+                offset: Offset::new(1),
+                leader_epoch: None,
+                metadata: String::new(),
+            };
+            let commit = Command::Commit {
+                group: group("g"),
+                by: Committer::Nobody,
+                offsets: vec![row],
+                rule: CommitRule::Explicit,
+                metadata_revision: 1,
+                at_ms: milliseconds(at),
+            };
+            self.groups.apply(commit).unwrap();
+        }
+
+        fn subscribe(&mut self, topics: &[&str]) {
+            let (group, member, subscription) = (group("g"), member("m"), topics_wanted(topics));
+            self.groups.apply(Command::Subscribe { group, member, subscription }).unwrap();
+        }
+
+        fn due(&mut self, at: Duration, policy: RetentionPolicy) -> Vec<Command> {
+            let at = Moment { now: self.start + at, ms: milliseconds(at) };
+            self.retention.due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, policy).commands
+        }
+
+        /// Applies what is due and returns the topics that still have offsets.
+        fn kept(&mut self, at: Duration) -> Vec<String> {
+            for command in self.due(at, POLICY) {
+                self.groups.apply(command).unwrap();
+            }
+            let offsets = self.groups.offsets(&group("g")).into_iter().flat_map(Offsets::iter);
+            offsets.map(|(at, _)| at.topic.to_string()).collect()
+        }
+    }
+
+    #[test]
+    fn an_offset_expires_the_retention_time_after_its_last_subscriber_left() {
+        let mut coordinator = Coordinator::new();
+        coordinator.commit("t", Duration::ZERO);
+        coordinator.commit("u", Duration::ZERO);
+        assert_eq!(coordinator.kept(10 * DAY), ["t", "u"]);
+        coordinator.subscribe(&["t"]);
+        assert_eq!(coordinator.kept(11 * DAY), ["t", "u"]);
+        assert_eq!(coordinator.kept(17 * DAY), ["t", "u"]);
+        let level_1 = RetentionPolicy { expires_unsubscribed: false, ..POLICY };
+        assert_eq!(coordinator.due(18 * DAY, level_1), []);
+        assert_eq!(coordinator.kept(19 * DAY), ["t"]);
+    }
+
+    #[test]
+    fn a_commit_that_overtakes_the_expiry_is_kept() {
+        let mut coordinator = Coordinator::new();
+        coordinator.subscribe(&["t"]);
+        coordinator.commit("u", Duration::ZERO);
+        coordinator.kept(Duration::ZERO);
+        let [expire] = <[Command; 1]>::try_from(coordinator.due(7 * DAY, POLICY)).unwrap();
+        coordinator.commit("u", 7 * DAY);
+        coordinator.groups.apply(expire).unwrap();
+        assert_eq!(coordinator.kept(13 * DAY), ["u"]);
+        assert!(coordinator.kept(14 * DAY).is_empty());
+    }
+
+    #[test]
+    fn an_empty_group_is_removed_early_only_if_it_has_no_offsets() {
+        for (has_offsets, lifetime) in [(false, VACANT_MAX), (true, POLICY.offsets)] {
+            let mut coordinator = Coordinator::new();
+            if has_offsets {
+                coordinator.commit("t", Duration::ZERO);
+            }
+            let leave = Command::Leave { group: group("g"), member: member("m"), at_ms: 0 };
+            coordinator.groups.apply(leave).unwrap();
+            assert_eq!(coordinator.due(lifetime.saturating_sub(CHECK_EVERY_MAX), POLICY), []);
+            let abandon = Command::Abandon { group: group("g"), idle_since_ms: 0 };
+            assert_eq!(coordinator.due(lifetime, POLICY), [abandon]);
+        }
+    }
+}
