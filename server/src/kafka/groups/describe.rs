@@ -71,8 +71,16 @@ pub(in crate::kafka) async fn list(
     let sees_all = client.rights().may_cluster(Operation::Describe);
     let here = client.broker().groups().coordinated_here().into_iter();
     for name in here.filter(|name| sees_all || client.sees(ResourceKind::Group, name.as_str())) {
-        // One that is gone since, or has another coordinator, is not of this node.
-        let Ok(group) = client.broker().groups().group_now(&name).await else { continue };
+        let group = match client.broker().groups().group_now(&name).await {
+            Ok(group) => group,
+            // A partial list would look complete to the client.
+            Err(ClassicError::Failed(error)) if errors::is_temporary(error.kind) => {
+                let error_code = errors::of_coordinator(&error).0;
+                return list_groups::Response { error_code, ..Default::default() };
+            }
+            // The group was deleted in the meantime, or another node coordinates it now.
+            Err(_) => continue,
+        };
         let Shown { state, is_classic, protocol_type } = shown(&group);
         let kind = if is_classic { "classic" } else { CONSUMER };
         let has = |filter: &[String], value: &str| {
