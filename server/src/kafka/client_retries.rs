@@ -177,7 +177,8 @@ const CONTROLLER_APIS: &[&str] = &[
 #[rustfmt::skip]
 const LOCAL_APIS: &[&str] = &[
     "ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "DescribeLogDirs", "DescribeQuorum", "DescribeAcls",
-    "DescribeUserScramCredentials", "DescribeClientQuotas", "ListPartitionReassignments", "AlterReplicaLogDirs", "ListConfigResources",
+    "DescribeUserScramCredentials", "DescribeClientQuotas", "ListPartitionReassignments",
+    "AlterReplicaLogDirs", "ListConfigResources",
 ];
 
 fn temporary_errors() -> impl Iterator<Item = Error> {

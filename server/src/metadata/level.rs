@@ -2,9 +2,8 @@
 //!
 //! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new cluster starts at the level of
 //! the node that bootstraps it. `ottla cluster finalize` raises the level once all brokers support a higher one.
-//! Nothing of a level is written before that, so a
-//! rolling upgrade can be undone until then. A build that does not support the cluster's level refuses to follow its
-//! metadata, and names the version that does.
+//! Nothing of a level is written before that, so a rolling upgrade can be undone until then. A build that does not support
+//! the cluster's level refuses to follow its metadata, and names the version that does.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
