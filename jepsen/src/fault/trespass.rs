@@ -26,6 +26,8 @@ use crate::patience::stretched;
 
 /// The password of all of them.
 const PASSWORD: &str = "a password of the harness";
+/// A user that replaces a deleted one. Its own password keeps it out of nodes that have not applied the deletion yet.
+const SUCCESSOR: (&str, &str) = ("replaced", "the password of the successor");
 /// How long a stream may go on whose reader may no longer have it.
 const END_PATIENCE: Duration = Duration::from_secs(20);
 
@@ -94,6 +96,15 @@ pub async fn trespass(
             judge(broke, &mut effect, &status, &format!("on {} {user} {what}", name_of(*node)));
         }
     }
+    if replace_user(cluster, topic).await? {
+        for node in nodes {
+            let status = cluster
+                .status(Some(SUCCESSOR), *node, (Method::GET, &records), &Value::Null)
+                .await?;
+            let seen = format!("on {} a user reads by the ACL of a deleted user", name_of(*node));
+            judge(broke, &mut effect, &status, &seen);
+        }
+    }
     uses_up_his_quota(cluster, nodes, (topic, &records), broke).await?;
     for node in nodes {
         // Whoever follows it, the certificate is of one node.
@@ -121,6 +132,16 @@ pub async fn trespass(
         }
     }
     Ok(effect)
+}
+
+/// Deletes a user that may read the topic, and creates [`SUCCESSOR`] under its name. Returns whether both steps are known to
+/// have succeeded.
+async fn replace_user(cluster: &impl Attacked, topic: &str) -> Result<bool, Trouble> {
+    let (user, password) = SUCCESSOR;
+    make(cluster, user, &[rule(user, (true, "read"), topic, false)]).await?;
+    let path = format!("/v1/users/{user}");
+    Ok(cluster.order(Method::DELETE, &path, &Value::Null).await.is_ok()
+        && cluster.order(Method::PUT, &path, &json!({ "password": password })).await.is_ok())
 }
 
 /// Whether an attempt came to nothing. A node that does not answer has let nobody do anything.
