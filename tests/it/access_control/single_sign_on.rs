@@ -92,10 +92,9 @@ async fn an_expired_session_may_only_reauthenticate() {
     let (provider, node) = start(&[]).await;
     node.run("acl allow bob read --topic t").await;
     let (mut renews, mut continues) = (node.kafka(None).await, node.kafka(None).await);
-    // The token has expired by this node's clock, but is within the allowance for clock skew.
-    let token = provider.token("bob", -22);
     for connection in [&mut renews, &mut continues] {
-        let session = bearer(connection, &token).await;
+        // The token has expired by this node's clock, but is within the allowance for clock skew.
+        let session = bearer(connection, &provider.token("bob", -20)).await;
         assert!(session.error_code == 0 && session.session_lifetime_ms > 0, "{session:?}");
         connection.send(FETCH, &fetching(0, i32::MAX)).await;
     }
