@@ -1,6 +1,7 @@
 //! The middleware around every request: request id, host and origin checks, limits on requests in flight and on their
 //! heads, rendering of errors, latency metrics, and recovery from a handler's panic.
 
+use super::connected::Connected;
 use super::console;
 use super::event_source::EventSource;
 use super::left::Left;
@@ -10,7 +11,7 @@ use super::pages::Page;
 use super::permit;
 use super::response::Asked;
 use super::state::HttpState;
-use super::who::{self, Connected};
+use super::who;
 use crate::callers::timed;
 use crate::error::{Error, ErrorKind};
 use crate::security::UserName;

@@ -1,12 +1,12 @@
 //! Connections: accepted up to a limit, served by HTTP/1.1 or HTTP/2 as they begin, and let go in peace at
 //! shutdown.
 
+use super::connected::Connected;
 use super::guard::{BadHead, Lanes};
 use super::limits::Limits;
 use super::lines::Told;
 use super::socket::{Patience, Socket};
 use super::state::HttpState;
-use super::who::Connected;
 use super::wire::{Watched, Wire};
 use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;

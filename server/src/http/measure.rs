@@ -1,9 +1,9 @@
 //! A request from its head to the last byte of its answer, for those who want to know where its time went.
 
+use super::connected::Connected;
 use super::media::goes_on;
 use super::response::Asked;
 use super::state::HttpState;
-use super::who::Connected;
 use super::wire::Wire;
 use crate::broker::RequestView;
 use crate::security::UserName;

@@ -10,6 +10,7 @@
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                pages for a browser
 //!   who, need                              the caller's identity, and the permission a route needs
+//!   connected                              the address, certificate and scheme of a connection
 //!   permit                                 admission of a request, and its end when access is revoked
 //!   event_source                           temporary failures, as an `EventSource` needs them
 //!   charged                                bodies that count in a caller's quota
@@ -34,6 +35,7 @@ pub mod bare;
 mod body;
 mod boxed;
 mod charged;
+mod connected;
 mod console;
 mod document;
 mod event_source;

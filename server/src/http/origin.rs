@@ -11,7 +11,7 @@
 //! else. What is not a host, a scheme, a port or a plain path is as if it were not there.
 
 use super::access;
-use super::who::Connected;
+use super::connected::Connected;
 use crate::error::Error;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;

@@ -4,11 +4,12 @@
 //! still arriving, a read that is waiting and a response stream all end when either is revoked.
 
 use super::charged::charged;
+use super::connected::Connected;
 use super::extract::Named;
 use super::media::goes_on;
 use super::need::{self, Need};
 use super::state::HttpState;
-use super::who::{Connected, Who, identify};
+use super::who::{Who, identify};
 use crate::broker::{AuditOutcome, LoginPolicy, Meter};
 use crate::callers::Caller;
 use crate::coordinator::MemberId;

@@ -1,5 +1,6 @@
 //! Authentication of a request: by the certificate of its connection, or by a name and a password (RFC 7617).
 
+use super::connected::Connected;
 use super::extract::Named;
 use super::need::Need;
 use super::state::HttpState;
@@ -25,15 +26,6 @@ pub(super) const TOKEN_CHALLENGE: &str = "Bearer realm=\"Ottla\"";
 const BASIC: &str = "basic ";
 /// The same of tokens (RFC 6750).
 const BEARER: &str = "bearer ";
-
-/// Where a request comes from, and the user whose certificate its connection has shown.
-#[derive(Debug, Clone)]
-pub(super) struct Connected {
-    pub(super) ip: IpAddr,
-    pub(super) certified: Option<Identity>,
-    /// Whether the connection uses TLS.
-    pub(super) is_tls: bool,
-}
 
 /// Who makes a request, and what he may do.
 #[derive(Debug, Clone)]

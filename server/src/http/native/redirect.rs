@@ -2,8 +2,8 @@
 
 use crate::broker::Freshness;
 use crate::error::Error;
+use crate::http::connected::Connected;
 use crate::http::state::HttpState;
-use crate::http::who::Connected;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
