@@ -239,6 +239,8 @@ async fn each_request_of_kafka_needs_what_its_row_says() {
         alter_user_scram_credentials { one(&mut it.deletions).name = g() }
         alter_client_quotas { _ = one(&mut it.entries) }
         init_producer_id { it.transactional_id = None }
+        alter_replica_log_dirs { one(&mut one(&mut it.dirs).topics).partitions.push(0) }
+        list_config_resources {}
         unregister_broker { it.broker_id = 9 }
         describe_acls {} describe_user_scram_credentials {} describe_client_quotas {} describe_log_dirs {} describe_quorum {}
         elect_leaders {} alter_partition_reassignments {} list_partition_reassignments {}
