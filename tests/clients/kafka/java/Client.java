@@ -357,18 +357,22 @@ public class Client extends Parts {
         String topic = topic("java-resume", 1);
         TopicPartition partition = new TopicPartition(topic, 0);
         send(topic, numbers(10), Map.of());
+        // A consumer takes an epoch that ends before its offset for a truncation, so commit that of the records.
+        Optional<Integer> epoch;
         try (var consumer = consumer("resume", Map.of("max.poll.records", 4))) {
             consumer.subscribe(List.of(topic));
-            same(values(read(consumer, 4)), numbers(4));
+            var records = read(consumer, 4);
+            same(values(records), numbers(4));
+            epoch = records.get(3).leaderEpoch();
             consumer.commitSync();
             same(consumer.committed(Set.of(partition)).get(partition).offset(), 4L);
-            consumer.commitSync(Map.of(partition, new OffsetAndMetadata(5, Optional.of(1), "a note")));
+            consumer.commitSync(Map.of(partition, new OffsetAndMetadata(5, epoch, "a note")));
         }
         try (var consumer = consumer("resume", Map.of("enable.auto.commit", true))) {
             consumer.subscribe(List.of(topic));
             same(values(read(consumer, 5)), numbers(10).subList(5, 10));
             same(consumer.committed(Set.of(partition)).get(partition),
-                    new OffsetAndMetadata(5, Optional.of(1), "a note"));
+                    new OffsetAndMetadata(5, epoch, "a note"));
         }
         // Closing has committed.
         var offsets = admin.listConsumerGroupOffsets("resume-" + RUN).partitionsToOffsetAndMetadata();
@@ -493,6 +497,7 @@ public class Client extends Parts {
     static void settings() throws Exception {
         String name = topic("java-settings", 1, Map.of("retention.ms", "600000"));
         ConfigResource topic = new ConfigResource(ConfigResource.Type.TOPIC, name);
+        require(get(admin.listConfigResources().all()).contains(topic), "the topic is not listed");
         ConfigEntry retention = config(topic).get("retention.ms");
         same(List.of(retention.value(), retention.isDefault(), retention.source()),
                 List.of("600000", false, ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG));
@@ -655,7 +660,6 @@ public class Client extends Parts {
         refused(error, admin.describeDelegationToken().delegationTokens());
         refused(error, admin.describeTransactions(List.of("t")).all());
         refused(error, admin.listTransactions().all());
-        refused(error, admin.listConfigResources().all());
         try (var producer = producer(Map.of("transactional.id", "java-" + RUN, "max.block.ms", 20_000))) {
             producer.initTransactions();
             throw new AssertionError("transactions are served");

@@ -119,6 +119,8 @@ var meant = []Excuse{
 	{"consumer_groups/*: *.SubscribedTopicRegex", "\"\"", "null", "nothing is told in two ways"},
 	{"consumer_groups/committing what it does not read, version 9: *.ErrorCode", "no error", "UNKNOWN_MEMBER_ID",
 		"a member that lost a partition must not take back the one that has it now"},
+	{"consumer_groups/committing in an old epoch, version 9: *.ErrorCode", "no error", "STALE_MEMBER_EPOCH",
+		"the coordinator does not record the epoch in which each partition was assigned"},
 	{"static_consumers/another of the same name *: ErrorCode", "*", "no error",
 		"a consumer that crashed and is started again need not wait until its former session ends"},
 	{"static_consumers/*: ErrorCode", "*", "*", "the same"},
