@@ -1,1 +1,9 @@
-//! Programs and data of earlier releases keep working.
+//! Programs and data of earlier releases keep working. `tests/releases/README.md` describes the fixtures.
+
+mod capture;
+mod contents;
+mod data;
+mod deployment;
+mod interface;
+mod ports;
+mod rust_api;

@@ -1,0 +1,91 @@
+//! Writes the fixtures of a release. `tests/releases/capture` runs this.
+
+use super::contents::{self, append};
+use super::deployment::{Binary, Deployment, Layout, release_dir};
+use super::interface;
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The value of the last record, which a power cut leaves in the journal alone.
+const LAST_VALUE: &str = "written just before the power cut";
+/// The bytes at the start of the journal that change when it is reused.
+const JOURNAL_HEADER_BYTES: usize = 8192;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it writes fixtures: tests/releases/capture runs it"]
+async fn write_the_fixtures_of_a_release() {
+    let variable = |name| std::env::var(name).expect("run tests/releases/capture");
+    let release = variable("RELEASE_NAME");
+    let binary = Binary::at(Path::new(&variable("RELEASE_BINARY")));
+    fs::create_dir_all(release_dir(&release)).unwrap();
+    let text = interface::capture(&binary).await;
+    fs::write(release_dir(&release).join("interface.txt"), text).unwrap();
+    for layout in Layout::ALL {
+        write_data(&release, binary.clone(), layout).await;
+    }
+}
+
+async fn write_data(release: &str, binary: Binary, layout: Layout) {
+    let mut deployment = Deployment::prepare(binary, layout);
+    if deployment.binary.has_flag("--secure") {
+        deployment.secure(None);
+    }
+    deployment.start().await;
+    let kept = contents::fill(&deployment).await;
+    let contents = if layout.nodes == 1 {
+        contents::force_checkpoints(&deployment).await;
+        let contents = contents::read(&deployment).await;
+        deployment.stop().await;
+        contents
+    } else {
+        let before = segments_with_a_journal(&deployment);
+        append(&deployment, "orders/partitions/0/records", json!([{ "value": LAST_VALUE }])).await;
+        let contents = contents::read(&deployment).await;
+        for at in 0..layout.nodes {
+            deployment.cluster.kill(at);
+        }
+        lose_the_last_write(&before);
+        contents
+    };
+    let expected = json!({ "kept": kept, "contents": contents });
+    fs::write(layout.file(release, "json"), format!("{expected}\n")).unwrap();
+    let tar = Command::new("tar")
+        .args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"])
+        .args((1..=layout.nodes).map(|id| format!("node-{id}")))
+        .current_dir(deployment.data())
+        .output()
+        .unwrap();
+    assert!(tar.status.success(), "{}", String::from_utf8_lossy(&tar.stderr));
+    let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
+    fs::write(layout.file(release, "tar.zst"), archive).unwrap();
+}
+
+/// Returns the journals and segment files of the nodes that have a journal, with their current bytes.
+fn segments_with_a_journal(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
+    let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let dirs = deployment.cluster.nodes.iter().map(|node| &node.data);
+    let files = dirs
+        .filter(|dir| dir.join("journal").exists())
+        .flat_map(|dir| list(dir.join("segments")).flat_map(list).chain([dir.join("journal")]));
+    files.filter_map(|path| Some((path.clone(), fs::read(&path).ok()?))).collect()
+}
+
+/// Takes the last write out of the segment files, as a power cut does with their unsynced pages.
+fn lose_the_last_write(before: &[(PathBuf, Vec<u8>)]) {
+    let mut reverted = 0;
+    for (path, old) in before {
+        let Ok(now) = fs::read(path) else { continue };
+        if path.ends_with("journal") {
+            let header = ..JOURNAL_HEADER_BYTES;
+            assert!(now[header] == old[header], "the journal was reused; capture again");
+        } else if now.windows(LAST_VALUE.len()).any(|bytes| bytes == LAST_VALUE.as_bytes()) {
+            let used = old.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+            fs::write(path, &old[..used]).unwrap();
+            fs::File::options().write(true).open(path).unwrap().set_len(old.len() as u64).unwrap();
+            reverted += 1;
+        }
+    }
+    assert!(before.is_empty() || reverted >= 2, "a majority must have had the last record");
+}

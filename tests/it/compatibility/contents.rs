@@ -1,0 +1,268 @@
+//! Fills a cluster with everything that its release can store, and reads it back.
+
+use super::deployment::Deployment;
+use crate::harness::eventually;
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Map, Value, json};
+
+/// The password of the user `alice`.
+pub const PASSWORD: &str = "the password of a fixture";
+/// The longest session. Every group keeps a member, because a group without members expires as the fixture ages.
+const SESSION_MS: u32 = 3_600_000;
+
+/// Creates topics, records, groups, settings and users. Returns the generated values that a client would keep.
+pub async fn fill(deployment: &Deployment) -> Value {
+    create_topics(deployment).await;
+    let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
+    let mut kept = json!({ "producer_id": producer["producer_id"] });
+    for request in idempotent_requests(deployment, &kept) {
+        deployment.send(request).await;
+    }
+    produce(deployment).await;
+    join_groups(deployment).await;
+    if deployment.is_secure() {
+        kept["token"] = administer(deployment).await;
+    }
+    kept
+}
+
+/// Returns two requests that must be stored once, however often they are sent.
+pub fn idempotent_requests(deployment: &Deployment, kept: &Value) -> [RequestBuilder; 2] {
+    let request = |topic: &str, value: &str| {
+        let path = format!("/v1/topics/{topic}/partitions/0/records");
+        deployment.request(Method::POST, &path).json(&json!({ "records": [{ "value": value }] }))
+    };
+    // The first record is trimmed later, so its producer's state survives only in a checkpoint or a trim entry.
+    let numbered = request("trimmed", "numbered")
+        .header("producer-id", kept["producer_id"].to_string())
+        .header("producer-seq", 0);
+    [numbered, request("orders", "named").header("idempotency-key", "order-17")]
+}
+
+pub async fn append(deployment: &Deployment, target: &str, records: Value) -> Value {
+    let path = format!("/v1/topics/{target}");
+    deployment.call(Method::POST, &path, &json!({ "records": records })).await
+}
+
+async fn create_topics(deployment: &Deployment) {
+    let compacted = json!({
+        "cleanup.policy": "compact", "segment.bytes": "65536", "min.cleanable.dirty.ratio": "0",
+        "delete.retention.ms": "3000000000000",
+    });
+    let stamped = json!({ "message.timestamp.type": "LogAppendTime", "compression.type": "zstd" });
+    let topics = [
+        ("orders", json!({ "max.message.bytes": "500000" })),
+        ("compacted", compacted),
+        ("trimmed", json!({ "segment.bytes": "65536" })),
+        ("stamped", stamped),
+        ("deleted", json!({})),
+    ];
+    for (name, mut config) in topics {
+        config["retention.ms"] = json!("-1");
+        let factor = deployment.cluster.nodes.len();
+        let topic = json!({ "partitions": 1, "replication_factor": factor, "config": config });
+        deployment.call(Method::PUT, &format!("/v1/topics/{name}"), &topic).await;
+    }
+    deployment.call(Method::PATCH, "/v1/topics/orders", &json!({ "partitions": 2 })).await;
+    deployment.ottla("topic alter orders --set flush.messages=77").await;
+    deployment.send(deployment.request(Method::DELETE, "/v1/topics/deleted")).await;
+}
+
+async fn produce(deployment: &Deployment) {
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        let headers = json!([
+            { "name": "codec", "value": codec }, { "name": "codec" },
+            { "name": "bytes", "value": "/w==", "encoding": "base64" },
+        ]);
+        let records = json!([
+            { "key": codec, "value": "grüße", "timestamp": 1_700_000_000_000_u64, "headers": headers },
+            { "key": "null", "value": null },
+        ]);
+        append(deployment, &format!("orders/partitions/1/records?compression={codec}"), records)
+            .await;
+    }
+    append(deployment, "stamped/records", json!([{ "value": { "n": 1 } }])).await;
+
+    // Two of these records fill a segment.
+    let large =
+        |number: u32| json!([{ "key": format!("large-{number}"), "value": "x".repeat(40_000) }]);
+    let first = json!([
+        { "key": "changed", "value": "old" }, { "key": "deleted", "value": "old" }, { "key": "kept", "value": "only" },
+    ]);
+    let second = json!([{ "key": "changed", "value": "new" }, { "key": "deleted", "value": null }]);
+    for records in [first, second, large(1), large(2), large(3), large(4)] {
+        append(deployment, "compacted/records", records).await;
+    }
+    eventually("the overwritten records are compacted away", async || {
+        let records = records(deployment, "compacted", 0).await;
+        records.iter().all(|record| record["value"] != "old").then_some(())
+    })
+    .await;
+
+    for records in [large(1), large(2), large(3), json!([{ "value": "cut" }, { "value": "kept" }])]
+    {
+        append(deployment, "trimmed/records", records).await;
+    }
+    let path = "/v1/topics/trimmed/partitions/0/trim";
+    deployment.call(Method::POST, path, &json!({ "offset": 5 })).await;
+}
+
+async fn join_groups(deployment: &Deployment) {
+    let member = json!({
+        "member_id": "m1", "instance_id": "host-1", "topics": ["orders"], "session_timeout_ms": SESSION_MS,
+        "auto_commit": false,
+    });
+    let offsets = json!({ "offsets": [
+        { "topic": "orders", "partition": 0, "offset": 1 },
+        { "topic": "orders", "partition": 1, "offset": 4, "metadata": "a note" },
+    ]});
+    deployment.call(Method::PUT, "/v1/groups/billing/offsets", &offsets).await;
+    deployment.call(Method::POST, "/v1/groups/billing/members", &member).await;
+    eventually("the member owns its partitions", async || {
+        let path = "/v1/groups/billing/members/m1/heartbeat";
+        let generation = deployment.call(Method::POST, path, &json!({})).await["generation"].take();
+        let acknowledgement = json!({ "generation": generation });
+        let assignment = deployment.call(Method::POST, path, &acknowledgement).await;
+        (assignment["assigned"].as_array()?.len() == 2).then_some(())
+    })
+    .await;
+    if deployment.binary.has_flag("--kafka") {
+        join_classic_group(deployment).await;
+    }
+}
+
+/// Leaves a static member of the classic protocol and its offsets behind.
+async fn join_classic_group(deployment: &Deployment) {
+    let mut kcat = std::process::Command::new("kcat");
+    kcat.args(["-b", &deployment.cluster.nodes[0].kafka, "-G", "classic", "-e"]);
+    for setting in [
+        "auto.offset.reset=earliest",
+        "group.instance.id=host-2",
+        "session.timeout.ms=1800000",
+        "max.poll.interval.ms=1800000",
+    ] {
+        kcat.args(["-X", setting]);
+    }
+    let output = tokio::task::spawn_blocking(move || kcat.arg("orders").output()).await.unwrap();
+    assert!(output.as_ref().is_ok_and(|it| it.status.success()), "kcat: {output:?}");
+}
+
+/// Creates users, ACLs, quotas and a cluster setting. Returns the result of creating a token.
+async fn administer(deployment: &Deployment) -> Value {
+    let password = deployment.file("password");
+    std::fs::write(&password, PASSWORD).unwrap();
+    for line in [
+        &format!("user create alice --password-file {password} --roles support"),
+        "user create bob --admin",
+        "user create carol",
+        "user delete carol",
+        "acl allow role:support read --topic order*",
+        "acl allow alice read --group billing",
+        "acl deny * write --topic orders --host 10.1.0.0/16",
+        "quota set --user alice --produce 2000000 --fetch 3000000",
+        "quota set --ip * --connection-creation-rate 500",
+        "config set move-bytes-per-second 1000000",
+    ] {
+        deployment.ottla(line).await;
+    }
+    deployment.ottla("token create alice import").await
+}
+
+/// Writes enough commands to seal a segment of the metadata and of both coordinators, so that they take checkpoints.
+pub async fn force_checkpoints(deployment: &Deployment) {
+    let topic = "c".repeat(249);
+    let path = format!("/v1/topics/{topic}");
+    deployment.call(Method::PUT, &path, &json!({ "partitions": 1 })).await;
+    for round in 0..400 {
+        let change = json!({ "flush.messages": (round % 2 + 1).to_string() });
+        deployment.call(Method::PATCH, &format!("{path}/config"), &change).await;
+    }
+    let offset =
+        json!({ "topic": topic, "partition": 0, "offset": 0, "metadata": "m".repeat(4000) });
+    for group in ["a", "b", "c", "d"] {
+        for _ in 0..36 {
+            let path = format!("/v1/groups/{group}/offsets");
+            deployment.call(Method::PUT, &path, &json!({ "offsets": [offset] })).await;
+        }
+        deployment.send(deployment.request(Method::DELETE, &format!("/v1/groups/{group}"))).await;
+    }
+    deployment.send(deployment.request(Method::DELETE, &path)).await;
+}
+
+/// Reads everything that the cluster stores, without the values that a restart may change.
+pub async fn read(deployment: &Deployment) -> Value {
+    let (mut topics, mut groups) = (Map::new(), Map::new());
+    for topic in list(&deployment.ottla("topic list").await) {
+        let name = topic["name"].as_str().unwrap();
+        topics.insert(name.to_owned(), read_topic(deployment, name).await);
+    }
+    for group in list(&deployment.get("/v1/groups").await["groups"]) {
+        let name = group["group"].as_str().unwrap();
+        let view = deployment.get(&format!("/v1/groups/{name}")).await;
+        let fields = ["member_id", "instance_id", "topics", "assigned", "session_timeout_ms"];
+        let members: Vec<Value> = list(&view["members"]).map(|it| pick(it, &fields)).collect();
+        let offsets = deployment.get(&format!("/v1/groups/{name}/offsets")).await["offsets"].take();
+        groups.insert(name.to_owned(), json!({ "members": members, "offsets": offsets }));
+    }
+    let id = deployment.get("/v1/cluster").await["cluster_id"].take();
+    let mut contents = json!({
+        "cluster_id": id,
+        "topics": topics.into_iter().collect::<Vec<_>>(),
+        "groups": groups.into_iter().collect::<Vec<_>>(),
+    });
+    if deployment.is_secure() {
+        for kind in ["user", "token", "acl", "quota"] {
+            contents[kind] = deployment.ottla(&format!("{kind} list")).await;
+        }
+        let settings = deployment.ottla("config list").await;
+        let is_set = |it: &&Value| it["name"] == "move-bytes-per-second";
+        contents["config"] = list(&settings).filter(is_set).map(|it| it["value"].clone()).collect();
+    }
+    contents
+}
+
+async fn read_topic(deployment: &Deployment, name: &str) -> Value {
+    let view = eventually("every partition has a leader", async || {
+        let view = deployment.get(&format!("/v1/topics/{name}")).await;
+        let has_leaders = list(&view["partitions"]).all(|it| it["leader"].is_u64());
+        has_leaders.then_some(view)
+    });
+    let view = view.await;
+    let changed = list(&view["config"]).filter(|it| it["is_default"] == false);
+    let config: Vec<Value> = changed.map(|it| pick(it, &["name", "value"])).collect();
+    let mut partitions = Vec::new();
+    for (number, partition) in list(&view["partitions"]).enumerate() {
+        let mut partition = pick(partition, &["replicas", "log_start_offset", "high_watermark"]);
+        partition["records"] = records(deployment, name, number).await.into();
+        partitions.push(partition);
+    }
+    json!({ "id": view["id"], "config": config, "partitions": partitions })
+}
+
+/// Returns all records of a partition. A long value is replaced by its length and checksum.
+async fn records(deployment: &Deployment, topic: &str, partition: usize) -> Vec<Value> {
+    let (mut records, mut from) = (Vec::new(), "earliest".to_owned());
+    loop {
+        let path = format!("/v1/topics/{topic}/partitions/{partition}/records");
+        let page = deployment.get(&format!("{path}?offset={from}&read=linearizable")).await;
+        for mut record in list(&page["records"]).cloned() {
+            if let Some(long) = record["value"].as_str().filter(|value| value.len() > 100) {
+                record["value"] =
+                    json!({ "bytes": long.len(), "crc": crc32c::crc32c(long.as_bytes()) });
+            }
+            records.push(record);
+        }
+        if page["next_offset"].as_u64().unwrap() >= page["high_watermark"].as_u64().unwrap() {
+            return records;
+        }
+        from = page["next_offset"].to_string();
+    }
+}
+
+fn list(array: &Value) -> std::slice::Iter<'_, Value> {
+    array.as_array().unwrap_or_else(|| panic!("not an array: {array}")).iter()
+}
+
+fn pick(object: &Value, fields: &[&str]) -> Value {
+    fields.iter().filter_map(|field| Some((*field, object.get(field)?.clone()))).collect()
+}

@@ -1,0 +1,105 @@
+//! Data directories that earlier releases wrote open with everything in them.
+
+use super::contents::{self, PASSWORD, append, idempotent_requests};
+use super::deployment::{Binary, Deployment, Layout};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::fs;
+use std::process::Command;
+
+/// Defines one test for each stored cluster of a release.
+macro_rules! release {
+    ($module:ident, $release:literal) => {
+        mod $module {
+            release!(@ $release: one_segment_node 0, three_killed_segment_nodes 1, one_sled_node 2, three_killed_sled_nodes 3);
+        }
+    };
+    (@ $release:literal: $($name:ident $layout:literal),*) => {
+        $(#[tokio::test(flavor = "multi_thread")]
+        async fn $name() {
+            super::opens_whole($release, super::Layout::ALL[$layout]).await;
+        })*
+    };
+}
+
+release!(written_by_86fdaec, "86fdaec");
+release!(written_by_b5cbde0, "b5cbde0");
+
+async fn opens_whole(release: &str, layout: Layout) {
+    let fixture: Value =
+        serde_json::from_slice(&fs::read(layout.file(release, "json")).unwrap()).unwrap();
+    let (expected, kept) = (&fixture["contents"], &fixture["kept"]);
+    assert_eq!(expected["topics"].as_array().unwrap().len(), 4, "the fixture is complete");
+    let mut deployment = Deployment::prepare(Binary::current(), layout);
+    unpack(&deployment, &fs::read(layout.file(release, "tar.zst")).unwrap());
+    let data = deployment.cluster.nodes[0].data.to_str().unwrap().to_owned();
+    deployment.ottla(&format!("inspect --data {data} --engine {}", layout.engine)).await;
+    if expected.get("user").is_some() {
+        deployment.secure(expected["cluster_id"].as_str());
+    }
+
+    deployment.start().await;
+    assert_contains(&contents::read(&deployment).await, expected, "contents");
+    assert_eq!(deployment.get("/v1/cluster").await["feature_level"], 1, "it can be rolled back");
+    for request in idempotent_requests(&deployment, kept) {
+        deployment.send(request).await;
+    }
+    let producer = deployment.call(Method::POST, "/v1/producers", &json!({})).await;
+    assert_ne!(producer["producer_id"], kept["producer_id"]);
+    if deployment.is_secure() {
+        check_credentials(&deployment, kept).await;
+    }
+
+    // The repeated requests appended nothing, and finishing the upgrade loses nothing.
+    let level = deployment.ottla("cluster finalize").await["feature_level"].take();
+    assert_eq!(level, server::config::FEATURE_LEVEL);
+    deployment.stop().await;
+    deployment.start().await;
+    assert_contains(&contents::read(&deployment).await, expected, "contents after finalize");
+    let appended = append(&deployment, "trimmed/records", json!([{ "value": "new" }])).await;
+    assert_eq!(appended["offsets"][0]["offset"], 6);
+}
+
+fn unpack(deployment: &Deployment, archive: &[u8]) {
+    let tar = deployment.file("data.tar");
+    fs::write(&tar, zstd::decode_all(archive).unwrap()).unwrap();
+    let mut extract = Command::new("tar");
+    extract.args(["--extract", "--no-same-owner", "--file", &tar]).current_dir(deployment.data());
+    assert!(extract.status().unwrap().success());
+}
+
+/// Checks that the stored password and token authenticate, and that the stored ACLs apply.
+async fn check_credentials(deployment: &Deployment, kept: &Value) {
+    let (ca, file) = (deployment.file("security/ca.crt"), deployment.file("credentials"));
+    let token = kept["token"]["token"].as_str().unwrap();
+    for (secret, topic, is_allowed) in [
+        (PASSWORD, "orders", true),
+        (token, "orders", true),
+        (PASSWORD, "stamped", false),
+        ("a wrong password", "orders", false),
+    ] {
+        fs::write(&file, format!("alice:{secret}")).unwrap();
+        let words = ["--ca", &ca, "--credentials", &file, "consume", topic, "--no-follow"];
+        let output = deployment.run(&words).await;
+        let has_read = output.status.success() && !output.stdout.is_empty();
+        assert_eq!(has_read, is_allowed, "{secret} on {topic}: {output:?}");
+    }
+}
+
+/// Asserts that `actual` equals `expected`, except that its objects may have more fields.
+fn assert_contains(actual: &Value, expected: &Value, path: &str) {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
+            for (name, expected) in expected {
+                let actual = actual.get(name).unwrap_or_else(|| panic!("{path}.{name} is gone"));
+                assert_contains(actual, expected, &format!("{path}.{name}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
+            for (at, (actual, expected)) in actual.iter().zip(expected).enumerate() {
+                assert_contains(actual, expected, &format!("{path}[{at}]"));
+            }
+        }
+        _ => assert_eq!(actual, expected, "{path}"),
+    }
+}

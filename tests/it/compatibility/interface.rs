@@ -1,0 +1,267 @@
+//! The commands, flags, routes, JSON fields and metrics of earlier releases still exist.
+//!
+//! An interface is a list of subjects, each with the names that it offers. `interface.txt` has one `subject: names` per line.
+
+use super::contents::append;
+use super::deployment::{Binary, Deployment, Layout, release_dir};
+use crate::harness::eventually;
+use clap::CommandFactory as _;
+use regex_lite::Regex;
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+type Interface = BTreeMap<String, BTreeSet<String>>;
+
+/// The one conflict between the releases, in which the later one wins. In REST Proxy v2 responses a record header was
+/// `{name, value, encoding}` in `86fdaec`, and has been Karapace's `{key, value}` with a base64 value since.
+const SUPERSEDED: &[(&str, &str)] = &[("86fdaec", "headers.name"), ("86fdaec", "headers.encoding")];
+/// The depth to which the fields of nested schemas are listed.
+const SCHEMA_DEPTH_MAX: usize = 8;
+/// The commands whose JSON output is compared.
+const OUTPUTS: &[&str] = &[
+    "topic create other",
+    "topic add-partitions other -p 2",
+    "topic alter other --set flush.messages=7",
+    "topic list",
+    "topic describe t",
+    "consume t --no-follow",
+    "consume t --group g --num 1",
+    "group list",
+    "group describe g",
+    "group reset g --to earliest",
+    "cluster health",
+    "cluster info",
+    "cluster safe-to-stop 1",
+    "broker list",
+    "config list",
+    "version",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn everything_that_a_release_offered_still_exists() {
+    let mut current = served(&Binary::current()).await;
+    let mut command = ottla::Cli::command();
+    command.build();
+    parsed_commands(&command, "ottla", &mut current);
+    let mut missing = Vec::new();
+    for release in ["86fdaec", "b5cbde0"] {
+        let text = std::fs::read_to_string(release_dir(release).join("interface.txt")).unwrap();
+        for kind in ["command", "output", "route", "request", "response", "metric", "settings"] {
+            assert!(text.lines().any(|line| line.starts_with(kind)), "{release} lists no {kind}");
+        }
+        for line in text.lines() {
+            let (subject, names) = line.split_once(':').unwrap();
+            let Some(offered) = current.get(subject) else {
+                missing.push(format!("{release}: {subject}"));
+                continue;
+            };
+            let is_superseded =
+                |name| subject.starts_with("response GET") && SUPERSEDED.contains(&(release, name));
+            let gone = names
+                .split_whitespace()
+                .filter(|name| !offered.contains(*name) && !is_superseded(*name));
+            missing.extend(gone.map(|name| format!("{release}: {subject}: {name}")));
+        }
+    }
+    assert!(missing.is_empty(), "these no longer exist:\n{}", missing.join("\n"));
+}
+
+/// Returns the text of `interface.txt` for a binary.
+pub async fn capture(binary: &Binary) -> String {
+    let mut interface = served(binary).await;
+    documented_commands(binary, &[], &BTreeSet::new(), &mut interface);
+    let line = |(subject, names): (String, BTreeSet<String>)| {
+        names.iter().fold(format!("{subject}:"), |line, name| format!("{line} {name}")) + "\n"
+    };
+    interface.into_iter().map(line).collect()
+}
+
+/// Lists the subcommands, flags, flag values and variables in a command's help, without those that it inherits.
+fn documented_commands(
+    binary: &Binary,
+    words: &[&str],
+    inherited: &BTreeSet<String>,
+    to: &mut Interface,
+) {
+    let flag = Regex::new(r"^(?:  (-\w), |      )(--[\w-]+)").unwrap();
+    let listed = Regex::new(r"\[(env|alias|aliases|possible values): ([^\]=]+)").unwrap();
+    let (help, mut names, mut subcommands) = (binary.help(words), BTreeSet::new(), Vec::new());
+    let (mut section, mut last_flag) = ("", "");
+    for line in help.lines() {
+        if !line.is_empty() && !line.starts_with(' ') {
+            (section, last_flag) = (line, "");
+        } else if section == "Commands:" && line.starts_with("  ") && !line.starts_with("   ") {
+            subcommands.extend(line.split_whitespace().next().filter(|name| *name != "help"));
+        } else if let Some(found) = flag.captures(line) {
+            last_flag = found.get(2).unwrap().as_str();
+            names.extend(found.iter().skip(1).flatten().map(|name| name.as_str().to_owned()));
+        } else if let Some(value) =
+            line.strip_prefix("          - ").filter(|_| !last_flag.is_empty())
+        {
+            names.insert(format!("{last_flag}={}", value.split(':').next().unwrap()));
+        }
+        for found in listed.captures_iter(line) {
+            let values = found[2].split(',').map(str::trim).filter(|value| !value.is_empty());
+            names.extend(values.map(|value| match &found[1] {
+                "possible values" => format!("{last_flag}={value}"),
+                _ => value.to_owned(),
+            }));
+        }
+    }
+    let all = &names | inherited;
+    let subject = [&["command", "ottla"], words].concat().join(" ");
+    to.insert(subject, &names - inherited);
+    for subcommand in subcommands {
+        documented_commands(binary, &[words, &[subcommand]].concat(), &all, to);
+    }
+}
+
+/// Lists what the parser of this build accepts, hidden aliases included.
+fn parsed_commands(command: &clap::Command, path: &str, to: &mut Interface) {
+    let mut names = BTreeSet::new();
+    for argument in command.get_arguments() {
+        let longs =
+            argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default());
+        let mut longs: Vec<String> = longs.map(|long| format!("--{long}")).collect();
+        let shorts = argument
+            .get_short()
+            .into_iter()
+            .chain(argument.get_all_short_aliases().unwrap_or_default());
+        names.extend(shorts.map(|short| format!("-{short}")).chain(longs.clone()));
+        names.extend(argument.get_env().map(|name| name.to_str().unwrap().to_owned()));
+        longs.extend(argument.is_positional().then(String::new));
+        for value in argument.get_possible_values() {
+            for value in value.get_name_and_aliases() {
+                names.extend(longs.iter().map(|long| format!("{long}={value}")));
+            }
+        }
+    }
+    for subcommand in command.get_subcommands() {
+        for name in subcommand.get_all_aliases().chain([subcommand.get_name()]) {
+            names.insert(name.to_owned());
+            parsed_commands(subcommand, &format!("{path} {name}"), to);
+        }
+    }
+    to.insert(format!("command {path}"), names);
+}
+
+/// Starts a node, and lists its routes, its metrics, its topic settings and the output of commands.
+async fn served(binary: &Binary) -> Interface {
+    let mut node = Deployment::prepare(binary.clone(), Layout::ALL[0]);
+    node.start().await;
+    node.ottla("topic create t").await;
+    append(&node, "t/records", json!([{ "key": "k", "value": "v", "headers": { "h": "x" } }]))
+        .await;
+    let mut interface = Interface::new();
+    for line in OUTPUTS {
+        let output = node.run(&line.split(' ').collect::<Vec<_>>()).await;
+        // A release does not have the commands that came later.
+        if let Some(Ok(value)) =
+            serde_json::Deserializer::from_slice(&output.stdout).into_iter().next()
+        {
+            value_fields(&value, "", interface.entry(format!("output {line}")).or_default());
+        }
+    }
+    let topic = node.get("/v1/topics/t").await;
+    let settings = topic["config"].as_array().unwrap().iter().map(|it| text(&it["name"]));
+    interface.insert("settings of topics".to_owned(), settings.collect());
+    routes(&node.get("/openapi.json").await, &mut interface);
+    let error = node.request(Method::GET, "/v1/topics/absent").send().await.unwrap();
+    let fields = interface.entry("response of an error".to_owned()).or_default();
+    value_fields(&error.json().await.unwrap(), "", fields);
+    metrics(&node, &mut interface).await;
+    interface
+}
+
+async fn metrics(node: &Deployment, to: &mut Interface) {
+    let scrape =
+        async |path| node.request(Method::GET, path).send().await.unwrap().text().await.unwrap();
+    // These two appear after the node's first periodic checks. Releases with a Kafka listener have them.
+    let all = eventually("every metric is reported", async || {
+        let text = scrape("/metrics").await;
+        let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];
+        (!node.binary.has_flag("--kafka") || periodic.iter().all(|it| text.contains(it)))
+            .then_some(text)
+    });
+    let all = all.await + &scrape("/metrics/partitions").await;
+    let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
+    let mut family = None;
+    for line in all.lines() {
+        if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
+            to.entry(format!("metric {name}")).or_default().insert(format!("type={kind}"));
+            // Whether a request was slow depends on the machine.
+            family = Some(name).filter(|name| *name != "ottla_slow_requests");
+        } else if let Some(name) = family.filter(|name| line.starts_with(name)) {
+            let labels = label.captures_iter(line).map(|found| found[1].to_owned());
+            to.entry(format!("metric {name}")).or_default().extend(labels);
+        }
+    }
+}
+
+/// Lists the parameters, headers, media types and JSON fields of each operation in an `OpenAPI` description.
+fn routes(api: &Value, to: &mut Interface) {
+    let path_parameter = Regex::new(r"\{\w+\}").unwrap();
+    for (path, item) in entries(&api["paths"]) {
+        let path = path_parameter.replace_all(path, "{}").replace(':', "%3A");
+        for (method, operation) in entries(item) {
+            let route = format!("{} {path}", method.to_uppercase());
+            let parameters = operation["parameters"].as_array().into_iter().flatten();
+            let named = parameters.filter(|it| it["in"] != "path").map(|it| text(&it["name"]));
+            to.insert(format!("route {route}"), named.collect());
+            let successes =
+                entries(&operation["responses"]).filter(|(status, _)| status.starts_with('2'));
+            let responses = successes.map(|(_, response)| ("response", response));
+            for (kind, body) in responses.chain([("request", &operation["requestBody"])]) {
+                for (header, _) in entries(&body["headers"]) {
+                    to.entry(format!("{kind} {route}")).or_default().insert(header.to_lowercase());
+                }
+                for (media_type, content) in entries(&body["content"]) {
+                    let names = to.entry(format!("{kind} {route}")).or_default();
+                    names.insert(media_type.clone());
+                    schema_fields(api, &content["schema"], "", SCHEMA_DEPTH_MAX, names);
+                }
+            }
+        }
+    }
+}
+
+fn schema_fields(
+    api: &Value,
+    schema: &Value,
+    prefix: &str,
+    depth: usize,
+    to: &mut BTreeSet<String>,
+) {
+    let Some(depth) = depth.checked_sub(1) else { return };
+    if let Some(reference) = schema["$ref"].as_str() {
+        let target = api.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null);
+        return schema_fields(api, target, prefix, depth + 1, to);
+    }
+    for (name, property) in entries(&schema["properties"]) {
+        to.insert(format!("{prefix}{name}"));
+        schema_fields(api, property, &format!("{prefix}{name}."), depth, to);
+    }
+    let variants = ["oneOf", "anyOf", "allOf"].into_iter().filter_map(|key| schema[key].as_array());
+    for inner in variants.flatten().chain(schema.get("items")) {
+        schema_fields(api, inner, prefix, depth, to);
+    }
+}
+
+fn value_fields(value: &Value, prefix: &str, to: &mut BTreeSet<String>) {
+    for (name, inner) in entries(value) {
+        to.insert(format!("{prefix}{name}"));
+        value_fields(inner, &format!("{prefix}{name}."), to);
+    }
+    for item in value.as_array().into_iter().flatten() {
+        value_fields(item, prefix, to);
+    }
+}
+
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}

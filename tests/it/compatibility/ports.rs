@@ -1,0 +1,44 @@
+//! Nodes start with the flags of the first release, which had no Kafka listener.
+
+use super::deployment::Binary;
+use crate::harness::{Cluster, Options};
+use std::net::TcpListener;
+use std::process::Command;
+
+/// Returns the command of a node without `--kafka`.
+fn without_kafka(cluster: &Cluster, at: usize) -> Command {
+    let node = &cluster.nodes[at];
+    let mut command = Binary::current().command();
+    command.args(["server", "--node-id", &node.id.to_string(), "--data"]).arg(&node.data);
+    command.args(["--http", &node.http, "--peer", &node.peer, "--initial", &cluster.initial()]);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_on_one_machine_start_although_the_default_kafka_port_is_in_use() {
+    // If this fails, another program has the port.
+    let held = TcpListener::bind("127.0.0.1:9092");
+    let mut cluster = Cluster::prepare(Options::three("segment"));
+    if held.is_ok() {
+        let file = cluster.log_path(0).with_file_name("node.toml");
+        std::fs::write(&file, "kafka = \"127.0.0.1:9092\"").unwrap();
+        for explicit in [
+            ["--kafka", "127.0.0.1:9092"],
+            ["--advertise-kafka", "localhost:9092"],
+            ["--config", file.to_str().unwrap()],
+        ] {
+            let mut command = without_kafka(&cluster, 0);
+            // Standard input is closed, so a node that starts by mistake stops again.
+            let output = command.args(explicit).arg("--exit-with-parent").output().unwrap();
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && error.contains("kafka cannot listen"), "{error}");
+        }
+    }
+    for at in 0..3 {
+        let command = without_kafka(&cluster, at);
+        cluster.start_node_as(at, command);
+    }
+    cluster.until_healthy().await;
+    let warned = (0..3).filter(|at| cluster.log_text(*at).contains("Kafka port 9092 is in use"));
+    assert!(warned.count() >= 2, "{}", cluster.logs());
+}
