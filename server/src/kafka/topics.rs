@@ -110,10 +110,10 @@ async fn create_one(
         }
         let assignment = assignment_of(client, &topic)?;
         let new = new_topic(topic, validate_only)?;
-        let requested = new.config.clone();
+        let config = new.config.clone();
         let access = client.broker().access();
         match access.create_assigned_topic(requester, new, assignment, deadline).await {
-            Ok(Created::New(summary)) => Ok((summary, requested)),
+            Ok(Created::New(summary)) => Ok((summary, config)),
             Ok(Created::Existed(summary)) => {
                 let message = format!("topic {} exists", summary.name);
                 Err((ErrorCode::TOPIC_ALREADY_EXISTS, message))
@@ -122,7 +122,7 @@ async fn create_one(
         }
     };
     match made.await {
-        Ok((summary, requested)) => {
+        Ok((summary, config)) => {
             result.topic_id = summary.id;
             result.num_partitions = i32::try_from(summary.partitions).unwrap_or(i32::MAX);
             result.replication_factor =
@@ -130,9 +130,8 @@ async fn create_one(
             let name = TopicName::new(&summary.name).ok();
             let settings = name.and_then(|name| cluster.settings(&name).ok());
             // After `validate_only` there is no topic.
-            let settings = settings
-                .or_else(|| cluster.new_topic_settings(&requested).ok())
-                .unwrap_or_default();
+            let settings =
+                settings.or_else(|| cluster.new_topic_settings(&config).ok()).unwrap_or_default();
             let row = |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
                 config_source: if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC },
                 name: setting.name,

@@ -221,17 +221,12 @@ impl Cluster {
             }
             Planned::Change(change) => change,
         };
+        let create = |topic, assignment| {
+            plan_create(image, &self.room(image), &self.plans.live.now(), topic, assignment)
+        };
         match change {
-            Change::CreateTopic(topic) => {
-                plan_create(image, &self.room(image), &self.plans.live.now(), topic, None)
-            }
-            Change::CreateAssignedTopic { topic, assignment } => plan_create(
-                image,
-                &self.room(image),
-                &self.plans.live.now(),
-                topic,
-                Some(assignment),
-            ),
+            Change::CreateTopic(topic) => create(topic, None),
+            Change::CreateAssignedTopic { topic, assignment } => create(topic, Some(assignment)),
             Change::DeleteTopic(name) => {
                 let id = image.topic(name)?.id;
                 propose(Command::DeleteTopic { name: name.clone(), id })

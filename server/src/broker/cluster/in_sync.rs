@@ -66,12 +66,12 @@ impl Cluster {
         let mut in_sync = BrokersByGroup::new();
         for Placement { group, replicas, .. } in placements {
             let Some((leader, _)) = leaders.get(group) else { continue };
-            let is_in_sync = |node: &NodeId| match reported.get(group) {
-                Some(reported) => reported.contains(node),
-                None => {
-                    let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
-                    node == leader || (!lagged && self.is_alive(*node))
+            let is_in_sync = |node: &NodeId| {
+                if let Some(reported) = reported.get(group) {
+                    return reported.contains(node);
                 }
+                let lagged = lagging.get(group).is_some_and(|nodes| nodes.contains(node));
+                node == leader || (!lagged && self.is_alive(*node))
             };
             let (current, behind): (Vec<_>, Vec<_>) =
                 replicas.iter().copied().partition(is_in_sync);
