@@ -64,7 +64,8 @@ fn settle(group: &mut Rebalancer, ids: &[&str], now: Instant) {
     let stored = group.to_store(0).expect("the leader has assigned");
     group.stored(&stored);
     for id in ids {
-        assert_eq!(group.synced(id).unwrap().assignment, id.as_bytes());
+        let synced = group.sync_result(id, generation, now).unwrap();
+        assert_eq!(synced.unwrap().assignment, id.as_bytes());
     }
     assert_eq!(group.to_store(0), None);
 }
@@ -336,7 +337,7 @@ fn nothing_is_due_at_once_while_assignments_are_being_replicated() {
         now += SESSION / 2;
         group.heartbeat("a", None, 1, now).ok();
         group.tick(now);
-        assert!(group.next().is_some_and(|next| next > now), "{:?}", group.state());
+        assert!(group.next().is_none_or(|next| next > now), "{:?}", group.state());
     }
     let stored = group.to_store(0).expect("the leader has assigned");
     group.stored(&stored);
