@@ -339,7 +339,7 @@ fn deleted_users_are_appended_to_the_checkpoint_only_if_there_are_any() {
         image.apply(command).unwrap();
     }
     let without = removed.encode();
-    assert_eq!(without[0], 7);
-    assert_eq!(deleted.encode(), [b"\x08", &without[1..], b"\x01\x03bob\x06"].concat());
+    assert_eq!(storage::codec::version_of(&without), 7);
+    assert_eq!(deleted.encode(), [b"\x02\x08", &without[2..], b"\x01\x03bob\x06"].concat());
     assert_eq!(Image::decode(&deleted.encode()).unwrap(), deleted);
 }
