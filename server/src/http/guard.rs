@@ -83,8 +83,8 @@ async fn guarded(
                 let handler = pin!(answer(&asked, request, next));
                 match permit {
                     Some(permit) => {
-                        let handled = timed(pin!(permit.supervise(&method, handler))).await;
-                        permit.follow(&method, handled)
+                        let outcome = timed(pin!(permit.supervise(&method, handler))).await;
+                        permit.follow(&method, outcome)
                     }
                     None => handler.await,
                 }
