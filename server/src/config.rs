@@ -429,6 +429,13 @@ impl Config {
                 REBALANCE_DELAY_MAX.as_millis()
             ));
         }
+        self.check_limits()?;
+        listener::check(&self.kafka, &self.advertise_kafka)?;
+        self.check_log_level()?;
+        self.check_bootstrap()
+    }
+
+    fn check_limits(&self) -> Result<(), ConfigError> {
         for (name, limit) in [
             ("replicas-max", self.replicas_max),
             ("fetches-max", self.fetches_max),
@@ -440,12 +447,10 @@ impl Config {
             ("kafka-connections-max", self.kafka_connections_max),
         ] {
             if limit == 0 || limit > LIMIT_MAX {
-                return refuse(format!("{name} is {limit}: 1 to {LIMIT_MAX} is allowed"));
+                return Err(ConfigError(format!("{name} is {limit}: 1 to {LIMIT_MAX} is allowed")));
             }
         }
-        listener::check(&self.kafka, &self.advertise_kafka)?;
-        self.check_log_level()?;
-        self.check_bootstrap()
+        Ok(())
     }
 
     fn check_log_level(&self) -> Result<(), ConfigError> {
