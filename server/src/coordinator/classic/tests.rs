@@ -200,10 +200,13 @@ fn static_pair(protocol_type: &str, owned: &[i32], now: Instant) -> Rebalancer {
     Rebalancer::restore(group, DELAY, now)
 }
 
+/// A case, its protocol type, the partitions owned before, the protocols and topics after, and whether it rebalances.
+type Restart<'a> = (&'a str, &'a str, &'a [i32], &'a [&'a str], &'a [&'a str], bool);
+
 #[test]
 fn a_restarted_static_member_causes_a_rebalance_only_if_its_assignment_no_longer_fits() {
     let both: &[&str] = &["range", "sticky"];
-    let rows: [(&str, &str, &[i32], &[&str], &[&str], bool); 6] = [
+    let rows: [Restart<'_>; 6] = [
         ("it owned partitions", CONSUMER, &[0], both, &["u", "t"], false),
         ("it lists fewer protocols", CONSUMER, &[0], &["range"], &["t", "u"], false),
         ("it is not a consumer", "connect", &[0], both, &["t"], false),
