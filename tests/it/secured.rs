@@ -165,7 +165,13 @@ async fn who_logs_in_may_do_what_the_rules_say() {
     let join = |wish: Value| status(Method::POST, "/v1/groups/billing/members", Some(wish));
     assert_eq!(join(json!({"topics": ["orders"]})).await.0, 201);
     assert_eq!(join(json!({"topics": ["orders", "secrets"]})).await.0, 403);
-    assert_eq!(join(json!({"topic_pattern": ".*"})).await.0, 403);
+    // The pattern also matches `orders-eu`, which she may describe and may not read.
+    assert_eq!(join(json!({"topic_pattern": ".*", "member_id": "all"})).await.0, 201);
+    eventually("the poll is denied", async || {
+        let polled = get("/v1/groups/billing/members/all/records?wait_ms=100").await;
+        (polled.0 == 403).then_some(())
+    })
+    .await;
     assert_eq!(get("/v1/users").await.0, 403);
     let (code, _, error) = run(&alice_file, &["topic", "create", "mine"]).await;
     assert!(code == 1 && error.contains("not allowed"), "{code} {error}");
