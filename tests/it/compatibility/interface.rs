@@ -211,8 +211,8 @@ fn routes(api: &Value, to: &mut Interface) {
             to.insert(format!("route {route}"), named.collect());
             let successes =
                 entries(&operation["responses"]).filter(|(status, _)| status.starts_with('2'));
-            let responses = successes.map(|(_, response)| ("response", response));
-            for (kind, body) in responses.chain([("request", &operation["requestBody"])]) {
+            let bodies = successes.map(|(_, response)| ("response", response));
+            for (kind, body) in bodies.chain([("request", &operation["requestBody"])]) {
                 for (header, _) in entries(&body["headers"]) {
                     to.entry(format!("{kind} {route}")).or_default().insert(header.to_lowercase());
                 }
