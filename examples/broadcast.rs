@@ -16,7 +16,7 @@ const BOOK: &str = include_str!("data/alice.txt");
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    cluster::run(example()).await
+    cluster::run(Box::pin(example())).await
 }
 
 async fn example() -> Outcome<()> {

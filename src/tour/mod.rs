@@ -68,7 +68,7 @@ pub(super) async fn run(output: &mut Output) -> Result<Exit, Failure> {
     let starting = Nodes::start(NodesWanted::open(None), STEP_PATIENCE);
     let started = step("the nodes find each other", output, starting);
     let (nodes, client) = stop.unless(started).await?;
-    let shown = stop.unless(show(&nodes, &client, output)).await;
+    let shown = stop.unless(Box::pin(show(&nodes, &client, output))).await;
     nodes.stop().await;
     let held = shown?;
     output.result(&held, Held::shown)?;

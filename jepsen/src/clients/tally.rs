@@ -254,7 +254,9 @@ mod tests {
         tally.record(Event::Stopped { producer: "p".into() });
         assert_eq!(tally.check_drained().unwrap_err(), "record 0 of p is not acknowledged");
         (0..3).for_each(|at| tally.record(acknowledged(at, at)));
-        [0, 2, 2].into_iter().for_each(|at| tally.record(read(at, at)));
+        for at in [0, 2, 2] {
+            tally.record(read(at, at));
+        }
         assert_eq!(tally.check_drained().unwrap_err(), "group g has not read p:1");
         tally.record(read(1, 1));
         assert_eq!((tally.check_drained(), tally.violations()), (Ok(()), vec![]));

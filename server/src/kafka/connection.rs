@@ -65,11 +65,8 @@ pub(super) async fn serve(
         }
         if let Some((header, ..)) = next.as_ref().filter(|_| !is_revoked) {
             let is_produce = header.key == produce::Request::KEY;
-            let may_begin = if is_produce {
-                !is_alone && pending.len() < PRODUCES_MAX
-            } else {
-                pending.is_empty()
-            };
+            let can_pipeline = !is_alone && pending.len() < PRODUCES_MAX;
+            let may_begin = if is_produce { can_pipeline } else { pending.is_empty() };
             if may_begin && let Some((header, body, frame)) = next.take() {
                 client.check_login(header.key)?;
                 (is_alone, is_waiting) = (!is_produce, WAITING.contains(&header.key));

@@ -28,8 +28,8 @@ async fn the_command_line_accepts_principals_as_it_lists_them() {
     ] {
         assert!(!node.try_run(command).await.status.success(), "{command}");
     }
-    let note = node.try_run("acl deny admin read --topic t").await.stderr;
-    assert!(String::from_utf8(note).unwrap().contains("administrator"));
+    let stderr = node.try_run("acl deny admin read --topic t").await.stderr;
+    assert!(String::from_utf8(stderr).unwrap().contains("administrator"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! An OpenID Connect provider on the loopback interface, with one signing key at a time.
+//! An OIDC provider on the loopback interface, with one signing key at a time.
 
 use axum::Json;
 use axum::http::StatusCode;

@@ -101,8 +101,8 @@ async fn at_feature_level_1_a_deleted_user_keeps_only_its_denials() {
     node.add_user("bob").await;
     node.run("acl allow bob read --topic *").await;
     let denial = node.run("acl deny bob read --topic payroll").await;
-    let note = String::from_utf8(node.try_run("user delete bob").await.stderr).unwrap();
-    assert!(note.contains("ottla security revoke"), "{note}");
+    let stderr = String::from_utf8(node.try_run("user delete bob").await.stderr).unwrap();
+    assert!(stderr.contains("ottla security revoke"), "{stderr}");
     assert_eq!(node.run("acl list").await, json!([denial]));
     assert_eq!(node.status(&node.with_certificate(&node.issue("bob")), RECORDS).await, 403);
 }

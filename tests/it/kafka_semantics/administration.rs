@@ -82,7 +82,7 @@ async fn a_request_that_lists_a_topic_twice_changes_nothing() {
         let mut resource = api::alter_configs::Resource {
             resource_type: TOPIC,
             resource_name: "t".to_owned(),
-            configs: vec![Default::default()],
+            configs: vec![api::alter_configs::AlterableConfig::default()],
         };
         resource.configs[0].name = "retention.ms".to_owned();
         resource.configs[0].value = Some(value.to_owned());

@@ -37,7 +37,8 @@ async fn replicas(kafka: &mut Connection, topic: &str) -> Vec<Vec<i32>> {
 async fn replicas_are_placed_where_a_valid_assignment_says() {
     let cluster = Cluster::start(3).await;
     let mut kafka = Connection::to(&cluster, 1).await;
-    let invalid: [(&[(i32, &[i32])], &str); 8] = [
+    type Assignment<'a> = &'a [(i32, &'a [i32])];
+    let invalid: [(Assignment<'_>, &str); 8] = [
         (&[(0, &[1, 2])], "1, 3 and 5 are allowed"),
         (&[(0, &[])], "has 0 replicas"),
         (&[(0, &[1, 2, 2])], "broker 2 twice"),
