@@ -197,6 +197,8 @@ impl Common {
             None => build()?,
         };
         let named = PathBuf::from(format!("target/jepsen/{seed}-{}", self.engine));
+        let dir = self.dir.unwrap_or(named);
+        std::fs::create_dir_all(&dir)?;
         Ok(Settings {
             seed,
             time,
@@ -208,7 +210,8 @@ impl Common {
             flags: Vec::new(),
             variables: Vec::new(),
             janitor: std::env::current_exe()?,
-            dir: std::path::absolute(self.dir.unwrap_or(named))?,
+            // The janitor looks up mount points by their canonical paths.
+            dir: dir.canonicalize()?,
             is_closed: self.secure,
             partitions: self.partitions,
             clients: self.clients,
