@@ -207,8 +207,9 @@ fn routes(api: &Value, to: &mut Interface) {
         for (method, operation) in entries(item) {
             let route = format!("{} {path}", method.to_uppercase());
             let parameters = operation["parameters"].as_array().into_iter().flatten();
-            let named = parameters.filter(|it| it["in"] != "path").map(|it| text(&it["name"]));
-            to.insert(format!("route {route}"), named.collect());
+            let outside_path =
+                parameters.filter(|it| it["in"] != "path").map(|it| text(&it["name"]));
+            to.insert(format!("route {route}"), outside_path.collect());
             let successes =
                 entries(&operation["responses"]).filter(|(status, _)| status.starts_with('2'));
             let bodies = successes.map(|(_, response)| ("response", response));
