@@ -2,7 +2,7 @@
 //!
 //! A member must not be expelled for a silence that the coordinator caused: its process was paused, or it had no quorum.
 //! The leader therefore confirms every [`CONFIRM_EVERY`] that a majority still follows it, and the clock runs for at most
-//! [`RUNS_AHEAD_MAX`] after the last confirmation. However long an outage lasts, it takes no more than that from a session.
+//! `RUNS_AHEAD_MAX` after the last confirmation. However long an outage lasts, it takes no more than that from a session.
 
 use std::time::{Duration, Instant};
 

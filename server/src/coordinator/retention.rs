@@ -3,7 +3,7 @@
 //! | what | is removed |
 //! |---|---|
 //! | a group without members | the retention time after its last member left and its last commit |
-//! | a group without members and offsets | after [`VACANT_MAX`], or the retention time if that is shorter |
+//! | a group without members and offsets | after `VACANT_MAX`, or the retention time if that is shorter |
 //! | an offset of a group with members | the retention time after its commit and after its topic's last subscriber left |
 //!
 //! Only the leader knows since when a topic has had no subscriber. A new leader starts that period again, so an offset
