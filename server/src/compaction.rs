@@ -106,7 +106,7 @@ impl Compactions {
 }
 
 impl Cleaning {
-    /// What is to be decided of a log now, if anything, for a topic without a compaction lag.
+    /// Returns the next compaction decision for a topic without a compaction lag, if one is due.
     pub fn due(&self, log: Extent<'_>, decided: &Compactions, now_ms: i64) -> Option<Compact> {
         self.due_with_lag(log, decided, CompactionLag::default(), None, now_ms)
     }

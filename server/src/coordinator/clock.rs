@@ -16,7 +16,7 @@ const RUNS_AHEAD_MAX: Duration = CONFIRM_EVERY.saturating_mul(2);
 pub struct Moment {
     /// The monotonic clock, for timeouts.
     pub now: Instant,
-    /// For what is stored, in milliseconds since 1970.
+    /// The wall clock, for stored timestamps, in milliseconds since the Unix epoch.
     pub ms: i64,
 }
 

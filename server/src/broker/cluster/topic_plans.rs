@@ -14,7 +14,7 @@ use protocol::{PARTITIONS_MAX, TopicName};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// The replication factor of a topic that does not say one, where there are as many brokers.
+/// The default replication factor, if the cluster has enough brokers.
 const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 
 /// Changes of settings by name; `None` resets a setting.

@@ -3,7 +3,7 @@
 use super::ClassicMember;
 use serde::{Deserialize, Serialize};
 
-/// The protocols of a member with their metadata, the one that it likes best first.
+/// A member's protocols with their metadata, in order of preference.
 pub type Protocols = Vec<(String, Vec<u8>)>;
 
 /// Why a request is refused.
@@ -11,13 +11,13 @@ pub type Protocols = Vec<(String, Vec<u8>)>;
 pub enum Refused {
     /// The group has no such member.
     UnknownMember,
-    /// Another process has the name of this static member.
+    /// Another process has taken over this instance id.
     Fenced,
-    /// The member says another generation than the present one.
+    /// The request's generation is not the current one.
     Generation,
-    /// The group rebalances: join anew.
+    /// The group is rebalancing, and the member has to rejoin.
     Rebalancing,
-    /// The member does something else than the others, or knows no protocol that all know.
+    /// The member's protocol type differs from the group's, or it shares no protocol with the other members.
     Protocol,
     /// The session timeout is out of bounds.
     SessionTimeout,
@@ -25,105 +25,105 @@ pub enum Refused {
     Full,
 }
 
-/// A member that joins, or joins anew.
+/// A `JoinGroup` request.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "two features of the protocol, each by itself")]
 pub struct JoinRequest {
-    /// Its id; empty if it has none yet.
+    /// The member id, which is empty on the first join.
     pub member_id: String,
-    /// What it is, with the protocols that it knows.
+    /// The member's settings and supported protocols.
     pub member: ClassicMember,
-    /// What the group does.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// Whether a member without an id is told one first, and joins with that (KIP-394).
+    /// Whether a member without an id first receives one and then joins again with it (KIP-394).
     pub needs_id: bool,
-    /// Whether it can be told that it leads and need not assign (KIP-814).
+    /// Whether the client supports `skip_assignment` (KIP-814).
     pub may_skip: bool,
-    /// The id that it gets if it needs one.
+    /// The id to assign if the member has none.
     pub new_id: String,
 }
 
-/// How far a join has come.
+/// The result of a `JoinGroup` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Joining {
-    /// It is answered.
+    /// The response is ready.
     Answer(JoinAnswer),
-    /// It is to join again with this id.
+    /// The member has to join again with this id.
     IdRequired(String),
-    /// It waits, as this member: see [`Rebalancer::joined`](super::Rebalancer::joined).
+    /// The member with this id waits for the rebalance; see [`Rebalancer::joined`](super::Rebalancer::joined).
     Waits(String),
 }
 
-/// What a member is told that has joined.
+/// A successful `JoinGroup` response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAnswer {
     /// The member's id within its group.
     pub member_id: String,
-    /// The generation that begins.
+    /// The new generation.
     pub generation: i32,
-    /// The protocol that all know.
+    /// The selected protocol, which all members support.
     pub protocol: String,
-    /// The member that assigns.
+    /// The id of the group leader, which computes the assignment.
     pub leader: String,
-    /// To the leader: the members with their metadata.
+    /// The members with their metadata. Only the leader receives them.
     pub members: Vec<(String, Option<String>, Vec<u8>)>,
-    /// To the leader: whether the assignments that there are stay.
+    /// Whether the leader has to keep the current assignment.
     pub skip_assignment: bool,
 }
 
-/// A member that asks for its assignment.
+/// A `SyncGroup` request.
 #[derive(Debug, Clone)]
 pub struct SyncRequest {
     /// The member's id within its group.
     pub member_id: String,
-    /// Its static name.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// The generation that it joined.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// What it takes the group to do, and how, if it says so.
+    /// The protocol type and protocol name that the member expects, if the request has them.
     pub protocol: (Option<String>, Option<String>),
-    /// From the leader: what each member gets.
+    /// The assignment of each member. Only the leader sends them.
     pub assignments: Vec<(String, Vec<u8>)>,
 }
 
-/// How far a sync has come.
+/// The result of a `SyncGroup` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Syncing {
-    /// It is answered.
+    /// The response is ready.
     Answer(SyncAnswer),
-    /// It waits for the leader of the group: see [`Rebalancer::synced`](super::Rebalancer::synced).
+    /// The member waits for the leader's assignment; see [`Rebalancer::synced`](super::Rebalancer::synced).
     Waits,
 }
 
-/// What a member is told to do.
+/// A successful `SyncGroup` response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncAnswer {
-    /// What the group does.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// How it shares its work.
+    /// The selected protocol.
     pub protocol: String,
-    /// The bytes that the leader meant for it.
+    /// The member's assignment, as the leader encoded it.
     pub assignment: Vec<u8>,
 }
 
-/// A member that leaves, by its id or its static name.
+/// One member of a `LeaveGroup` request.
 #[derive(Debug, Clone)]
 pub struct LeaveRequest {
-    /// Its id; may be empty if it has a static name.
+    /// The member id, which may be empty if the instance id is given.
     pub member_id: String,
-    /// Its static name.
+    /// The instance id of a static member.
     pub instance: Option<String>,
 }
 
-/// How far a group is, as Kafka calls it.
+/// The state of a classic group, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClassicState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
     /// A rebalance has begun and waits for the members to join.
     PreparingRebalance,
-    /// The leader assigns.
+    /// The group waits for the leader's assignment.
     CompletingRebalance,
-    /// Every member knows what it is to do.
+    /// The assignment of the current generation is complete.
     Stable,
 }
