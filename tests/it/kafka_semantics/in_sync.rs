@@ -63,3 +63,21 @@ async fn a_lagging_replica_is_reported_by_every_node() {
 async fn a_lagging_replica_is_reported_during_an_upgrade() {
     a_live_replica_that_lags_is_not_in_sync(1).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_partition_has_all_live_replicas_in_sync() {
+    let cluster = Cluster::start(3).await;
+    let mut kafka = Connection::to(&cluster, 0).await;
+    cluster.client(0).topic("t", json!({ "partitions": 12 })).await;
+    let partitions = eventually("all partitions have leaders", async || {
+        let partitions = kafka.partitions("t").await;
+        let are_led =
+            partitions.iter().all(|it| it.leader_id >= 0 && it.offline_replicas.is_empty());
+        (partitions.len() == 12 && are_led).then_some(partitions)
+    })
+    .await;
+    for partition in partitions {
+        assert_eq!(partition.isr_nodes, partition.replica_nodes);
+    }
+    cluster.stop().await;
+}

@@ -109,8 +109,15 @@ impl Cluster {
     /// Returns the in-sync replicas of those of `groups` that this broker leads.
     fn in_sync_here(&self, groups: &[GroupId]) -> BrokersByGroup {
         let of_group = |id: &GroupId| {
-            let followers = self.router.node().group(*id)?.replicas()?;
-            let in_sync = followers.iter().filter(|follower| follower.in_sync);
+            let group = self.router.node().group(*id)?;
+            let followers = group.replicas()?;
+            // The leader of a new partition has no report from its followers yet, but they cannot lack a record. Kafka also
+            // lists all live replicas as soon as a partition is created.
+            let is_empty = group.watermark().high_watermark.get() == 0;
+            let in_sync = followers.iter().filter(|follower| {
+                follower.in_sync
+                    || (is_empty && follower.voter && self.is_alive(follower.member.node))
+            });
             let nodes = in_sync.map(|follower| follower.member.node).chain([self.router.id()]);
             Some((*id, nodes.collect()))
         };
