@@ -20,7 +20,7 @@ pub(super) enum Event {
     Acknowledged { producer: String, sequence: u64, partition: u32, offset: Option<u64> },
     /// The client has given up on a record.
     SendFailed { producer: String, sequence: u64, error: String },
-    /// A producer has stopped sending, as it was asked to.
+    /// A producer has stopped sending after the harness's stop request.
     Stopped { producer: String },
     /// A consumer has received a record.
     Read { consumer: String, partition: u32, offset: u64, value: String },

@@ -57,7 +57,7 @@ pub(super) struct RunningClient {
     name: String,
     child: Child,
     stdin: ChildStdin,
-    /// Set before the program is asked to exit; an earlier end of its output is a violation.
+    /// Set before standard input is closed. Output that ends earlier is a violation.
     is_closing: Arc<AtomicBool>,
     reader: JoinSet<()>,
     tally: Arc<Mutex<Tally>>,
@@ -99,7 +99,7 @@ impl RunningClient {
         Ok(Self { name, child, stdin, is_closing, reader, tally, janitor, process })
     }
 
-    /// Asks the program to send no more records.
+    /// Stops the program's producers.
     pub(super) async fn stop_producing(&mut self) -> io::Result<()> {
         match self.stdin.write_all(b"stop\n").await {
             // The reader reports that the program has exited.
@@ -108,7 +108,7 @@ impl RunningClient {
         }
     }
 
-    /// Asks the program to exit and waits for it. Once the run has failed, the program is killed instead.
+    /// Closes standard input and waits for the program to exit. Once the run has failed, the program is killed instead.
     pub(super) async fn close(mut self) -> io::Result<()> {
         self.is_closing.store(true, Ordering::Relaxed);
         drop(self.stdin);

@@ -13,7 +13,7 @@ const VIOLATIONS_MAX: usize = 20;
 /// A producer's name and a sequence number, which together are a record's value.
 type RecordId = (String, u64);
 
-/// What the clients have reported so far.
+/// The state of the producers, consumers and log, built from the events so far.
 #[derive(Default)]
 pub(super) struct Tally {
     /// The number of programs that have not announced their clients yet.

@@ -2,7 +2,7 @@
 //!
 //! A producer has up to five batches in flight. If the first one fails temporarily and the condition ends before the second
 //! one is processed, the second one looks like a gap. librdkafka reacts to that sequence error with a new epoch. Worse, a
-//! partition that has no state for the producer would append the batch and then reject the retry of the first one for good.
+//! partition that has no state for the producer would append the batch and then reject the retry of the first one permanently.
 //! The later batches therefore fail with the error of the first one, and the client sends all of them again.
 
 use super::errors::is_temporary;

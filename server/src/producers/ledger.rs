@@ -156,7 +156,7 @@ impl Ledger {
     ///
     /// A producer without state may start at any sequence number, as in Kafka. Shortly after a leader change, however, its
     /// first batch may still be in flight to the previous leader. Appending a later batch would make the retry of the first
-    /// one fail for good with a sequence error.
+    /// one fail permanently with a sequence error.
     pub(crate) fn may_overtake_first_batch(&self, term: Term, batch: &Sequenced) -> bool {
         let Some(id) = ProducerId::new(batch.producer_id).filter(|_| batch.first != 0) else {
             return false;
