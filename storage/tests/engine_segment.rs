@@ -414,7 +414,8 @@ fn a_sealed_segment_stays_open_until_its_writeback_error_is_reported() {
     disk.fail_writeback();
     // Running out of descriptors closes every file that can be closed.
     disk.limit_open_files(Some(0));
-    engine.create(id(1, 0), Offset::ZERO).unwrap_err();
+    // The helper thread may have opened a few spare files already, which are used up first.
+    assert!((1..10).any(|group| engine.create(id(group, 0), Offset::ZERO).is_err()));
     disk.limit_open_files(None);
     engine.barrier(&segments).unwrap_err();
 }
