@@ -4,6 +4,7 @@
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config;
 use crate::{Member, Membership};
+use protocol::api::RECOVERY_EPOCH_STEP;
 use std::io;
 use std::sync::mpsc;
 use storage::{Entry, EntryKind, Index, Log, Position, StoredEntry, Term};
@@ -81,7 +82,10 @@ pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Resul
     }
     let state = log.state();
     let voted = vote_in(log)?.map_or(Term::ZERO, |vote| vote.term);
-    let term = Term::new(voted.max(state.last.map_or(Term::ZERO, |last| last.term)).get() + 1);
+    // The lost replicas may have written in terms that this one never saw. Reusing one would give two different records the
+    // same epoch and offset, and readers could not detect the truncation.
+    let known = voted.max(state.last.map_or(Term::ZERO, |last| last.term));
+    let term = Term::new(known.get() + 2 * RECOVERY_EPOCH_STEP);
     // The vote goes first: no entry may be of a later term than it.
     let vote = config::Vote::new_committed(term.get(), member.raft_id());
     let (done, saved) = mpsc::channel();

@@ -2,6 +2,7 @@
 
 mod activity;
 mod cluster;
+mod copy;
 mod group;
 mod moves;
 mod topic;
@@ -11,6 +12,13 @@ pub use activity::{
     ActivitySample, EventView, GroupLagView, LagSample, NodeActivity, TopicActivity,
 };
 pub use cluster::{BrokerView, ClusterView, HealthView, RecoveryView, StopView, SurvivorView};
+pub use copy::{
+    Claim, ClaimTarget, CompactionMark, CopyHeartbeat, CopyKind, CopyShape, CopyState, EpochStart,
+    EpochsUpdate, GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, Inventory, InventoryTopic,
+    MirrorReport, MirrorView, ORIGIN_EPOCHS_MAX, OffsetsImport, OffsetsImported, OffsetsPage,
+    OriginView, PartitionEnds, PartitionHistory, RECOVERY_EPOCH_STEP, REPORT_TOPICS_MAX,
+    RefusedGroup, TokenCredential, TopicReport, UserCredentials,
+};
 pub use group::{
     CommittedOffset, GroupSummary, GroupView, LagView, MemberView, PlaceView, ResetRow,
 };

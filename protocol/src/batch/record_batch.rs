@@ -289,6 +289,12 @@ impl RecordBatch {
         Self::seal(header, BytesMut::from(self.bytes))
     }
 
+    /// Returns a copy of the batch that starts at `base_offset`.
+    #[must_use]
+    pub fn with_base_offset(self, base_offset: i64) -> Self {
+        Self::seal(Header { base_offset, ..self.header }, BytesMut::from(self.bytes))
+    }
+
     /// The same batch of nobody; copied only if it has a producer.
     #[must_use]
     pub fn without_producer(self) -> Self {
