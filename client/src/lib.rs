@@ -48,6 +48,7 @@ mod address;
 mod brokers;
 mod call;
 pub mod consumer;
+mod copies;
 mod error;
 mod groups;
 mod leaders;
@@ -107,6 +108,8 @@ pub struct Client {
     may_be_read: bool,
     /// Why no broker can be verified, on a machine without root certificates. Every call fails with it.
     unverifiable: Option<String>,
+    /// How long a broker may take to show that it is up, before a slow call moves to another broker.
+    probe_timeout: Duration,
 }
 
 impl Client {
@@ -153,6 +156,7 @@ impl Client {
             scheme: if is_encrypted { "https" } else { "http" },
             may_be_read: is_encrypted || security.user.is_none() || has_scheme("http:"),
             unverifiable,
+            probe_timeout: ALIVE_WITHIN,
         })
     }
 
@@ -165,6 +169,19 @@ impl Client {
     pub fn to(&self, brokers: &[String], timeout: Duration) -> Self {
         let brokers = Arc::new(RwLock::new(brokers.to_vec()));
         Self { brokers, timeout, ..self.clone() }
+    }
+
+    /// Returns a client with another timeout, which shares its list of brokers with this one.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Returns a client that waits this long for a broker's liveness probe, instead of one second.
+    ///
+    /// A call that is slow makes the client probe its broker, and move to another if the probe times out. On a link that bulk
+    /// transfers saturate, a short timeout would abandon transfers that are making progress.
+    pub fn with_probe_timeout(&self, probe_timeout: Duration) -> Self {
+        Self { probe_timeout, ..self.clone() }
     }
 
     /// How long the user wants to wait for anything.
@@ -246,7 +263,7 @@ impl Client {
             // One that must not be asked has been passed over by now.
             let Ok(url) = self.url(broker, "/livez") else { return };
             let asked = self.http.get(url).send();
-            if timeout(ALIVE_WITHIN, asked).await.is_err() {
+            if timeout(self.probe_timeout, asked).await.is_err() {
                 return;
             }
             after *= 2;

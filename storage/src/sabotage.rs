@@ -91,6 +91,15 @@ bugs! {
     PeerUnchecked       = "peer-unchecked"        "a node is taken for whom it says it is, whatever its certificate says";
     CopyUnchecked       = "copy-unchecked"        "a copy of a log goes on wherever it ends";
     ShortageStays       = "shortage-stays"        "what stopped over a full disk or for want of files stays stopped";
+    ClaimIgnored        = "claim-ignored"         "a topic that a mirror has claimed accepts other writers";
+    OriginNotStored     = "origin-not-stored"     "checkpoints of the metadata leave out the origins of copies";
+    CopyJoinsTopics     = "copy-joins-topics"     "a copy continues from a source topic that was created again";
+    CopyIgnoresRecovery = "copy-ignores-recovery" "a copy continues from a source log that a recovery shortened";
+    CopyKeepsDeleted    = "copy-keeps-deleted"    "a copy keeps keys whose tombstones it has missed";
+    CopyRewindsGroups   = "copy-rewinds-groups"   "a copy moves the offsets of consumer groups backwards";
+    CopyAltersRefused   = "copy-alters-refused"   "a topic gets the source's settings although it is refused";
+    BackupKeepsLost     = "backup-keeps-lost"     "a backup reuses files of a log that a recovery shortened";
+    BackupKeepsDeleted  = "backup-keeps-deleted"  "a backup reuses files of a log that was compacted since";
 }
 
 impl Bug {

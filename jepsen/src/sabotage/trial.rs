@@ -401,9 +401,23 @@ mod tests {
     use super::*;
     use storage::sabotage::{self, Bug};
 
-    /// Clients see these only by rare chance. `.ci/nightly planted` has the simulation and a test of `raft` find them.
-    const FOUND_FROM_WITHIN: [Bug; 4] =
-        [Bug::JournalReusedEarly, Bug::JournalOldLap, Bug::MemberIdReused, Bug::NewcomerVotes];
+    /// Clients of one cluster see these rarely or never. In `.ci/nightly planted`, the simulation, a test of `raft` and the
+    /// model test of backups and mirrors find them.
+    const FOUND_FROM_WITHIN: [Bug; 13] = [
+        Bug::JournalReusedEarly,
+        Bug::JournalOldLap,
+        Bug::MemberIdReused,
+        Bug::NewcomerVotes,
+        Bug::ClaimIgnored,
+        Bug::OriginNotStored,
+        Bug::CopyJoinsTopics,
+        Bug::CopyIgnoresRecovery,
+        Bug::CopyKeepsDeleted,
+        Bug::CopyRewindsGroups,
+        Bug::CopyAltersRefused,
+        Bug::BackupKeepsLost,
+        Bug::BackupKeepsDeleted,
+    ];
 
     #[test]
     fn every_bug_has_one_trial_and_something_to_be_found_as() {

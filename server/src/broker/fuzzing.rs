@@ -1,12 +1,16 @@
 //! What the fuzzer (`tests/fuzz`) reaches of the broker: the calls between brokers.
 
 use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
+use super::copies::{CheckClaim, CopyBeat, GetMirrors};
 use super::groups::{
-    Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
-    GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
+    Beat, BeginPoll, Commit, CommitForward, CommitReceived, DeleteGroup, DeleteOffsets,
+    DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, HasArrived, Join, Leave,
+    ListGroups, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
-use super::replicas::{AppendBatch, CopyBatches, FetchBatches, GetTail, NoteDisk, TrimLog};
+use super::replicas::{
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, NoteDisk, TrimLog,
+};
 use super::routing::{Call, GetLeaders, reread_reply, reread_request};
 use bytes::Bytes;
 use std::io;
@@ -64,4 +68,10 @@ pub const CALLS: &[Row] = &[
     row::<Subscribe>(),
     row::<TrimLog>(),
     row::<Probe>(),
+    row::<CheckClaim>(),
+    row::<CommitForward>(),
+    row::<CopyBeat>(),
+    row::<ExportOffsets>(),
+    row::<GetHistory>(),
+    row::<GetMirrors>(),
 ];

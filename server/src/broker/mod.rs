@@ -4,6 +4,7 @@
 //! ```text
 //!   Broker ── wires the parts; each is made from those above it
 //!     ├── routing  ── who leads a group, and how to ask it; typed calls between brokers
+//!     ├── copies   ── sessions of mirrors and restores; keeps other writers out of their topics
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
@@ -17,6 +18,7 @@
 
 mod access;
 mod cluster;
+mod copies;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod groups;
@@ -40,6 +42,7 @@ pub use cluster::{
     ReplicaAssignment,
 };
 pub(crate) use cluster::{connections_max, descriptors};
+pub use copies::Copies;
 pub use groups::{
     AUTO_COMMIT, AUTO_OFFSET_RESET, ClassicError, ClassicSession, CommitOffsets, ConsumerGroups,
     Delivered, GroupNow, Heartbeat, JoinGroup, Joined, NewOffset, OffsetReset, Poll, Polled,
@@ -97,6 +100,11 @@ impl Broker {
     /// The consumer groups of the cluster.
     pub fn groups(&self) -> &ConsumerGroups {
         &self.parts.groups
+    }
+
+    /// Returns the sessions of the mirrors and restores that write to this cluster.
+    pub fn copies(&self) -> &Copies {
+        self.parts.replicas.copies()
     }
 
     /// What this node has seen.

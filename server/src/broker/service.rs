@@ -3,12 +3,16 @@
 
 use super::Parts;
 use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
+use super::copies::{CheckClaim, CopyBeat, GetMirrors};
 use super::groups::{
-    Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
-    GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
+    Beat, BeginPoll, Commit, CommitForward, CommitReceived, DeleteGroup, DeleteOffsets,
+    DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, HasArrived, Join, Leave,
+    ListGroups, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
-use super::replicas::{AppendBatch, CopyBatches, FetchBatches, GetTail, NoteDisk, TrimLog};
+use super::replicas::{
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, NoteDisk, TrimLog,
+};
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
     encode_reply, unreadable, with_stages,
@@ -117,6 +121,12 @@ impl PeerService {
             EndPoll::KIND => asked.by::<EndPoll>(groups).await,
             Seek::KIND => asked.by::<Seek>(groups).await,
             GetPositions::KIND => asked.by::<GetPositions>(groups).await,
+            ExportOffsets::KIND => asked.by::<ExportOffsets>(groups).await,
+            CommitForward::KIND => asked.by::<CommitForward>(groups).await,
+            GetHistory::KIND => asked.by::<GetHistory>(replicas).await,
+            CopyBeat::KIND => asked.by::<CopyBeat>(replicas.copies()).await,
+            GetMirrors::KIND => asked.by::<GetMirrors>(replicas.copies()).await,
+            CheckClaim::KIND => asked.by::<CheckClaim>(replicas.copies()).await,
             HasArrived::KIND => asked.by::<HasArrived>(groups).await,
             _ => {
                 // Of a later version, which runs beside this one until all brokers are upgraded: no final answer.

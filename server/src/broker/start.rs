@@ -2,6 +2,7 @@
 
 use super::access::{Access, AccessOptions};
 use super::cluster::{Cluster, Founding, Origin, Plans, VOTERS_MAX};
+use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
@@ -118,7 +119,8 @@ impl Broker {
         let metadata = node.open(metadata_spec(&store, voters.clone()), Box::new(machine)).await?;
         let router = Arc::new(Router::new(node, images, peers));
         let admission = Admission::new(limits.fetches_max, limits.produce_bytes_max);
-        let replicas = Arc::new(Replicas::new(Arc::clone(&router), store, admission)?);
+        let copies = Copies::new(Arc::clone(&router), metadata.clone());
+        let replicas = Arc::new(Replicas::new(Arc::clone(&router), store, admission, copies)?);
         let me = Registration { id, http, peer, rack, disk };
         let (listeners, founding) = (options.listeners, options.founding);
         let cluster = Arc::new(Cluster::new(

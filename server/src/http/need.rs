@@ -28,6 +28,8 @@ pub(super) enum Need {
     Cluster(Operation),
     /// To write to some topic.
     Producer,
+    /// To alter some topic.
+    Copier,
 }
 
 impl Need {
@@ -44,7 +46,8 @@ impl Need {
             | Self::NewTopic
             | Self::Group(_)
             | Self::Cluster(_)
-            | Self::Producer => None,
+            | Self::Producer
+            | Self::Copier => None,
         }
     }
 
@@ -123,6 +126,15 @@ const ROWS: &[(&str, &str, Need)] = &[
     ("GET", "/v1/quotas", Need::Cluster(DescribeConfigs)),
     ("PUT", "/v1/quotas", Need::Cluster(AlterConfigs)),
     ("POST", "/v1/producers", Need::Producer),
+    ("GET", "/v1/credentials", Need::Cluster(Alter)),
+    ("PUT", "/v1/credentials/{user}", Need::Cluster(Alter)),
+    ("GET", "/v1/inventory", Need::Login),
+    ("GET PUT", "/v1/offsets", Need::Login),
+    ("GET", "/v1/mirrors", Need::Login),
+    ("POST", "/v1/mirrors/promote", Need::Login),
+    ("PUT DELETE", "/v1/copy-sessions/{session}", Need::Copier),
+    ("PUT", "/v1/topics/{topic}/origin", Need::Topic(Alter)),
+    ("PATCH", "/v1/topics/{topic}/origin", Need::Copy),
     ("GET", "/v1/topics", Need::Login),
     ("PUT", "/v1/topics/{topic}", Need::NewTopic),
     ("GET", "/v1/topics/{topic}", Need::Topic(Describe)),
@@ -190,6 +202,7 @@ mod tests {
                 Need::Group(operation) => format!("{} on the group", verb(operation)),
                 Need::Cluster(operation) => format!("{} on the cluster", verb(operation)),
                 Need::Producer => "Write on some topic".to_owned(),
+                Need::Copier => "Alter on some topic".to_owned(),
             };
             writeln!(text, "| {} `{route}` | {need} |", methods.replace(' ', ", ")).unwrap();
         }

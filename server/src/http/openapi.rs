@@ -22,6 +22,7 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
         (name = "groups", description = "Consumer groups: members, their records, offsets and lag"),
         (name = "cluster", description = "Brokers and health"),
         (name = "security", description = "Users, access rules and quotas"),
+        (name = "copies", description = "What backups, restores and mirrors use"),
         (name = "v2", description = "As the Confluent REST Proxy v2 has it"),
         (name = "v3", description = "As the Confluent REST Proxy v3 has it"),
         (name = "health", description = "For tools"),

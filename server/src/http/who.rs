@@ -167,7 +167,24 @@ impl Who {
         Ok(view)
     }
 
-    fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
+    /// Checks that the caller may perform an operation on a group.
+    pub(super) fn check_group(&self, operation: Operation, group: &str) -> Result<(), Error> {
+        let may = self.rights.may(operation, ResourceKind::Group, group);
+        if may { Ok(()) } else { Err(self.refused(operation, &format!("group {group:?}"))) }
+    }
+
+    /// Returns whether the caller may perform an operation on the cluster.
+    pub(super) fn may_cluster(&self, operation: Operation) -> bool {
+        self.rights.may_cluster(operation)
+    }
+
+    /// Returns the number of resources that a response leaves out, if the caller may know it.
+    pub(super) fn hidden_count(&self, count: usize) -> Option<u64> {
+        u64::try_from(count).ok().filter(|_| self.may_cluster(Operation::Describe))
+    }
+
+    /// Checks that the caller may perform an operation on a topic.
+    pub(super) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Error> {
         let may = self.rights.may(operation, ResourceKind::Topic, topic);
         if may { Ok(()) } else { Err(self.refused(operation, &format!("topic {topic:?}"))) }
     }
@@ -191,6 +208,8 @@ impl Who {
             Need::Cluster(operation) => Err(self.refused(operation, "the cluster")),
             Need::Producer if self.rights.may_some(Operation::Write, ResourceKind::Topic) => Ok(()),
             Need::Producer => Err(self.refused(Operation::Write, "any topic")),
+            Need::Copier if self.rights.may_some(Operation::Alter, ResourceKind::Topic) => Ok(()),
+            Need::Copier => Err(self.refused(Operation::Alter, "any topic")),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::access::User;
 use super::level::Software;
+use super::origin::{Origin, OriginChange};
 use super::registration::{BrokerState, Listeners, Registration};
 use crate::error::Error;
 use crate::security::quota::{Quota, QuotaOwner};
@@ -199,6 +200,23 @@ pub enum Command {
         /// The proposer's time, in milliseconds since the Unix epoch.
         at_ms: i64,
     },
+    /// Creates a topic that is claimed from its first moment. Requires feature level 2.
+    CreateCopy {
+        /// The name of the topic.
+        name: TopicName,
+        /// The id of the topic.
+        id: Uuid,
+        /// The revision of the image that the placement was computed from.
+        placed_at: u64,
+        /// The replicas of each partition, preferred leader first.
+        placement: Vec<Vec<NodeId>>,
+        /// The settings, checked by the proposer.
+        settings: BTreeMap<String, String>,
+        /// The source of the topic.
+        origin: Origin,
+    },
+    /// Changes the origins of copies. Requires feature level 2.
+    ChangeOrigin(OriginChange),
 }
 
 /// Why a committed command changed nothing.

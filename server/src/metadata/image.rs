@@ -19,6 +19,7 @@ pub use moves::Move;
 use super::access::AccessTable;
 use super::command::{Answer, Command, Refusal};
 use super::level::Software;
+use super::origin::Origins;
 use super::registration::{BrokerState, Listeners, Registration};
 use super::settings::Settings;
 use crate::config::{COORDINATORS_MAX, ClusterSettings};
@@ -106,6 +107,9 @@ pub struct Image {
     settings: ClusterSettings,
     /// Of groups that move the replicas that came with an earlier move, which was not over: their groups may have them.
     given_up: BTreeMap<GroupId, Vec<NodeId>>,
+    /// The sources of the topics that are copies. [`Image::encode`] writes them separately.
+    #[serde(skip)]
+    origins: Arc<Origins>,
     /// Whose each group is; follows from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: BTreeMap<GroupId, Owner>,
@@ -118,6 +122,8 @@ pub struct Image {
 const FORM: u8 = 7;
 /// [`FORM`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
 const FORM_WITH_DELETED_USERS: u8 = 8;
+/// [`FORM_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
+const FORM_WITH_ORIGINS: u8 = 9;
 
 /// Whose log a group's is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,6 +150,7 @@ impl Default for Image {
             access: Arc::default(),
             settings: ClusterSettings::new(),
             given_up: BTreeMap::new(),
+            origins: Arc::default(),
             groups: BTreeMap::new(),
             names: BTreeMap::new(),
         }
@@ -212,6 +219,11 @@ impl Image {
     /// Users and access rules.
     pub fn access(&self) -> &Arc<AccessTable> {
         &self.access
+    }
+
+    /// Returns the sources of the topics that are copies.
+    pub fn origins(&self) -> &Origins {
+        &self.origins
     }
 
     /// What is set for all brokers.
@@ -339,6 +351,7 @@ impl Image {
     }
 
     /// Folds one command in.
+    #[expect(clippy::too_many_lines, reason = "one match lists all commands")]
     pub fn apply(&mut self, command: Command) -> Answer {
         self.check_size(&command)?;
         let changed = match command {
@@ -347,6 +360,16 @@ impl Image {
             Command::CreateTopic { name, id, placed_at, placement, settings } => {
                 self.check_placement(placed_at, &placement, 0, PARTITIONS_MAX)?;
                 self.create_topic(&name, id, placement, settings)?
+            }
+            Command::CreateCopy { name, id, placed_at, placement, settings, origin } => {
+                self.check_placement(placed_at, &placement, 0, PARTITIONS_MAX)?;
+                self.create_topic(&name, id, placement, settings)?;
+                Arc::make_mut(&mut self.origins).insert(id, origin);
+                true
+            }
+            Command::ChangeOrigin(change) => {
+                let exists = |id| self.names.contains_key(&id);
+                Arc::make_mut(&mut self.origins).apply(change, exists).map_err(Refusal::Rejected)?
             }
             Command::AddPartitions { name, placed_at, placement } => {
                 let have = self.topic(&name).map_err(Refusal::Rejected)?.partitions.len();
@@ -412,6 +435,9 @@ impl Image {
     /// The image as it stands in checkpoints.
     pub fn encode(&self) -> Vec<u8> {
         match self.access.deleted_users() {
+            deleted if !self.origins.is_empty() && !planted!(OriginNotStored) => {
+                storage::codec::encode_versioned(FORM_WITH_ORIGINS, &(self, deleted, &self.origins))
+            }
             none if none.is_empty() => storage::codec::encode_versioned(FORM, self),
             deleted => storage::codec::encode_versioned(FORM_WITH_DELETED_USERS, &(self, deleted)),
         }
@@ -428,9 +454,14 @@ impl Image {
                 Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
                 image
             }
+            None if form == FORM_WITH_ORIGINS => {
+                let (mut image, deleted, origins): (Self, _, _) = storage::codec::decode(bytes)?;
+                Arc::make_mut(&mut image.access).restore_deleted_users(deleted);
+                Self { origins, ..image }
+            }
             None => {
                 let why = format!(
-                    "the metadata has form {form}; this version knows forms up to {FORM_WITH_DELETED_USERS}"
+                    "the metadata has form {form}; this version knows forms up to {FORM_WITH_ORIGINS}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
@@ -622,6 +653,9 @@ impl Image {
             self.groups.remove(&placed.group);
             self.relocations.remove(&placed.group);
             self.given_up.remove(&placed.group);
+        }
+        if self.origins.get(id).is_some() {
+            Arc::make_mut(&mut self.origins).remove(id);
         }
         self.names.remove(&id);
         self.topics.remove(name);

@@ -59,6 +59,7 @@ impl Image {
             + removed
             + access
             + settings
+            + self.origins().bytes_max()
     }
 
     /// The memory that it takes.
@@ -92,6 +93,10 @@ fn growth(command: &Command) -> usize {
             let settings = Settings::of(settings.clone());
             bare_topic(name, &settings) + places(placement)
         }
+        Command::CreateCopy { name, placement, settings, origin, .. } => {
+            bare_topic(name, &Settings::of(settings.clone())) + places(placement) + origin.bytes_max()
+        }
+        Command::ChangeOrigin(change) => change.growth(),
         Command::AddPartitions { placement, .. }
         | Command::CreateCoordinators { placement, .. } => places(placement),
         Command::AlterTopic { changes, .. } | Command::SetClusterSettings { changes } => changes

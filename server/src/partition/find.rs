@@ -4,9 +4,14 @@ use super::{Freshness, LogEnds, Partition, Refused};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::stages::{self, Stage};
 use crate::tasks::blocking;
-use raft::Offset;
+use protocol::api::EpochStart;
+use raft::{Index, Offset};
+use std::io;
 use storage::planted;
 use tokio::time::Instant;
+
+/// The number of leader epochs in a partition's history. Older ones are left out.
+const EPOCHS_MAX: usize = 1000;
 
 /// Where the records of a leader epoch end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +99,36 @@ impl Partition {
             records.iter_from(start).map_while(Result::ok).map(|record| record.timestamp).max()
         });
         Ok((end, latest.await.ok().flatten().filter(|timestamp| *timestamp >= 0)))
+    }
+
+    /// Returns the leader epochs that have offsets below `high_watermark`, oldest first.
+    pub(crate) async fn epoch_starts(
+        &self,
+        high_watermark: u64,
+    ) -> Result<Vec<EpochStart>, Refused> {
+        let log = self.group.log().clone();
+        let read = blocking(move || {
+            let terms = log.terms();
+            let end_of = |last: Index| log.next_offset_after(last).map(Offset::get);
+            let mut end = terms.last().map_or(Ok(0), |(_, last)| end_of(*last))?;
+            let mut starts = Vec::new();
+            for (at, (term, _)) in terms.iter().enumerate().rev() {
+                let start_offset = match at.checked_sub(1).and_then(|before| terms.get(before)) {
+                    Some((_, last)) => end_of(*last)?,
+                    None => log.state().purged.map_or(0, |purged| purged.next_offset.get()),
+                };
+                if start_offset < end.min(high_watermark) {
+                    starts.push(EpochStart { epoch: term.get(), start_offset });
+                }
+                end = start_offset;
+                if starts.len() == EPOCHS_MAX {
+                    break;
+                }
+            }
+            starts.reverse();
+            Ok::<_, io::Error>(starts)
+        });
+        Ok(read.await.map_err(|error| Refused::Broken(error.to_string()))??)
     }
 
     /// Where the records of a leader epoch end (KIP-320); `None` of an epoch that is not known here. It is never below

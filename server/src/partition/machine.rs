@@ -1,6 +1,6 @@
 //! The state machine of a partition: what its replicas agree on beside the records themselves.
 
-use crate::compaction::{Compact, Compactions};
+use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{Ledger, Stored, Table};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
@@ -27,7 +27,11 @@ pub struct Replicated {
 
 /// What was decided of a partition's compaction, as of the last entry applied; clones are the same.
 #[derive(Debug, Clone, Default)]
-pub struct Decided(Arc<Mutex<Compactions>>);
+pub struct Decided {
+    compactions: Arc<Mutex<Compactions>>,
+    /// The goal that this replica has reached since it was opened. It is not replicated.
+    reached: Arc<Mutex<Goal>>,
+}
 
 impl Decided {
     /// As it is now.
@@ -35,8 +39,18 @@ impl Decided {
         self.lock().clone()
     }
 
+    /// Returns the last goal that this replica has reached since it was opened.
+    pub(crate) fn reached(&self) -> Goal {
+        *self.reached.lock()
+    }
+
+    /// Records that this replica has finished a pass towards `goal`.
+    pub(crate) fn reach(&self, goal: Goal) {
+        *self.reached.lock() = goal;
+    }
+
     fn lock(&self) -> MutexGuard<'_, Compactions> {
-        self.0.lock()
+        self.compactions.lock()
     }
 }
 
@@ -97,7 +111,6 @@ impl Machine for PartitionMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compaction::Goal;
     use protocol::batch::{BatchBuilder, Compression, HEADER_BYTES};
     use storage::{Index, Term};
 

@@ -174,6 +174,44 @@ impl Password {
         }
     }
 
+    /// Returns the verifiers in the form of RFC 5803: `MECHANISM$ITERATIONS:SALT$STOREDKEY:SERVERKEY`.
+    pub fn export(&self) -> Vec<String> {
+        let export = |mechanism: Mechanism| {
+            let Verifier { iterations, salt, stored_key, server_key } = self.verifier(mechanism)?;
+            let [salt, stored, server] = [salt, stored_key, server_key].map(|it| BASE64.encode(it));
+            Some(format!("{}${iterations}:{salt}${stored}:{server}", mechanism.name()))
+        };
+        Mechanism::ALL.into_iter().filter_map(export).collect()
+    }
+
+    /// Parses the result of [`Password::export`]. The error does not quote a verifier.
+    pub fn import(verifiers: &[String]) -> Result<Self, String> {
+        let parse = |text: &str| {
+            let parts: Vec<&str> = text.splitn(5, ['$', ':']).collect();
+            let [name, iterations, salt, stored, server] = parts.as_slice() else { return None };
+            let mechanism = Mechanism::ALL.into_iter().find(|it| it.name() == *name)?;
+            let [salt, stored, server] = [salt, stored, server].map(|it| BASE64.decode(it).ok());
+            let iterations = iterations.parse().ok()?;
+            let (salt, stored_key, server_key) = (salt?, stored?, server?);
+            let key_bytes = mechanism.hash(b"").len();
+            let is_valid = text.len() <= MESSAGE_BYTES_MAX
+                && (ITERATIONS..=ITERATIONS_MAX).contains(&iterations)
+                && [stored_key.len(), server_key.len()] == [key_bytes; 2];
+            is_valid.then_some((mechanism, Verifier { iterations, salt, stored_key, server_key }))
+        };
+        let mut password = Self::default();
+        for text in verifiers {
+            let (mechanism, verifier) = parse(text).ok_or_else(|| {
+                format!(
+                    "expected a verifier of the form SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY \
+                     with {ITERATIONS} to {ITERATIONS_MAX} iterations"
+                )
+            })?;
+            password.set(mechanism, Some(verifier));
+        }
+        Ok(password)
+    }
+
     /// Whether there is none at all.
     pub fn is_empty(&self) -> bool {
         self.sha_256.is_none() && self.sha_512.is_none()

@@ -3,7 +3,7 @@
 
 use super::user::UserName;
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -33,6 +33,16 @@ impl TokenHash {
         let text = format!("{PREFIX}{}", BASE64.encode(rand::random::<[u8; RANDOM_BYTES]>()));
         let hash = Self(Sha256::digest(&text).into());
         (text, hash)
+    }
+
+    /// Returns the hash in Base64.
+    pub fn export(&self) -> String {
+        STANDARD.encode(self.0)
+    }
+
+    /// Parses the result of [`TokenHash::export`].
+    pub fn import(text: &str) -> Option<Self> {
+        STANDARD.decode(text).ok()?.try_into().ok().map(Self)
     }
 
     /// Of a text that looks like a token.

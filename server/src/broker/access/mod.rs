@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 use protocol::TopicName;
 use provider::{Provider, TokenError};
 use quotas::Quotas;
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -343,6 +344,28 @@ impl Access {
         let (text, hash) = TokenHash::make();
         self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
         Ok(text)
+    }
+
+    /// Gives a user exactly these tokens.
+    pub async fn replace_tokens(
+        &self,
+        user: &UserName,
+        tokens: BTreeMap<TokenHash, Token>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let table = self.table();
+        let current = table.tokens().filter(|(_, token)| token.user == *user);
+        let revoked = current.filter(|(hash, token)| tokens.get(hash) != Some(token));
+        let revoked: Vec<TokenHash> = revoked.map(|(hash, _)| *hash).collect();
+        for hash in revoked {
+            self.change(AccessChange::SetToken { hash, token: None }, deadline).await?;
+        }
+        for (hash, token) in tokens {
+            if table.token(&hash) != Some(&token) {
+                self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes a token of a user. What goes on by it ends.

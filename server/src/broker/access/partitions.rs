@@ -5,7 +5,7 @@ use crate::broker::cluster::{Created, NewTopic, ReplicaAssignment};
 use crate::error::{Error, ErrorKind, WriteOutcome};
 use crate::security::quota::Measured;
 use protocol::TopicName;
-use protocol::api::TopicSummary;
+use protocol::api::{self, ClaimTarget, TopicSummary};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,6 +45,24 @@ impl Access {
         let count = if topic.validate_only { 0 } else { partitions.unwrap_or_else(default) };
         let claim = self.claim(by, count)?;
         let created = self.cluster.create_assigned_topic(topic, assignment, deadline).await;
+        claim.settle(&created, |created| matches!(created, Created::New(_)));
+        created
+    }
+
+    /// Claims a topic as [`Cluster::claim_topic`](crate::broker::Cluster::claim_topic) does.
+    pub async fn claim_topic(
+        &self,
+        by: Requester<'_>,
+        name: &TopicName,
+        request: api::Claim,
+        deadline: Instant,
+    ) -> Result<Created, Error> {
+        let count = match &request.target {
+            ClaimTarget::Create(shape) if !request.validate_only => shape.partitions,
+            ClaimTarget::Create(_) | ClaimTarget::Existing(_) | ClaimTarget::Adopt(_) => 0,
+        };
+        let claim = self.claim(by, count)?;
+        let created = self.cluster.claim_topic(name, request, deadline).await;
         claim.settle(&created, |created| matches!(created, Created::New(_)));
         created
     }

@@ -5,7 +5,9 @@ use super::assignment::ReplicaAssignment;
 use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic};
 use crate::broker::routing::{Call, Repeat, plain_messages};
-use crate::metadata::{BrokerState, Listeners, NewPlacement, Registration, Software};
+use crate::metadata::{
+    BrokerState, Listeners, NewPlacement, Origin, OriginChange, Registration, Software,
+};
 use protocol::TopicName;
 use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -82,6 +84,13 @@ pub(in crate::broker) enum Change {
         count: u32,
         assignment: ReplicaAssignment,
     },
+    /// Creates a claimed topic with exactly the given settings. Needs feature level 2.
+    CreateCopy {
+        topic: NewTopic,
+        origin: Origin,
+    },
+    /// Changes the origins of copies. Needs feature level 2.
+    Origin(OriginChange),
 }
 
 impl Call for Change {

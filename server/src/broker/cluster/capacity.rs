@@ -59,9 +59,9 @@ pub(super) fn check(
 /// without them, and their files fit into the last quarter of the descriptors.
 fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
     match command {
-        Command::CreateTopic { placement, .. } | Command::AddPartitions { placement, .. } => {
-            placement.concat()
-        }
+        Command::CreateTopic { placement, .. }
+        | Command::CreateCopy { placement, .. }
+        | Command::AddPartitions { placement, .. } => placement.concat(),
         Command::MoveReplicas { moves, .. } => {
             let joining = |wanted: &NewPlacement| {
                 let placed = image.placed(wanted.group);
@@ -78,6 +78,7 @@ fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
         | Command::ReserveProducerIds
         | Command::SetUser { .. }
         | Command::DeleteUser { .. }
+        | Command::ChangeOrigin(_)
         | Command::ChangeRules { .. }
         | Command::SetToken { .. }
         | Command::SetQuota { .. }

@@ -6,13 +6,16 @@ use super::plan::Plan;
 use super::relocation::MoveRequest;
 use super::request::count;
 use super::topic_plans::{
-    cluster_settings, default_replication_factor, plan_create, plan_growth, topic_changes,
+    cluster_settings, default_replication_factor, plan_copy, plan_create, plan_growth,
+    topic_changes,
 };
 use super::{Cluster, capacity, relocation};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::command::Answer;
-use crate::metadata::{BrokerState, Command, Image, METADATA_GROUP, MoveCause, Refusal, Software};
+use crate::metadata::{
+    BrokerState, Command, Image, METADATA_GROUP, MoveCause, OriginChange, Refusal, Software,
+};
 use crate::stages;
 use futures::future::join_all;
 use raft::{GroupId, NodeId, Proposal, Role};
@@ -201,6 +204,7 @@ impl Cluster {
         })
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match lists all changes")]
     fn plan(&self, image: &Image, change: Planned<'_>) -> Result<Plan, Error> {
         let propose = |command| Ok(Plan::Propose { command, created: None });
         let change = match change {
@@ -227,6 +231,10 @@ impl Cluster {
         match change {
             Change::CreateTopic(topic) => create(topic, None),
             Change::CreateAssignedTopic { topic, assignment } => create(topic, Some(assignment)),
+            Change::CreateCopy { topic, origin } => {
+                plan_copy(image, &self.room(image), &self.plans.live.now(), topic, origin)
+            }
+            Change::Origin(change) => propose(Command::ChangeOrigin(change.clone())),
             Change::DeleteTopic(name) => {
                 let id = image.topic(name)?.id;
                 propose(Command::DeleteTopic { name: name.clone(), id })
@@ -355,6 +363,7 @@ fn groups_of(image: &Image, command: &Command) -> Vec<GroupId> {
         return moves.iter().map(|wanted| wanted.group).collect();
     }
     let (Command::CreateTopic { name, .. }
+    | Command::CreateCopy { name, .. }
     | Command::AddPartitions { name, .. }
     | Command::DeleteTopic { name, .. }) = command
     else {
@@ -377,6 +386,14 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Change::CreateTopic(topic) | Change::CreateAssignedTopic { topic, .. } => {
             tracing::info!(topic = %topic.name, revision, "topic created");
         }
+        Change::CreateCopy { topic, origin } => {
+            let source = origin.source_cluster;
+            tracing::info!(topic = %topic.name, %source, revision, "topic created as a copy");
+        }
+        Change::Origin(OriginChange::Promote { topics }) => {
+            tracing::info!(topics = topics.len(), revision, "copies promoted");
+        }
+        Change::Origin(_) => tracing::debug!(revision, "origins of copies changed"),
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),
         Change::AlterTopic { name, .. } => tracing::info!(topic = %name, revision, "topic altered"),
         Change::AlterCluster(changes) => {

@@ -6,6 +6,7 @@
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
 //!     │     ├── relocation ── where replicas go that move
 //!     │     └── room, capacity ── where new replicas may go
+//!     ├── claims ── topics that mirrors and restores write
 //!     ├── moves ── replicas that move: asked for, shown, called off
 //!     ├── membership ── registers this node; founds the cluster, lets the metadata's voters grow
 //!     ├── repair ── replicas leave brokers that are to be emptied, or are gone, and go to those that have least
@@ -19,6 +20,7 @@
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
 //!     ├── clocks ── the time by which things are removed for their age
 //!     ├── status ── health and descriptions: asks every broker
+//!     ├── inventory ── all topics with their offsets, for backups and mirrors
 //!     └── producer_ids ── ids that no idempotent producer had before
 //! ```
 //!
@@ -31,8 +33,10 @@ mod balance;
 mod calls;
 mod capacity;
 mod changes;
+mod claims;
 mod clocks;
 mod in_sync;
+mod inventory;
 mod liveness;
 mod membership;
 mod moves;
@@ -488,7 +492,7 @@ impl Cluster {
     }
 
     /// Refuses what depends on knowing everything, while this node does not.
-    pub(super) fn check_caught_up(&self) -> Result<(), Error> {
+    pub(crate) fn check_caught_up(&self) -> Result<(), Error> {
         if *self.standing.caught_up.borrow() {
             return Ok(());
         }

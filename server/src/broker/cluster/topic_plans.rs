@@ -8,7 +8,7 @@ use super::summary;
 use crate::config::{Config, ConfigError, TopicSettings, check_live};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::{canonical_changes, canonical_values};
-use crate::metadata::{Command, Image, Settings, Topic};
+use crate::metadata::{Command, Image, Origin, Settings, Topic};
 use protocol::api::TopicSummary;
 use protocol::{PARTITIONS_MAX, TopicName};
 use std::collections::BTreeMap;
@@ -120,6 +120,34 @@ pub(super) fn plan_create(
         settings,
     };
     Ok(Plan::Propose { command, created: Some(created) })
+}
+
+/// Plans a new topic that is a copy. It has its source's settings, so the defaults for new topics do not apply.
+pub(super) fn plan_copy(
+    image: &Image,
+    room: &PlacementCapacity,
+    config: &Config,
+    new: &NewTopic,
+    origin: &Origin,
+) -> Result<Plan, Error> {
+    // Only a repeated request may find the topic.
+    if let Ok(topic) = image.topic(&new.name)
+        && !image.origins().get(topic.id).is_some_and(|it| it.is_claimed_by(origin.session))
+    {
+        return Err(Error::new(ErrorKind::TopicExists, format!("topic {} exists", new.name)));
+    }
+    let config = Config { new_topic_settings: TopicSettings::default(), ..config.clone() };
+    Ok(match plan_create(image, room, &config, new, None)? {
+        Plan::Propose {
+            command: Command::CreateTopic { name, id, placed_at, placement, settings },
+            created,
+        } => {
+            let origin = origin.clone();
+            let command = Command::CreateCopy { name, id, placed_at, placement, settings, origin };
+            Plan::Propose { command, created }
+        }
+        plan @ (Plan::Propose { .. } | Plan::Done { .. }) => plan,
+    })
 }
 
 /// Plans the growth of a topic to `wanted` partitions. An assignment covers the new partitions only.

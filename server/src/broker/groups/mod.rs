@@ -17,6 +17,7 @@
 //! What is replicated survives everything. What the leader alone keeps (the last heartbeats, the positions of members
 //! with `delivery=server`) the next leader begins anew, so that nothing is lost and some records may come twice.
 
+mod bulk;
 mod calls;
 mod classic;
 mod classic_requests;
@@ -32,6 +33,7 @@ mod serve;
 mod settle;
 mod starts;
 
+pub(super) use bulk::{CommitForward, ExportOffsets};
 pub(super) use calls::{
     Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
     GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,

@@ -1,6 +1,7 @@
 //! What the leader of a coordinator answers about its consumer groups.
 
 use super::ConsumerGroups;
+use super::bulk::CommitForward;
 use super::calls::{
     Beat, BeginPoll, BegunPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup,
     DescribedBy, EndPoll, GetCommitted, GetPositions, GroupList, HasArrived, Join, Leave,
@@ -65,6 +66,7 @@ serve! {
     Subscribe => subscribe,
     Leave => leave,
     Commit => commit,
+    CommitForward => commit_forward,
     CommitReceived => commit_received,
     DeleteOffsets => delete_offsets,
     DeleteGroup => delete,
@@ -275,6 +277,11 @@ impl Serving<'_> {
     async fn commit(&self, call: &Commit) -> Result<(), NotServed> {
         let Commit { by, offsets, metadata_revision, .. } = call.clone();
         self.store_offsets(by, offsets, CommitRule::Explicit, metadata_revision).await
+    }
+
+    async fn commit_forward(&self, call: &CommitForward) -> Result<(), NotServed> {
+        let (offsets, revision) = (call.offsets.clone(), call.metadata_revision);
+        self.store_offsets(Committer::Nobody, offsets, CommitRule::Forward, revision).await
     }
 
     async fn delete_offsets(&self, call: &DeleteOffsets) -> Result<(), NotServed> {

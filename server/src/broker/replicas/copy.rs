@@ -8,8 +8,8 @@
 //!                                    [60, 70) appended behind a batch without records, [50, 60)
 //! ```
 //!
-//! So the same request can be sent again, and whoever copies goes on at the end of the copy, without notes of its own.
-//! Others must not write to the partition meanwhile: their records would take the offsets.
+//! The same request can therefore be sent again. Records of other writers would take the offsets, so a mirror or a restore
+//! claims the topic first, and names its session in each request.
 
 use super::Replicas;
 use super::normalize::checked_copies;
@@ -24,6 +24,7 @@ use protocol::{PartitionId, TopicName};
 use raft::{NotAppended, Offset, Outcome};
 use std::io;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 /// The bytes of batches that go to the leader in one call, unless a single batch is larger.
 const CALL_BYTES: usize = 8 << 20;
@@ -71,7 +72,7 @@ impl CopyBatches {
 
 impl Replicas {
     /// Appends batches of another log to a partition, at the offsets that they have there; gives the ends of the partition
-    /// after that. Batches that it has are left out.
+    /// after that. Batches that it has are left out. A claimed topic treats the caller like any other writer.
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -80,6 +81,35 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<LogEnds, Error> {
         let target = self.router.partition(topic, partition)?;
+        let id = self.router.image().topic(topic)?.id;
+        self.copies.admit_writer(&target.name, id, deadline).await?;
+        self.copy_to(&target, batches, deadline).await
+    }
+
+    /// Does the same for the session that has claimed the topic.
+    pub async fn copy_claimed(
+        &self,
+        session: Uuid,
+        (topic, partition): (&TopicName, PartitionId),
+        batches: Vec<RecordBatch>,
+        deadline: Instant,
+    ) -> Result<LogEnds, Error> {
+        let image = self.router.image();
+        let (found, placed) = image.partition(topic, partition)?;
+        if !image.origins().get(found.id).is_some_and(|origin| origin.is_claimed_by(session)) {
+            let message = format!("this session no longer holds the claim on topic {topic}");
+            return Err(Error::new(ErrorKind::IllegalState, message));
+        }
+        let target = Target::placed(format!("{topic}-{partition}"), placed);
+        self.copy_to(&target, batches, deadline).await
+    }
+
+    async fn copy_to(
+        &self,
+        target: &Target,
+        batches: Vec<RecordBatch>,
+        deadline: Instant,
+    ) -> Result<LogEnds, Error> {
         let most = usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
         let mut batches = batches.into_iter().peekable();
         loop {
@@ -97,7 +127,7 @@ impl Replicas {
             }
             super::check_batch_size(&target.name, bytes, most)?;
             let _place = self.admission.produce(bytes)?;
-            let ends = self.router.route(self, &target, some, deadline).await?;
+            let ends = self.router.route(self, target, some, deadline).await?;
             if batches.peek().is_none() {
                 return Ok(ends);
             }

@@ -6,6 +6,7 @@
 //!     ├── append ── the records of a request: each to its partition, in batches
 //!     │     └── idempotence ── how the log recognizes what is sent again
 //!     ├── copy ── batches of another log, at the offsets that they have there
+//!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
 //!     ├── calls, serve ── what the leader answers from its own log
 //!     ├── here ── the same for clients that find leaders by themselves
 //!     ├── traffic ── what was written to each topic and read from it here
@@ -20,6 +21,7 @@ mod calls;
 mod copy;
 mod disks;
 mod here;
+mod history;
 mod hosted;
 mod idempotence;
 mod normalize;
@@ -34,10 +36,12 @@ pub(super) use calls::{AppendBatch, FetchBatches, GetTail, NoteDisk, TrimLog};
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe;
 pub use here::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
+pub(super) use history::GetHistory;
 pub use idempotence::Idempotence;
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use traffic::TopicTraffic;
 
+use super::copies::Copies;
 use super::routing::{Router, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
@@ -68,6 +72,7 @@ pub struct Replicas {
     router: Arc<Router>,
     store: Store,
     admission: Admission,
+    copies: Copies,
     /// How full the disks of other brokers are.
     disks: Disks,
     hosted: Hosted,
@@ -80,12 +85,18 @@ pub struct Replicas {
 
 impl Replicas {
     /// Begins with the replicas that are on the disk.
-    pub(super) fn new(router: Arc<Router>, store: Store, admission: Admission) -> io::Result<Self> {
+    pub(super) fn new(
+        router: Arc<Router>,
+        store: Store,
+        admission: Admission,
+        copies: Copies,
+    ) -> io::Result<Self> {
         Ok(Self {
             hosted: Hosted::on_disk(&store)?,
             router,
             store,
             admission,
+            copies,
             disks: Disks::default(),
             replicated: Mutex::default(),
             turns: Turns::default(),
@@ -211,6 +222,11 @@ impl Replicas {
     /// The time by the clock of this node, in milliseconds since 1970.
     pub(super) fn now_ms(&self) -> i64 {
         self.store.clock().now_ms()
+    }
+
+    /// Returns the sessions of mirrors and restores.
+    pub(super) fn copies(&self) -> &Copies {
+        &self.copies
     }
 
     /// The logs of this node.

@@ -56,6 +56,7 @@ impl Replicas {
         let batch = normalized(&target.name, batch, settings, self.now_ms()).await?;
         let batch_bytes_max = settings.batch_bytes_max();
         super::check_batch_size(&target.name, batch.bytes().len(), batch_bytes_max)?;
+        self.copies.admit_writer(&target.name, topic.id, deadline).await?;
         let sequenced = batch.sequenced();
         let append_time_ms = match settings.timestamp_type() {
             TimestampType::LogAppendTime => Some(batch.max_timestamp()),

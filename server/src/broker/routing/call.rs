@@ -8,7 +8,7 @@
 //! The control part goes through `storage::codec`; `len` is its length. The terms say how long the caller waits, the stages
 //! where the time of the answer went.
 //! Record batches follow as the very bytes of the log. Kinds from 16 on belong to the cluster, from 32 on to consumer
-//! groups, those below to partitions. A call whose messages change gets a new kind, so that two versions of Ottla
+//! groups, from 64 on to backups and mirrors, and those below 16 to partitions. A call whose messages change gets a new kind, so that two versions of Ottla
 //! never misread each other.
 
 use crate::error::{Error, ErrorKind};

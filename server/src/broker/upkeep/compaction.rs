@@ -7,7 +7,7 @@
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
-use crate::compaction::{AppendTimes, Cleaning, CompactionLag, Goal, KEYS_BYTES_MAX, Pass, Swept};
+use crate::compaction::{AppendTimes, Cleaning, CompactionLag, KEYS_BYTES_MAX, Pass, Swept};
 use crate::config::{Config, LiveConfig};
 use crate::metadata::Image;
 use crate::partition::{Command, Replicated};
@@ -31,9 +31,6 @@ const PROPOSALS_AT_ONCE: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How fast a pass reads: producers and consumers have the rest of the disk.
 const BYTES_PER_SECOND: u64 = 64 << 20;
-
-/// What this node's replicas have reached since it was started.
-type Reached = BTreeMap<GroupId, Goal>;
 
 /// A replica of a compacted topic.
 struct Compacted {
@@ -76,7 +73,6 @@ impl Compactor {
     /// Runs for as long as the broker, and to the end of the step it is at.
     pub(in crate::broker) async fn run(self) {
         let stopping = self.stopping.clone();
-        let mut reached = Reached::new();
         let mut append_times = BTreeMap::new();
         loop {
             // First of all: by then the others have said what time it is.
@@ -95,9 +91,8 @@ impl Compactor {
                     return;
                 }
             }
-            reached.retain(|group, _| self.router.node().group(*group).is_some());
             for replica in &replicas {
-                self.bring(replica, &mut reached).await;
+                self.bring(replica).await;
             }
         }
     }
@@ -188,9 +183,9 @@ impl Compactor {
     }
 
     /// Brings a replica to what was decided.
-    async fn bring(&self, replica: &Compacted, reached: &mut Reached) {
+    async fn bring(&self, replica: &Compacted) {
         let (group, goal) = (&replica.group, replica.kept.compactions.now().goal());
-        let before = reached.get(&group.id()).copied().unwrap_or_default();
+        let before = replica.kept.compactions.reached();
         if before == goal {
             return;
         }
@@ -203,7 +198,7 @@ impl Compactor {
             Ok(None) => {}
             Ok(Some(swept)) => {
                 tracing::debug!(partition, ?goal, ?swept, took = ?began.elapsed(), "compacted");
-                reached.insert(group.id(), goal);
+                replica.kept.compactions.reach(goal);
                 if replica.only {
                     let trim = self.trim_compacted(group, swept.first_kept);
                     self.stopping.run_until_cancelled(trim).await;

@@ -1,6 +1,7 @@
 //! What `/metrics` tells of the HTTP interface and of what its broker knows, in the text format of `OpenMetrics`.
 
 mod memory;
+mod mirrors;
 mod node;
 mod partitions;
 mod process;
@@ -15,6 +16,7 @@ use crate::security::Tls;
 use axum::http::Method;
 use jiff::Timestamp;
 use memory::NodeMemory;
+use mirrors::MirrorMetrics;
 use node::NodeMetrics;
 use process::ProcessMetrics;
 use prometheus_client::encoding::{EncodeLabelSet, text};
@@ -119,6 +121,7 @@ impl HttpMetrics {
         );
         registry.register_collector(Box::new(NodeMetrics { broker: broker.clone(), tls }));
         registry.register_collector(Box::new(TopicMetrics(broker.clone())));
+        registry.register_collector(Box::new(MirrorMetrics(broker.clone())));
         let (register, other_memory) = others.map(|others| (others.metrics, others.memory)).unzip();
         let budgets = (bodies.clone(), answers.clone());
         let memory = NodeMemory::new(broker.clone(), budgets, other_memory);

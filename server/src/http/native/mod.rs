@@ -1,16 +1,20 @@
 //! The native dialect, `/v1`: stateless, any node answers, honest about what became of a write.
 
 mod activity;
+mod all_offsets;
 mod broker;
+mod claims;
 mod cluster;
 mod cluster_config;
 mod config;
 mod copy;
+mod credentials;
 mod fetch;
 mod fetch_topic;
 mod follow;
 mod framing;
 mod groups;
+mod inventory;
 mod moves;
 mod produce;
 mod producers;
@@ -59,6 +63,15 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(config::show, config::alter))
         .routes(routes!(trim::trim))
         .routes(routes!(copy::copy))
+        .routes(routes!(inventory::inventory))
+        .routes(routes!(inventory::history))
+        .routes(routes!(claims::claim, claims::record_epochs))
+        .routes(routes!(claims::heartbeat, claims::release))
+        .routes(routes!(claims::mirrors))
+        .routes(routes!(claims::promote))
+        .routes(routes!(all_offsets::export, all_offsets::import))
+        .routes(routes!(credentials::export))
+        .routes(routes!(credentials::import))
         .routes(routes!(tail::tail))
         .routes(routes!(search::search))
         .routes(routes!(producers::create))

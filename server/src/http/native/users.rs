@@ -118,6 +118,21 @@ fn user(named: &Named) -> Result<UserName, Error> {
     UserName::external(named.get("user")?)
 }
 
+/// Checks role names, which follow the rules of user names.
+pub(super) fn check_roles(roles: &BTreeSet<String>) -> Result<(), Error> {
+    let checked = roles.iter().try_for_each(|role| UserName::new(role).map(drop));
+    checked.map_err(|error| Error::new(error.kind, error.message.replacen("user", "role", 1)))
+}
+
+/// Checks the length of a token's name.
+pub(super) fn check_token_name(name: &str) -> Result<(), Error> {
+    if (1..=TOKEN_NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    let message = format!("the name of a token has 1 to {TOKEN_NAME_BYTES_MAX} bytes");
+    Err(Error::new(ErrorKind::InvalidRequest, message))
+}
+
 /// Lists the users. Passwords are never told.
 #[utoipa::path(
     get, path = "/v1/users", tag = "security",
@@ -169,11 +184,7 @@ pub(super) async fn set(
         Some(password) => Some(hashed(password).await?),
         None => wanted.no_password.then(Password::default),
     };
-    for role in wanted.roles.iter().flatten() {
-        // What names a user can name a role.
-        UserName::new(role)
-            .map_err(|error| Error::new(error.kind, error.message.replacen("user", "role", 1)))?;
-    }
+    wanted.roles.iter().try_for_each(check_roles)?;
     let deadline = state.deadline(asks.timeout_ms)?;
     let change = UserChange { password, is_admin: wanted.admin, roles: wanted.roles };
     access.set_user(name, change, deadline).await?;
@@ -195,10 +206,7 @@ pub(super) async fn make_token(
 ) -> Result<(StatusCode, Json<TokenMade>), Error> {
     state.check_secured()?;
     let TokenWanted { name, expires_in_seconds } = wanted;
-    if name.is_empty() || name.len() > TOKEN_NAME_BYTES_MAX {
-        let message = format!("the name of a token has 1 to {TOKEN_NAME_BYTES_MAX} bytes");
-        return Err(Error::new(ErrorKind::InvalidRequest, message));
-    }
+    check_token_name(&name)?;
     let now = Timestamp::now().as_second();
     let expires = expires_in_seconds.map(|seconds| now + i64::from(seconds));
     let (token, deadline) =

@@ -1,6 +1,7 @@
 //! Checks whether the cluster's feature level allows a feature.
 
 use super::Image;
+use crate::error::{Error, ErrorKind};
 
 impl Image {
     /// Returns whether the cluster has finalized feature level `level` or a later one.
@@ -22,5 +23,11 @@ impl Image {
              brokers, then run `ottla cluster finalize`",
             self.software().level
         ))
+    }
+
+    /// Checks that the cluster supports origins and the bulk requests of backups and mirrors.
+    pub(crate) fn require_copies(&self) -> Result<(), Error> {
+        let checked = self.require_level(2, "this request");
+        checked.map_err(|why| Error::new(ErrorKind::PolicyViolation, why))
     }
 }

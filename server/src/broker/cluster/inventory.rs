@@ -1,0 +1,41 @@
+//! Describes all topics with one request to each broker.
+
+use super::Cluster;
+use crate::error::Error;
+use crate::metadata::{Origin, Placement};
+use protocol::api::{Inventory, InventoryTopic, PartitionEnds};
+
+impl Cluster {
+    /// Returns every topic with its settings, its origin and the offsets of its partitions.
+    ///
+    /// The size of the result is bounded by that of the metadata. The caller applies access control.
+    pub async fn inventory(&self) -> Result<Inventory, Error> {
+        self.check_caught_up()?;
+        let image = self.image();
+        let told = self.gather(&image, None).await;
+        let ends = |placed: &Placement| {
+            told.leader(placed.group).map(|(_, status)| PartitionEnds {
+                log_start_offset: status.log_start,
+                high_watermark: status.high_watermark,
+                leader_epoch: status.term,
+            })
+        };
+        let topics = image.topics().map(|(name, topic)| InventoryTopic {
+            name: name.to_string(),
+            id: topic.id,
+            replication_factor: topic.replication_factor(),
+            config: Some(topic.settings.iter().map(|(k, v)| (k.clone(), v.clone())).collect()),
+            origin: image.origins().get(topic.id).map(Origin::view),
+            partitions: topic.partitions.iter().map(ends).collect(),
+        });
+        Ok(Inventory {
+            cluster_id: image.cluster(),
+            feature_level: image.software().level,
+            brokers: u32::try_from(self.room(&image).brokers(&image)).unwrap_or(u32::MAX),
+            user: None,
+            denied: Vec::new(),
+            hidden_topics: None,
+            topics: topics.collect(),
+        })
+    }
+}

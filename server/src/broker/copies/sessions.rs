@@ -1,0 +1,215 @@
+//! The heartbeats and progress reports of copy sessions. Only the controller has them, and only in memory.
+
+use crate::error::{Error, ErrorKind};
+use crate::metadata::{Image, Origin};
+use protocol::api::{CopyKind, CopyState, MirrorReport, MirrorView, TopicReport};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The number of sessions whose heartbeats are tracked.
+const SESSIONS_MAX: usize = 256;
+/// How long a session's errors about topics that it has not claimed are shown after its last heartbeat.
+const UNCLAIMED_SHOWN: Duration = Duration::from_secs(10);
+
+/// The sessions that the controller has heard of in one term.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    term: u64,
+    /// When this controller first used the table. A session that it has not heard from expires relative to this.
+    since: Option<Instant>,
+    known: BTreeMap<Uuid, Session>,
+}
+
+#[derive(Debug)]
+struct Session {
+    heartbeats: u64,
+    heard: Instant,
+    report: Option<MirrorReport>,
+}
+
+impl Sessions {
+    /// Forgets the heartbeats of an earlier term: another controller may have received later ones.
+    pub(super) fn enter(&mut self, term: u64, now: Instant) {
+        if self.term != term || self.since.is_none() {
+            *self = Self { term, since: Some(now), known: BTreeMap::new() };
+        }
+    }
+
+    /// Records a heartbeat.
+    pub(super) fn hear(
+        &mut self,
+        image: &Image,
+        (session, report): (Uuid, Option<MirrorReport>),
+        now: Instant,
+    ) -> Result<(), Error> {
+        if self.known.len() >= SESSIONS_MAX && !self.known.contains_key(&session) {
+            let guarded = image.origins().iter().filter(|(_, origin)| origin.is_guarded());
+            let in_use: BTreeSet<Uuid> = guarded.map(|(_, origin)| origin.session).collect();
+            // Sessions without topics go first, then the one that has been silent for longest.
+            let spare = self.known.iter().min_by_key(|(id, it)| (in_use.contains(id), it.heard));
+            match spare {
+                Some((id, it)) if !in_use.contains(id) || now - it.heard > super::TIMEOUT_MAX => {
+                    let id = *id;
+                    self.known.remove(&id);
+                }
+                Some(_) | None => {
+                    let message = format!("{SESSIONS_MAX} mirrors and restores are running");
+                    return Err(Error::new(ErrorKind::Busy, message));
+                }
+            }
+        }
+        let heartbeats = self.known.get(&session).map_or(0, |known| known.heartbeats) + 1;
+        self.known.insert(session, Session { heartbeats, heard: now, report });
+        Ok(())
+    }
+
+    /// Returns how many heartbeats a session has sent, and when it expires without another.
+    pub(super) fn lease(&self, origin: &Origin, now: Instant) -> (u64, Instant) {
+        let timeout = Duration::from_millis(origin.session_timeout_ms.into());
+        match self.known.get(&origin.session) {
+            Some(session) => (session.heartbeats, session.heard + timeout),
+            None => (0, self.since.unwrap_or(now) + timeout),
+        }
+    }
+
+    /// Returns the status of every mirrored topic, and of the topics that a running mirror refuses.
+    pub(super) fn mirrors(&self, image: &Image, now: Instant) -> Vec<MirrorView> {
+        let mut reported: BTreeMap<(Uuid, &str), &TopicReport> = BTreeMap::new();
+        for (id, session) in &self.known {
+            let topics = session.report.iter().flat_map(|report| &report.topics);
+            reported.extend(topics.map(|topic| ((*id, topic.topic.as_str()), topic)));
+        }
+        let mut views = BTreeMap::new();
+        for (id, origin) in image.origins().iter().filter(|(_, it)| it.kind == CopyKind::Mirror) {
+            if let Some((name, _)) = image.topic_of(id) {
+                let topic = reported.get(&(origin.session, name.as_str())).copied();
+                views.insert(name.as_str(), self.view(name.as_str(), origin, topic, now));
+            }
+        }
+        for ((session, name), topic) in reported {
+            let heard = self.known.get(&session).map(|session| session.heard);
+            if topic.error.is_none() || heard.is_none_or(|heard| now - heard > UNCLAIMED_SHOWN) {
+                continue;
+            }
+            let view = views.entry(name).or_insert_with(|| without_report(name, "stopped"));
+            if matches!(view.state.as_str(), "stopped" | "written") {
+                "failing".clone_into(&mut view.state);
+                view.error.clone_from(&topic.error);
+            }
+        }
+        views.into_values().collect()
+    }
+
+    fn view(
+        &self,
+        name: &str,
+        origin: &Origin,
+        topic: Option<&TopicReport>,
+        now: Instant,
+    ) -> MirrorView {
+        let session = self.known.get(&origin.session).filter(|_| origin.is_guarded());
+        let report = session.and_then(|it| Some((now - it.heard, it.report.as_ref()?)));
+        let error = report.and_then(|(_, report)| {
+            topic.and_then(|topic| topic.error.clone()).or_else(|| report.error.clone())
+        });
+        let state = match origin.state {
+            CopyState::Claimed if now >= self.lease(origin, now).1 => "stopped",
+            CopyState::Claimed if error.is_some() => "failing",
+            CopyState::Claimed => "mirroring",
+            CopyState::Released => "stopped",
+            CopyState::Written => "written",
+            CopyState::Promoted => "promoted",
+        };
+        let mut view = without_report(name, state);
+        view.source_cluster_id = Some(origin.source_cluster);
+        if let Some((age, report)) = report {
+            let seconds = |ms| (Duration::from_millis(ms) + age).as_secs_f64();
+            view.lag_records = Some(topic.map_or(0, |topic| topic.lag_records));
+            view.lag_seconds = Some(seconds(topic.map_or(report.lag_ms, |topic| topic.lag_ms)));
+            view.offsets_lag_seconds = Some(seconds(report.offsets_lag_ms));
+            view.missed_records = topic.map_or(0, |topic| topic.missed_records);
+            view.error = error;
+        }
+        view
+    }
+}
+
+fn without_report(topic: &str, state: &str) -> MirrorView {
+    MirrorView {
+        topic: topic.to_owned(),
+        state: state.to_owned(),
+        source_cluster_id: None,
+        lag_records: None,
+        lag_seconds: None,
+        offsets_lag_seconds: None,
+        missed_records: 0,
+        error: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::Command;
+    use protocol::TopicName;
+    use raft::NodeId;
+
+    const SESSION: Uuid = Uuid::from_u128(1);
+
+    fn image() -> Image {
+        let mut image = Image::with_brokers(1);
+        let origin = Origin {
+            kind: CopyKind::Mirror,
+            state: CopyState::Claimed,
+            session: SESSION,
+            session_timeout_ms: 5000,
+            source_cluster: Uuid::nil(),
+            source_topic: Uuid::nil(),
+            epochs: BTreeMap::new(),
+        };
+        let create = Command::CreateCopy {
+            name: TopicName::new("t").unwrap(),
+            id: Uuid::nil(),
+            placed_at: image.revision(),
+            placement: vec![vec![NodeId(1)]],
+            settings: BTreeMap::new(),
+            origin,
+        };
+        image.apply(create).unwrap();
+        image
+    }
+
+    #[test]
+    fn the_lag_grows_while_a_mirror_is_silent() {
+        let (image, start, mut sessions) = (image(), Instant::now(), Sessions::default());
+        sessions.enter(1, start);
+        let report = MirrorReport { lag_ms: 500, ..MirrorReport::default() };
+        sessions.hear(&image, (SESSION, Some(report)), start).unwrap();
+        let status = |sessions: &Sessions, seconds| {
+            let view = sessions.mirrors(&image, start + Duration::from_secs(seconds)).remove(0);
+            (view.state, view.lag_seconds)
+        };
+        assert_eq!(status(&sessions, 1), ("mirroring".to_owned(), Some(1.5)));
+        assert_eq!(status(&sessions, 60), ("stopped".to_owned(), Some(60.5)));
+
+        // A new controller grants a whole timeout, and does not know the lag.
+        sessions.enter(2, start + Duration::from_mins(1));
+        assert_eq!(status(&sessions, 64), ("mirroring".to_owned(), None));
+        assert_eq!(status(&sessions, 65), ("stopped".to_owned(), None));
+    }
+
+    #[test]
+    fn sessions_without_topics_do_not_displace_a_mirror() {
+        let (image, now, mut sessions) = (image(), Instant::now(), Sessions::default());
+        sessions.enter(1, now);
+        sessions.hear(&image, (SESSION, None), now).unwrap();
+        for id in 2..1000 {
+            let later = now + Duration::from_secs(1);
+            sessions.hear(&image, (Uuid::from_u128(id), None), later).unwrap();
+        }
+        assert_eq!(sessions.known.len(), SESSIONS_MAX);
+        assert!(sessions.known.contains_key(&SESSION));
+    }
+}

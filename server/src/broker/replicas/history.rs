@@ -1,0 +1,76 @@
+//! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source.
+
+use super::{READ_DEADLINE, Replicas};
+use crate::broker::routing::{Call, NotServed, Repeat, Serve, Target, plain_messages};
+use crate::compaction::Goal;
+use crate::error::Error;
+use crate::partition::Freshness;
+use protocol::api::{CompactionMark, PartitionEnds, PartitionHistory};
+use protocol::{PartitionId, TopicName};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Asks a partition's leader for its history. Needs feature level 2.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::broker) struct GetHistory;
+
+impl Call for GetHistory {
+    type Reply = PartitionHistory;
+    const KIND: u8 = 8;
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ChangesNothing
+    }
+}
+
+plain_messages!(GetHistory, PartitionHistory);
+
+impl Replicas {
+    /// Returns the history of a partition, including everything that was acknowledged before the call.
+    pub async fn history(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+    ) -> Result<PartitionHistory, Error> {
+        self.router.image().require_copies()?;
+        let target = self.router.partition(topic, partition)?;
+        self.router.route(self, &target, GetHistory, Instant::now() + READ_DEADLINE).await
+    }
+}
+
+impl Serve<GetHistory> for Replicas {
+    async fn serve(
+        &self,
+        target: &Target,
+        _: GetHistory,
+        deadline: Instant,
+    ) -> Result<PartitionHistory, NotServed> {
+        let (partition, topic) = self.partition(target)?;
+        let refused = |refused| self.router.refused(target, refused);
+        let ends = partition.tail(Freshness::Linearizable, deadline).await.map_err(refused)?;
+        let epochs = partition.epoch_starts(ends.high_watermark).await.map_err(refused)?;
+        let kept = self.replicated(target.group).ok_or_else(NotServed::no_leader)?;
+        let decided = kept.compactions.now().goal();
+        // A topic that is no longer compacted makes no further progress towards its goal.
+        let is_compacted = topic.settings.cleaning().is_some();
+        let applied = if is_compacted { kept.compactions.reached() } else { decided };
+        Ok(PartitionHistory {
+            topic_id: topic.id,
+            ends: PartitionEnds {
+                log_start_offset: ends.log_start,
+                high_watermark: ends.high_watermark,
+                leader_epoch: ends.leader_epoch,
+            },
+            epochs,
+            compaction_decided: mark(decided),
+            compaction_applied: mark(applied),
+        })
+    }
+}
+
+fn mark(goal: Goal) -> CompactionMark {
+    CompactionMark {
+        compacted_below: goal.upto.get(),
+        tombstones_removed_below: goal.tombstones_below.get(),
+    }
+}

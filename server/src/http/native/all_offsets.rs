@@ -1,0 +1,111 @@
+//! `/v1/offsets`: the committed offsets of many groups in one request. Requires feature level 2.
+
+use super::topic::TimeParams;
+use crate::coordinator::GroupName;
+use crate::error::{Error, ErrorKind};
+use crate::http::document::Document;
+use crate::http::extract::QueryParams;
+use crate::http::state::HttpState;
+use crate::http::who::Who;
+use crate::metadata::Image;
+use crate::security::{Operation, ResourceKind};
+use axum::Json;
+use axum::extract::State;
+use futures::{StreamExt, stream};
+use protocol::api::{
+    GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, OffsetsImport, OffsetsImported, OffsetsPage,
+    RefusedGroup,
+};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::IntoParams;
+
+/// The groups of one import that are committed concurrently.
+const GROUPS_AT_ONCE: usize = 64;
+
+/// The page to return.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PageParams {
+    /// The number of the page; 0 if missing.
+    page: Option<u32>,
+}
+
+/// Returns the committed offsets of all groups, one coordinator per page.
+#[utoipa::path(
+    get, path = "/v1/offsets", tag = "copies",
+    params(PageParams),
+    responses((status = 200, description = "The offsets that the caller may describe", body = OffsetsPage))
+)]
+pub(super) async fn export(
+    State(state): State<HttpState>,
+    who: Who,
+    QueryParams(asks): QueryParams<PageParams>,
+) -> Result<Json<OffsetsPage>, Error> {
+    let mut page = state.broker.groups().export_offsets(asks.page.unwrap_or(0)).await?;
+    let image = state.broker.cluster().metadata();
+    page.offsets.retain(|row| {
+        let topic = image.topic_of(row.topic_id);
+        topic.is_some_and(|(name, _)| who.sees(ResourceKind::Topic, name.as_str()))
+    });
+    let hidden = page.offsets.extract_if(.., |row| !who.sees(ResourceKind::Group, &row.group));
+    page.hidden_groups =
+        who.hidden_count(hidden.map(|row| row.group).collect::<BTreeSet<_>>().len());
+    Ok(Json(page))
+}
+
+/// Commits offsets of many groups. Each group succeeds or fails as a whole.
+///
+/// The caller needs `Read` on each group and topic. A partition that a member of the group owns is refused.
+#[utoipa::path(
+    put, path = "/v1/offsets", tag = "copies",
+    params(TimeParams),
+    request_body = OffsetsImport,
+    responses((status = 200, description = "The groups that were refused", body = OffsetsImported))
+)]
+pub(super) async fn import(
+    State(state): State<HttpState>,
+    who: Who,
+    QueryParams(asks): QueryParams<TimeParams>,
+    Document(OffsetsImport { offsets, mode }): Document<OffsetsImport>,
+) -> Result<Json<OffsetsImported>, Error> {
+    let image = state.broker.cluster().metadata();
+    image.require_copies()?;
+    if offsets.len() > IMPORT_OFFSETS_MAX {
+        let message = format!("a request imports at most {IMPORT_OFFSETS_MAX} offsets");
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    let deadline = state.deadline(asks.timeout_ms)?;
+    let mut groups: BTreeMap<String, Vec<GroupOffset>> = BTreeMap::new();
+    for row in offsets {
+        groups.entry(row.group.clone()).or_default().push(row);
+    }
+    let (state, who, image) = (&state, &who, &*image);
+    let imports = stream::iter(groups).map(|(group, rows)| async move {
+        let import = async {
+            let name = GroupName::new(&group)?;
+            who.check_group(Operation::Read, &group)?;
+            // A validation precedes the creation of the topics, so it has no ids to check.
+            let rows = if mode == ImportMode::Validate { Vec::new() } else { rows };
+            check_topics(who, image, &rows)?;
+            state.broker.groups().import_offsets(name, (rows, mode), deadline).await
+        };
+        let error = import.await.err()?;
+        Some(RefusedGroup { group, error_code: error.row().code, message: error.message })
+    });
+    let refused = imports.buffer_unordered(GROUPS_AT_ONCE).filter_map(std::future::ready);
+    Ok(Json(OffsetsImported { refused: refused.collect().await }))
+}
+
+/// Checks that the caller may read the topics. A topic that it may not describe is reported as unknown, without its name.
+fn check_topics(who: &Who, image: &Image, rows: &[GroupOffset]) -> Result<(), Error> {
+    rows.iter().try_for_each(|row| match image.topic_of(row.topic_id) {
+        Some((name, _)) if who.sees(ResourceKind::Topic, name.as_str()) => {
+            who.check_topics(Operation::Read, [name])
+        }
+        Some(_) | None => {
+            Err(Error::new(ErrorKind::UnknownTopic, format!("no topic {}", row.topic_id)))
+        }
+    })
+}
