@@ -71,11 +71,12 @@ pub(super) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
     let noted = match Contexts::read()?.named(name) {
         Ok(noted) => noted.clone(),
         Err(unknown) => {
-            let address = server_address(name).map_err(|why| Failure {
+            let server = name.split(',').map(server_address).collect::<Result<_, _>>();
+            let server = server.map_err(|why| Failure {
                 exit: Exit::Usage,
                 ..unknown.and(Failure::new(Exit::Usage, why))
             })?;
-            Context { server: vec![address], ..Context::default() }
+            Context { server, ..Context::default() }
         }
     };
     let Context { server, ca, credentials } = noted;

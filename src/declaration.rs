@@ -5,6 +5,11 @@
 //! To apply a file compares it with the cluster and takes the steps that are missing, so that a second time changes nothing.
 //! What the file does not name stays, but for settings of brokers, rules and quotas with `--prune`.
 
+use super::copy::access::quota_owner;
+use super::copy::offsets::{self, Offsets};
+use super::copy::plan::{setting_changes, setting_lines};
+use super::copy::remote::Remote;
+use super::copy::source::{topic_name, visible_config};
 use super::exit::Exit;
 use super::failure::Failure;
 use super::moves::Sure;
@@ -13,11 +18,10 @@ use super::size::counted;
 use super::user::check_rule;
 use clap::Args;
 use client::{AccessRule, Client, Commit, NewTopic, OwnedQuota, UserWanted};
+use protocol::api::InventoryTopic;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
-use server::metadata::settings::is_satisfied;
-use server::security::UserName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -55,37 +59,44 @@ struct Prune {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Declaration {
-    topics: BTreeMap<String, TopicDeclared>,
+    pub(super) topics: BTreeMap<String, TopicDeclared>,
     /// Those of all brokers that are not the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    settings: BTreeMap<String, String>,
+    pub(super) settings: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    users: BTreeMap<String, UserDeclared>,
+    pub(super) users: BTreeMap<String, UserDeclared>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    access_rules: Vec<AccessRule>,
+    pub(super) access_rules: Vec<AccessRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    quotas: Vec<OwnedQuota>,
-    /// By group, topic and partition.
+    pub(super) quotas: Vec<OwnedQuota>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    offsets: BTreeMap<String, BTreeMap<String, BTreeMap<String, u64>>>,
+    offsets: ByPartition<u64>,
+    /// The metadata of the commits that have any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    offset_metadata: ByPartition<String>,
 }
 
+/// Values by group, topic and partition.
+type ByPartition<T> = BTreeMap<String, BTreeMap<String, BTreeMap<String, T>>>;
+
+/// The shape of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TopicDeclared {
-    partitions: u32,
-    replication_factor: u32,
+pub(super) struct TopicDeclared {
+    pub(super) partitions: u32,
+    pub(super) replication_factor: u32,
     /// Those that are not the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    config: BTreeMap<String, String>,
+    pub(super) config: BTreeMap<String, String>,
 }
 
+/// A user without its credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct UserDeclared {
-    admin: bool,
+pub(super) struct UserDeclared {
+    pub(super) admin: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    roles: Vec<String>,
+    pub(super) roles: Vec<String>,
 }
 
 /// One difference, and what ends it.
@@ -136,143 +147,88 @@ pub(super) async fn export(
 
 impl Declaration {
     /// What a cluster is set up as, perhaps with what its consumer groups have committed.
-    pub(super) async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
-        let mut found = Self::default();
-        for summary in client.topics().await? {
-            let name = topic_name(&summary.name)?;
-            let topic = client.describe(&name).await?;
-            // Hidden settings must not pass for defaults in an export, a backup or a mirror.
-            if topic.config.is_empty() {
-                let message = format!("not allowed: describe-configs on topic {name}");
-                return Err(Failure::new(Exit::Failed, message));
-            }
-            let config = topic.config.into_iter().filter(|setting| !setting.is_default);
-            let declared = TopicDeclared {
-                partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
-                replication_factor: topic.replication_factor,
-                config: config.map(|setting| (setting.name, setting.value)).collect(),
-            };
-            found.topics.insert(summary.name, declared);
-        }
-        let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
-        found.settings = settings.map(|setting| (setting.name, setting.value)).collect();
-        for user in client.users().await? {
-            let declared = UserDeclared { admin: user.admin, roles: user.roles };
-            found.users.insert(user.name, declared);
-        }
-        found.access_rules = client.access_rules().await?;
-        found.quotas = client.quotas().await?;
-        if with_offsets {
-            for group in client.groups().await? {
-                for row in client.describe_group(&group.group).await?.offsets {
-                    let Some(committed) = row.committed else { continue };
-                    let of_group = found.offsets.entry(group.group.clone()).or_default();
-                    let of_topic = of_group.entry(row.topic).or_default();
-                    of_topic.insert(row.partition.to_string(), committed);
-                }
-            }
-        }
+    async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
+        let (remote, mut found) = (Remote::connect(client).await?, Self::default());
+        let committed =
+            if with_offsets { offsets::read(&remote).await? } else { Offsets::default() };
+        let topics = remote.inventory().await?.topics;
+        topics.iter().try_for_each(|topic| found.add_topic(topic))?;
+        found.add_offsets(&topics, committed);
+        found.read_cluster_wide(client).await?;
         Ok(found)
     }
 
-    /// Leaves out all but these topics, and what is not about topics; nothing, if none is named.
-    pub(super) fn keep_topics(&mut self, named: &[TopicName]) -> Result<(), Failure> {
-        if named.is_empty() {
-            return Ok(());
-        }
-        if let Some(unknown) = named.iter().find(|name| !self.topics.contains_key(name.as_str())) {
-            return Err(Failure::new(Exit::NotFound, format!("there is no topic {unknown}")));
-        }
-        let is_named = |topic: &String| named.iter().any(|name| name.as_str() == topic);
-        let Self { mut topics, mut offsets, .. } = std::mem::take(self);
-        topics.retain(|topic, _| is_named(topic));
-        for of_group in offsets.values_mut() {
-            of_group.retain(|topic, _| is_named(topic));
-        }
-        *self = Self { topics, offsets, ..Self::default() };
+    /// Adds a topic. Fails if its settings are hidden.
+    pub(super) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Failure> {
+        let declared = TopicDeclared {
+            partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+            replication_factor: topic.replication_factor,
+            config: visible_config(topic)?.clone(),
+        };
+        self.topics.insert(topic.name.clone(), declared);
         Ok(())
     }
 
-    /// The names of the declared topics.
-    pub(super) fn topic_names(&self) -> impl Iterator<Item = &str> {
-        self.topics.keys().map(String::as_str)
+    /// Removes a topic and the offsets in it.
+    pub(super) fn remove_topic(&mut self, name: &str) {
+        self.topics.remove(name);
+        self.offsets.retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
+        self.offset_metadata
+            .retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
     }
 
-    /// Whether records of a topic go by compaction alone; `None` if it is not in here.
-    pub(super) fn is_compacted_only(&self, topic: &str) -> Option<bool> {
-        let policy = self.topics.get(topic)?.config.get("cleanup.policy");
-        Some(policy.is_some_and(|policy| policy == "compact"))
-    }
-
-    /// Asks for no more replicas than a cluster of so many brokers can have.
-    pub(super) fn fit(&mut self, brokers: u32) {
-        let most = [5, 3].into_iter().find(|factor| *factor <= brokers).unwrap_or(1);
-        for topic in self.topics.values_mut() {
-            topic.replication_factor = topic.replication_factor.min(most);
-        }
-    }
-
-    /// What consumer groups have committed, apart from the rest.
-    pub(super) fn take_offsets(&mut self) -> Self {
-        Self { offsets: std::mem::take(&mut self.offsets), ..Self::default() }
-    }
-
-    /// Lowers what groups have committed to where a partition ends; leaves out partitions without an end.
-    pub(super) fn limit_offsets(&mut self, end: impl Fn(&str, u32) -> Option<u64>) {
-        for (topic, partitions) in self.offsets.values_mut().flatten() {
-            partitions.retain(|partition, offset| {
-                let end = partition.parse().ok().and_then(|number| end(topic, number));
-                *offset = end.map_or(*offset, |end| end.min(*offset));
-                end.is_some()
-            });
-        }
-    }
-
-    /// Takes the steps that lead from the cluster to this, and tells each. What this does not name stays, and so do the
-    /// replicas of topics that are there: how many there are to be is that cluster's own.
-    pub(super) async fn settle(
-        mut self,
-        client: &Client,
-        dry_run: bool,
-        output: &mut Output,
-    ) -> Result<(), Failure> {
-        let found = Self::read(client, !self.offsets.is_empty()).await?;
-        for (name, topic) in &mut self.topics {
-            if let Some(there) = found.topics.get(name) {
-                topic.replication_factor = there.replication_factor;
+    /// Adds the offsets that groups have committed in these topics.
+    pub(super) fn add_offsets(&mut self, topics: &[InventoryTopic], committed: Offsets) {
+        let names: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, &topic.name)).collect();
+        for ((group, topic_id, partition), (offset, metadata)) in committed.rows {
+            let Some(&topic) = names.get(&topic_id) else { continue };
+            if !metadata.is_empty() {
+                let of_group = self.offset_metadata.entry(group.clone()).or_default();
+                of_group.entry(topic.clone()).or_default().insert(partition.to_string(), metadata);
             }
+            let of_group = self.offsets.entry(group).or_default();
+            of_group.entry(topic.clone()).or_default().insert(partition.to_string(), offset);
         }
-        // A backup may hold ACLs and quotas that were accepted once and are invalid now. They must not prevent its restore.
-        self.access_rules.retain(|rule| {
-            let checked = check_rule(rule).or_else(|failure| {
-                if found.access_rules.contains(rule) { Ok(()) } else { Err(failure.message) }
-            });
-            checked.map_err(|why| output.note(format!("skipped an invalid ACL: {why}"))).is_ok()
-        });
-        self.quotas.retain(|quota| {
-            let user = quota.user.as_deref().filter(|user| *user != "*");
-            let checked = user.map(UserName::referenced).transpose();
-            checked.map_err(|why| output.note(format!("skipped an invalid quota: {why}"))).is_ok()
-        });
-        carry_out(&compare(&found, &self, false)?, client, dry_run, output).await.map(drop)
     }
 
-    /// Commits for groups what they have committed in here. A group that has members keeps its own offsets.
-    pub(super) async fn commit_offsets(&self, client: &Client) -> Result<(), Failure> {
-        let found = Self::read(client, true).await?;
-        for difference in compare(&found, self, false)? {
-            match take(&difference.step, client).await {
-                Err(failure) if failure.exit == Exit::Conflict => {}
-                taken => taken?,
-            }
+    /// Reads the settings of all brokers, the users, the ACLs and the quotas.
+    pub(super) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Failure> {
+        let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
+        self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
+        for user in client.users().await? {
+            self.users.insert(user.name, UserDeclared { admin: user.admin, roles: user.roles });
         }
+        self.access_rules = client.access_rules().await?;
+        self.quotas = client.quotas().await?;
         Ok(())
     }
-}
 
-/// A topic's name that a cluster or a file gave.
-pub(super) fn topic_name(name: &str) -> Result<TopicName, Failure> {
-    TopicName::new(name).map_err(|error| Failure::new(Exit::Usage, error.to_string()))
+    /// Returns the commits of each group.
+    pub(super) fn commits(&self) -> Result<BTreeMap<&str, Vec<Commit>>, Failure> {
+        let mut all: BTreeMap<&str, Vec<Commit>> = BTreeMap::new();
+        for (group, topics) in &self.offsets {
+            for (topic, partitions) in topics {
+                for (partition, offset) in partitions {
+                    let number = partition.parse().map_err(|_not_a_number| {
+                        let message =
+                            format!("group {group}: {topic} has no partition {partition:?}");
+                        Failure::new(Exit::Usage, message)
+                    })?;
+                    let of_group = self.offset_metadata.get(group);
+                    let metadata = of_group.and_then(|topics| topics.get(topic)?.get(partition));
+                    all.entry(group).or_default().push(Commit {
+                        at: TopicPartition {
+                            topic: topic_name(topic)?,
+                            partition: PartitionId(number),
+                        },
+                        offset: *offset,
+                        metadata: metadata.cloned().unwrap_or_default(),
+                    });
+                }
+            }
+        }
+        Ok(all)
+    }
 }
 
 /// Takes the steps that lead from the cluster to the file.
@@ -402,56 +358,42 @@ fn compare(
             ),
         }
     }
-    let lacks = |rule: &&AccessRule| !found.access_rules.contains(rule);
-    let rules: Vec<AccessRule> = wanted.access_rules.iter().filter(lacks).cloned().collect();
+    let [has, wants] = [found, wanted].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
+    let rules: Vec<AccessRule> = wants.difference(&has).copied().cloned().collect();
     rules.iter().try_for_each(check_rule)?;
-    let extra = |rule: &&AccessRule| prune && !wanted.access_rules.contains(rule);
-    let remove: Vec<AccessRule> = found.access_rules.iter().filter(extra).cloned().collect();
+    let remove: Vec<AccessRule> =
+        has.difference(&wants).filter(|_| prune).copied().cloned().collect();
     if !rules.is_empty() || !remove.is_empty() {
         let (come, go) = (rules.len(), remove.len());
         add(format!("~ access rules: {come} more, {go} fewer"), Step::Rules { add: rules, remove });
     }
     for quota in wanted.quotas.iter().filter(|quota| !found.quotas.contains(quota)) {
-        add(format!("~ quota of {}", owner(quota)), Step::Quota(quota.clone()));
+        add(format!("~ quota of {}", quota_owner(quota)), Step::Quota(quota.clone()));
     }
-    let is_owned = |quota: &OwnedQuota| wanted.quotas.iter().any(|it| owner(it) == owner(quota));
+    let is_owned =
+        |quota: &OwnedQuota| wanted.quotas.iter().any(|it| quota_owner(it) == quota_owner(quota));
     for quota in found.quotas.iter().filter(|quota| prune && !is_owned(quota)) {
         let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
         let none = OwnedQuota { user, client_id, ip: quota.ip.clone(), ..OwnedQuota::default() };
-        add(format!("- quota of {}", owner(quota)), Step::Quota(none));
+        add(format!("- quota of {}", quota_owner(quota)), Step::Quota(none));
     }
-    for (group, topics) in &wanted.offsets {
-        let known = found.offsets.get(group);
-        let mut commits = Vec::new();
-        for (topic, partitions) in topics {
-            for (partition, offset) in partitions {
-                let has = known.and_then(|known| known.get(topic)?.get(partition));
-                if has == Some(offset) {
-                    continue;
-                }
-                let number = partition.parse().map_err(|_not_a_number| {
-                    let message = format!("group {group}: {topic} has no partition {partition:?}");
-                    Failure::new(Exit::Usage, message)
-                })?;
-                let at =
-                    TopicPartition { topic: topic_name(topic)?, partition: PartitionId(number) };
-                commits.push(Commit::new(at, *offset));
-            }
-        }
+    let committed = found.commits()?;
+    for (group, mut commits) in wanted.commits()? {
+        let known: BTreeMap<_, _> =
+            committed.get(group).into_iter().flatten().map(|it| (&it.at, it)).collect();
+        // A file without metadata leaves that of an equal offset as it is.
+        commits.retain(|commit| {
+            known.get(&commit.at).is_none_or(|known| {
+                known.offset != commit.offset
+                    || (!commit.metadata.is_empty() && known.metadata != commit.metadata)
+            })
+        });
         if !commits.is_empty() {
             let offsets = counted(commits.len(), "offset");
-            add(format!("~ group {group}: {offsets}"), Step::Commit(group.clone(), commits));
+            add(format!("~ group {group}: {offsets}"), Step::Commit(group.to_owned(), commits));
         }
     }
     Ok(all)
-}
-
-fn owner(quota: &OwnedQuota) -> String {
-    let part =
-        |kind: &str, name: &Option<String>| name.as_ref().map(|name| format!("{kind} {name}"));
-    let parts =
-        [part("user", &quota.user), part("client", &quota.client_id), part("address", &quota.ip)];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn compare_settings(
@@ -504,17 +446,8 @@ fn compare_topic(
         let change = format!("~ topic {name}: {had} replicas become {replication_factor}");
         add(change, Step::Replicate(name.clone(), *replication_factor));
     }
-    let set = config.iter().filter(|(key, value)| {
-        !is_satisfied(key, found.config.get(*key).map(String::as_str), value)
-    });
-    let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
-    let reset = found.config.keys().filter(|key| !config.contains_key(*key));
-    let changes: BTreeMap<String, Option<String>> =
-        set.chain(reset.map(|key| (key.clone(), None))).collect();
-    for (key, value) in &changes {
-        let before = found.config.get(key).map_or("default", String::as_str);
-        let after = value.as_deref().unwrap_or("default");
-        let change = format!("~ topic {name}: {key} was {before}, becomes {after}");
+    let changes = setting_changes(&found.config, config);
+    for change in setting_lines(name, &found.config, &changes) {
         // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
         add(change, Step::Configure(name.clone(), changes.clone()));
     }

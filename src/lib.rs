@@ -48,6 +48,7 @@ mod config_command;
 mod connection;
 mod consume;
 mod context;
+mod copy;
 mod declaration;
 mod demo;
 mod doctor;
@@ -60,7 +61,6 @@ mod group;
 mod inspect;
 mod kernel;
 mod log;
-mod log_copy;
 mod mirror;
 mod moves;
 mod offline;
@@ -101,10 +101,10 @@ use connection::Connection;
 use exit::Exit;
 use failure::Failure;
 use output::{Colour, Format, Notes, Output};
-use std::future::Future;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
+use stop::or_interrupt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -306,8 +306,8 @@ async fn run(
         Command::Partition(command) => {
             or_interrupt(partition_command::run(command, client, output)).await
         }
-        Command::Backup(command) => or_interrupt(backup::run(command, client, output)).await,
-        Command::Mirror(args) => or_interrupt(mirror::run(args, client, output)).await,
+        Command::Backup(command) => Box::pin(backup::run(command, client, output)).await,
+        Command::Mirror(args) => Box::pin(mirror::run(args, client, output)).await,
         Command::Recover(command) => or_interrupt(recover::run(command, client, output)).await,
         Command::Security(command) => security::run(command, output),
         Command::User(command) => or_interrupt(user::users(command, client, output)).await,
@@ -321,23 +321,6 @@ async fn run(
         Command::Generate(command) => generate::run(&command, output),
         Command::Completions(args) => completions::run(&args, output),
         Command::Version => version::run(output),
-    }
-}
-
-/// For commands that may be dropped anywhere: they change nothing between two awaits.
-async fn or_interrupt(
-    command: impl Future<Output = Result<Exit, Failure>>,
-) -> Result<Exit, Failure> {
-    tokio::select! {
-        result = command => result,
-        () = interrupt() => Err(Failure::interrupted()),
-    }
-}
-
-/// Resolves at Ctrl-C; never, if the signal cannot be listened to.
-async fn interrupt() {
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
     }
 }
 

@@ -174,6 +174,17 @@ impl Output {
         }
     }
 
+    /// Prints a warning to standard error. `--quiet` does not suppress it, because it concerns the user's data.
+    pub fn warn(&self, warning: impl AsRef<str>) {
+        let label = self.paint(&io::stderr(), YELLOW, "warning:");
+        Self::stderr(&format!("{label} {}", escape_text(warning.as_ref())));
+    }
+
+    /// Returns whether [`Output::done`] prints text for people.
+    pub fn shows_done_as_text(&self) -> bool {
+        (self.format, self.notes) == (Format::Text, Notes::Shown)
+    }
+
     /// Whether there is a person to ask.
     pub fn can_ask(&self) -> bool {
         io::stdin().is_terminal() && io::stderr().is_terminal()
@@ -247,3 +258,5 @@ impl Output {
 pub const RED: u8 = 31;
 /// The ANSI code of green.
 pub const GREEN: u8 = 32;
+/// The ANSI colour of warnings.
+const YELLOW: u8 = 33;

@@ -64,6 +64,23 @@ impl Stop {
     }
 }
 
+/// Runs a command that may be dropped at any await, until it ends or the user presses Ctrl-C.
+pub(crate) async fn or_interrupt(
+    command: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    tokio::select! {
+        result = command => result,
+        () = interrupt() => Err(Failure::interrupted()),
+    }
+}
+
+/// Resolves at Ctrl-C, or never if the signal cannot be listened to.
+pub(crate) async fn interrupt() {
+    if tokio::signal::ctrl_c().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,73 +1,84 @@
-//! `ottla backup create`: writes the records that no earlier snapshot has.
+//! `ottla backup create`: saves a cluster, and reports everything that it had to leave out.
 
-use super::snapshot::{RECORDS, SavedFile, SavedTopic, Snapshot, hex};
-use super::storage::{Place, Storage};
-use crate::declaration::{Declaration, topic_name};
+use super::prune::prune;
+use super::save::{NotSaved, Saver, Work};
+use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
+use super::storage::{Listing, Location, Storage};
+use crate::copy::access::{Access, Part};
+use crate::copy::log::{Log, RemoteLog};
+use crate::copy::offsets;
+use crate::copy::remote::{REQUESTS_AT_ONCE, Remote, is_deleted};
+use crate::copy::source::{SourceTopic, TopicPattern};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::log_copy::{batches_of, end_of, read_batches};
 use crate::output::Output;
 use crate::size::{Size, counted};
-use bytes::Bytes;
-use clap::Args;
-use client::{Client, Error, PartitionId, TopicName};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use jiff::Timestamp;
+use clap::{Args, ValueEnum};
+use client::Client;
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::interval;
+use uuid::Uuid;
 
-/// A file ends once it has this much. It is in memory until it is written.
-const FILE_BYTES: usize = 32 << 20;
-/// Partitions that are read at once.
-const PARTITIONS_AT_ONCE: usize = 4;
-/// Files that were written since then are not removed: another backup that has not ended may need them.
-const YOUNG: Duration = Duration::from_hours(24);
-/// How much work is lost at most when a backup is broken off.
-const NOTE_EVERY: Duration = Duration::from_mins(1);
+/// How often the progress is stored, so that an interrupted backup can be continued.
+const CHECKPOINT_EVERY: Duration = Duration::from_mins(1);
+/// How often the progress is shown.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// The number of earlier snapshots that are searched for files to reuse.
+const EARLIER_MAX: usize = 16;
+/// The number of omissions that a snapshot lists.
+const OMITTED_MAX: usize = 100;
 
 /// Flags of `ottla backup create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
     #[command(flatten)]
-    place: Place,
-    /// Afterwards remove all but the last N backups, and the records that only they have
+    location: Location,
+    /// After a complete backup, remove all but the last N, and the files that only they need
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Back up only the topics whose whole name matches, and the offsets of groups in them
+    #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
+    topics: Option<TopicPattern>,
+    /// Also back up this
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    include: Vec<Optional>,
+    /// Read and write every file again, which replaces damaged ones
+    #[arg(long)]
+    full: bool,
 }
 
-/// What was made.
+/// What a backup has only on request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Optional {
+    /// The password verifiers and token hashes of all users
+    Users,
+}
+
+/// The result of a complete backup.
 #[derive(Debug, Serialize)]
 struct Created {
     snapshot: String,
     topics: usize,
-    /// Of all its files.
+    /// The size of all its files.
     bytes: u64,
-    /// Of those that were written now.
+    /// The size of the files that this command wrote.
     bytes_written: u64,
-    /// Backups that were removed for it.
+    /// The backups that `--keep` removed.
     removed: Vec<String>,
 }
 
-/// A partition that is to be saved.
-struct Work {
-    topic: TopicName,
-    partition: u32,
-    /// The first offset to save, and the one after the last.
-    from: u64,
-    end: u64,
-}
-
-/// What the partitions share that are saved at once.
-struct Run<'a> {
-    client: &'a Client,
-    to: &'a Storage,
-    snapshot: Mutex<Snapshot>,
-    written: Mutex<u64>,
+/// A backup that is being written.
+struct Backup<'a> {
+    storage: &'a Storage,
+    snapshot: Snapshot,
+    /// The id and the partitions of each topic.
+    topics: BTreeMap<String, (Uuid, Vec<Work<'a>>)>,
+    /// The exit code of the first omission.
+    exit: Option<Exit>,
 }
 
 /// Creates a backup of the cluster.
@@ -76,59 +87,46 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let to = args.place.open(true)?;
-    let last = match Snapshot::names(&to).await?.last() {
-        Some(name) => Some(Snapshot::read(&to, name).await?),
-        None => None,
-    };
-    let cluster_id = client.cluster().await?.cluster_id;
-    if let Some(last) = last.as_ref().filter(|last| last.cluster_id != cluster_id) {
-        let message = format!(
-            "{} has backups of another cluster ({}, and this is {cluster_id})",
-            to.name(),
-            last.cluster_id
-        );
-        return Err(Failure::new(Exit::Conflict, message).hint("each cluster needs its own place"));
+    let storage = args.location.open(true)?;
+    let cluster = Remote::connect(client).await?;
+    let names = Snapshot::names(&storage).await?;
+    let mut earlier = earlier_topics(&storage, &names, cluster.cluster_id(), output).await?;
+    let existing = if args.full { Listing::new() } else { storage.list(RECORDS).await? };
+    if args.full {
+        earlier.clear();
     }
-    // Before the ends of the partitions: so no group has read what the backup does not have.
-    let cluster = Declaration::read(client, true).await?;
-    let mut snapshot = Snapshot::begin(cluster_id, cluster);
-    let there = to.list(RECORDS).await?.into_iter().map(|file| file.path).collect();
-    let Planned { work, leaderless } = plan(client, last.as_ref(), &there, &mut snapshot).await?;
-    let run = Run { client, to: &to, snapshot: Mutex::new(snapshot), written: Mutex::default() };
-    let bar = output.spinner("reading");
-    let saved = run.save_all(work, |written| bar.set_message(format!("{} written", Size(written))));
-    let saved = saved.await;
-    bar.finish_and_clear();
-    let mut snapshot = run.snapshot.into_inner();
+    let mut backup = Backup::plan(args, (&cluster, &storage), earlier, output).await?;
+    backup.snapshot = backup.current();
+    backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
+
+    let saver = Saver::new(&storage, &existing);
+    let saved = backup.save(&saver, output).await;
+    let mut snapshot = backup.current();
     if let Err(failure) = saved {
-        // The next one goes on from there. If that fails too, the first reason is the one to tell.
-        drop(snapshot.write(&to).await);
+        // The next backup continues from here. If this write fails too, the first failure is the one to report.
+        drop(snapshot.write(&storage).await);
         return Err(failure);
     }
-    if !leaderless.is_empty() {
-        snapshot.write(&to).await?;
-        let message = format!(
-            "backup {} is not complete: it lacks what is new in {}, which has no leader",
-            snapshot.name(),
-            leaderless.join(", ")
-        );
-        return Err(Failure::new(Exit::Unavailable, message)
-            .hint("the next backup goes on from there, once it has one"));
+    // A concurrent `--keep` may have removed a file that this backup reuses.
+    let listing = storage.list(RECORDS).await?;
+    if let Some((path, _)) = snapshot.files().find(|(path, file)| !file.is_in(&listing, path)) {
+        let message = format!("{}/{path} was removed while the backup ran", storage.name());
+        return Err(Failure::new(Exit::Failed, message).hint("run the backup again"));
     }
-    snapshot.is_complete = true;
-    snapshot.write(&to).await?;
+    snapshot.is_complete = backup.exit.is_none();
+    snapshot.write(&storage).await?;
+    if let Some(exit) = backup.exit {
+        return Err(snapshot.incomplete(exit).hint(
+            "the rest is saved, and no earlier backup was removed; to back up a subset, use --topics",
+        ));
+    }
     let removed = match args.keep {
-        Some(keep) => remove_old(&to, usize::try_from(keep).unwrap_or(usize::MAX)).await?,
+        Some(keep) => prune(&storage, &snapshot, keep, output).await?,
         None => Vec::new(),
     };
-    let created = Created {
-        snapshot: snapshot.name(),
-        topics: snapshot.topics.len(),
-        bytes: snapshot.bytes(),
-        bytes_written: run.written.into_inner(),
-        removed,
-    };
+    let (topics, bytes, bytes_written) =
+        (snapshot.topics.len(), snapshot.bytes(), saver.bytes_written());
+    let created = Created { snapshot: snapshot.name(), topics, bytes, bytes_written, removed };
     output.done(&created, |it| {
         let (name, topics) = (&it.snapshot, counted(it.topics, "topic"));
         let (all, new) = (Size(it.bytes), Size(it.bytes_written));
@@ -137,202 +135,198 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// What there is to do.
-struct Planned {
-    work: Vec<Work>,
-    /// Partitions that cannot be read now.
-    leaderless: Vec<String>,
-}
-
-/// What is to be read of each partition; the snapshot begins with what the last one has. Files that somebody has removed
-/// from the place are written anew, as far as the cluster still has their records.
-async fn plan(
-    client: &Client,
-    last: Option<&Snapshot>,
-    there: &BTreeSet<String>,
-    snapshot: &mut Snapshot,
-) -> Result<Planned, Failure> {
-    let (mut work, mut leaderless) = (Vec::new(), Vec::new());
-    let names: Vec<String> = snapshot.cluster.topic_names().map(str::to_owned).collect();
-    for name in names {
-        let topic = topic_name(&name)?;
-        let view = match client.describe(&topic).await {
-            Err(error) if is_gone(&error) => continue,
-            view => view?,
-        };
-        let before = last.and_then(|last| last.topics.get(&name)).filter(|it| it.id == view.id);
-        let mut partitions = Vec::new();
-        for (at, number) in view.partitions.iter().zip(0..) {
-            let before = before.and_then(|topic| topic.partitions.get(partitions.len()));
-            let mut saved = before.cloned().unwrap_or_default();
-            if at.high_watermark.is_none() {
-                leaderless.push(format!("{topic}-{number}"));
-                partitions.push(saved);
+/// Returns the newest saved state of each topic, by id, going back to the last complete backup of the whole cluster.
+async fn earlier_topics(
+    storage: &Storage,
+    names: &[String],
+    cluster_id: Uuid,
+    output: &Output,
+) -> Result<BTreeMap<Uuid, SavedTopic>, Failure> {
+    let mut topics = BTreeMap::new();
+    for name in names.iter().rev().take(EARLIER_MAX) {
+        let snapshot = match Snapshot::read(storage, name).await {
+            Err(failure) if matches!(failure.exit, Exit::DiskFailed | Exit::NotFound) => {
+                output.warn(failure.message);
                 continue;
             }
-            let ends = client.ends(&topic, PartitionId(at.partition)).await?;
-            saved.log_start = ends.log_start;
-            let is_there =
-                |file: &SavedFile| there.contains(&file.path(topic.as_str(), view.id, number));
-            saved.files.retain(|file| file.next > ends.log_start && is_there(file));
-            let mut lacks = |from: u64, end: u64| {
-                if from < end {
-                    work.push(Work { topic: topic.clone(), partition: number, from, end });
-                }
-            };
-            saved.next = ends.log_start;
-            for file in &saved.files {
-                lacks(saved.next, file.first);
-                saved.next = saved.next.max(file.next);
-            }
-            lacks(saved.next, ends.high_watermark);
-            partitions.push(saved);
+            snapshot => snapshot?,
+        };
+        if snapshot.cluster_id != cluster_id {
+            let (location, other) = (storage.name(), snapshot.cluster_id);
+            let message = format!(
+                "{location} has backups of another cluster ({other}, and this is {cluster_id})"
+            );
+            return Err(
+                Failure::new(Exit::Conflict, message).hint("each cluster needs its own location")
+            );
         }
-        snapshot.topics.insert(name, SavedTopic { id: view.id, partitions });
-    }
-    Ok(Planned { work, leaderless })
-}
-
-impl Run<'_> {
-    /// Saves some partitions at a time, and notes now and then what is there already.
-    async fn save_all(&self, work: Vec<Work>, progress: impl Fn(u64)) -> Result<(), Failure> {
-        let mut waiting = work.into_iter();
-        let mut running = FuturesUnordered::new();
-        running.extend(waiting.by_ref().take(PARTITIONS_AT_ONCE).map(|work| self.save(work)));
-        let mut notes = interval(NOTE_EVERY);
-        notes.reset();
-        let mut looks = interval(Duration::from_millis(500));
-        loop {
-            tokio::select! {
-                saved = running.next() => match saved {
-                    Some(saved) => {
-                        saved?;
-                        running.extend(waiting.next().map(|work| self.save(work)));
-                    }
-                    None => return Ok(()),
-                },
-                _ = notes.tick() => {
-                    let so_far = self.snapshot.lock().clone();
-                    so_far.write(self.to).await?;
-                }
-                _ = looks.tick() => progress(*self.written.lock()),
-            }
-        }
-    }
-
-    /// Reads a part of a partition, and writes file after file.
-    async fn save(&self, work: Work) -> Result<(), Failure> {
-        let Work { topic, partition, from, end } = work;
-        let name = format!("{topic}-{partition}");
-        let mut next = from;
-        let mut file = OpenFile::default();
-        while next < end {
-            let fetched = read_batches(self.client, &topic, PartitionId(partition), next).await;
-            let fetched = match fetched {
-                Err(error) if error.range().is_some_and(|there| there.start > next) => {
-                    // Retention was faster.
-                    next = error.range().map_or(next, |there| there.start);
-                    continue;
-                }
-                Err(error) if is_gone(&error) => break,
-                fetched => fetched?,
-            };
-            for batch in batches_of(&name, fetched.batches)? {
-                let first = u64::try_from(batch.base_offset()).unwrap_or(0);
-                if end_of(&batch) <= next || first >= end {
-                    continue;
-                }
-                next = end_of(&batch);
-                file.push(first, next, batch.into_bytes());
-                if file.bytes >= FILE_BYTES {
-                    self.write(&topic, partition, std::mem::take(&mut file)).await?;
-                }
-            }
-            // Where compaction left nothing, there is no batch to go by.
-            next = next.max(fetched.next);
-        }
-        if file.bytes > 0 {
-            self.write(&topic, partition, file).await?;
-        }
-        Ok(())
-    }
-
-    async fn write(
-        &self,
-        topic: &TopicName,
-        partition: u32,
-        file: OpenFile,
-    ) -> Result<(), Failure> {
-        let bytes = u64::try_from(file.bytes).unwrap_or(u64::MAX);
-        let sha256 = hex(file.sum);
-        let saved = SavedFile { first: file.first, next: file.next, bytes, sha256 };
-        let of_topic = |snapshot: &Snapshot| snapshot.topics.get(topic.as_str()).map(|it| it.id);
-        let id = of_topic(&self.snapshot.lock()).expect("it was planned");
-        self.to.write(&saved.path(topic.as_str(), id, partition), file.pieces).await?;
-        *self.written.lock() += bytes;
-        let mut snapshot = self.snapshot.lock();
-        let number = usize::try_from(partition).expect("at most a thousand");
-        let topic = snapshot.topics.get_mut(topic.as_str());
-        let place = topic.and_then(|topic| topic.partitions.get_mut(number));
-        let place = place.expect("it was planned");
-        place.next = place.next.max(saved.next);
-        let at = place.files.partition_point(|file| file.first < saved.first);
-        place.files.insert(at, saved);
-        Ok(())
-    }
-}
-
-/// A file that is not written yet.
-#[derive(Default)]
-struct OpenFile {
-    first: u64,
-    next: u64,
-    bytes: usize,
-    pieces: Vec<Bytes>,
-    sum: Sha256,
-}
-
-impl OpenFile {
-    fn push(&mut self, first: u64, next: u64, piece: Bytes) {
-        if self.pieces.is_empty() {
-            self.first = first;
-        }
-        self.next = next;
-        self.bytes += piece.len();
-        self.sum.update(&piece);
-        self.pieces.push(piece);
-    }
-}
-
-/// Whether a topic was deleted since the backup began.
-fn is_gone(error: &Error) -> bool {
-    matches!(error, Error::Refused { status: 404, .. })
-}
-
-/// Removes all but the last complete backups, and the files that none of those has. Gives the names of those that went.
-async fn remove_old(to: &Storage, keep: usize) -> Result<Vec<String>, Failure> {
-    let mut names = Snapshot::names(to).await?;
-    let (mut needed, mut kept) = (BTreeSet::new(), BTreeSet::new());
-    for name in names.iter().rev() {
-        if kept.len() == keep {
+        // Version 1 does not record which log its files are of, so they cannot be trusted as a base.
+        if snapshot.version < snapshot::VERSION {
             break;
         }
-        let snapshot = Snapshot::read(to, name).await?;
-        if snapshot.is_complete {
-            needed.extend(snapshot.files().map(|(path, _)| path));
-            kept.insert(name.clone());
+        let is_last = snapshot.is_complete && snapshot.selection.is_none();
+        for topic in snapshot.topics.into_values() {
+            topics.entry(topic.id).or_insert(topic);
+        }
+        if is_last {
+            break;
         }
     }
-    names.retain(|name| !kept.contains(name));
-    // First the snapshots: one whose files are gone would be a promise that cannot be kept.
-    for name in &names {
-        Snapshot::remove(to, name).await?;
+    Ok(topics)
+}
+
+impl<'a> Backup<'a> {
+    /// Reads everything but the records.
+    async fn plan(
+        args: &CreateArgs,
+        (cluster, storage): (&'a Remote, &'a Storage),
+        mut earlier: BTreeMap<Uuid, SavedTopic>,
+        output: &Output,
+    ) -> Result<Self, Failure> {
+        let selection = args.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
+        let snapshot = Snapshot::new(cluster.cluster_id(), selection);
+        let mut backup = Self { storage, snapshot, topics: BTreeMap::new(), exit: None };
+        if args.topics.is_none() {
+            backup.snapshot.cluster.read_cluster_wide(cluster.client()).await?;
+        }
+        if args.include.contains(&Optional::Users) {
+            backup.snapshot.credentials = Some(Access::read(cluster, &[Part::Users]).await?.users);
+        }
+        // The offsets are read before the ends of the partitions, so that no group is ahead of the backup.
+        let committed = offsets::read(cluster).await?;
+        let mut inventory = cluster.inventory().await?;
+        let hidden_topics = inventory.hidden_topics.unwrap_or(0);
+        for (count, noun) in [(hidden_topics, "topic"), (committed.hidden_groups, "consumer group")]
+        {
+            let what = format!("{}: this user lacks the describe permission", counted(count, noun));
+            match (count, &args.topics) {
+                (0, _) => {}
+                (_, None) => backup.omit(Exit::Failed, what),
+                (_, Some(_)) => output.warn(format!("the backup leaves out {what}")),
+            }
+        }
+        if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
+            output.warn(
+                "below feature level 2, the backup cannot tell whether this user sees everything",
+            );
+        }
+        if let Some(pattern) = &args.topics {
+            inventory.topics.retain(|topic| pattern.matches(&topic.name));
+            if inventory.topics.is_empty() {
+                return Err(Failure::new(
+                    Exit::NotFound,
+                    format!("no topic matches {}", pattern.as_str()),
+                ));
+            }
+        }
+        inventory.topics.retain(|topic| {
+            let added = backup.snapshot.cluster.add_topic(topic);
+            added
+                .map_err(|it| backup.omit(it.exit, format!("topic {}: {}", topic.name, it.message)))
+                .is_ok()
+        });
+        backup.snapshot.cluster.add_offsets(&inventory.topics, committed);
+        for topic in inventory.topics {
+            let topic = SourceTopic::of(cluster.cluster_id(), topic)?;
+            let saved = earlier.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
+            backup.topics.insert(topic.name.to_string(), (topic.id, work(cluster, &topic, saved)));
+        }
+        Ok(backup)
     }
-    let young = Timestamp::now().as_millisecond() - i64::try_from(YOUNG.as_millis()).unwrap_or(0);
-    let files = to.list(RECORDS).await?;
-    for file in files.iter().filter(|file| file.written_ms < young && !needed.contains(&file.path))
-    {
-        to.remove(&file.path).await?;
+
+    fn omit(&mut self, exit: Exit, what: String) {
+        self.exit.get_or_insert(exit);
+        match self.snapshot.omitted.len() {
+            ..OMITTED_MAX => self.snapshot.omitted.push(what),
+            OMITTED_MAX => self.snapshot.omitted.push("and more".to_owned()),
+            _ => {}
+        }
     }
-    Ok(names)
+
+    /// Returns the snapshot with everything that is saved so far.
+    fn current(&self) -> Snapshot {
+        let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<Work<'_>>))| {
+            let partitions = partitions.iter().map(|work| work.saved.lock().clone()).collect();
+            (name.clone(), SavedTopic { id: *id, partitions })
+        };
+        Snapshot { topics: self.topics.iter().map(topic).collect(), ..self.snapshot.clone() }
+    }
+
+    /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.
+    async fn save(&mut self, saver: &Saver<'_>, output: &Output) -> Result<(), Failure> {
+        let bar = output.spinner("reading");
+        let failed = {
+            let all = self
+                .topics
+                .iter()
+                .flat_map(|(name, (_, all))| all.iter().map(move |it| (name, it)));
+            let saving = stream::iter(all).map(|(topic, work)| async move {
+                (topic.clone(), work.log.name(), saver.save(work).await)
+            });
+            let mut saving = saving.buffer_unordered(REQUESTS_AT_ONCE);
+            let (mut progress, mut failed) = (interval(PROGRESS_EVERY), Vec::new());
+            let mut checkpoints = Box::pin(self.write_checkpoints());
+            loop {
+                tokio::select! {
+                    next = saving.next() => match next {
+                        Some((_, _, Err(NotSaved::Storage(failure)))) => return Err(failure),
+                        Some((topic, name, Err(why))) => failed.push((topic, name, why)),
+                        Some((_, _, Ok(()))) => {}
+                        None => break failed,
+                    },
+                    failure = &mut checkpoints => return Err(failure),
+                    _ = progress.tick() => bar.set_message(format!("{} written", Size(saver.bytes_written()))),
+                }
+            }
+        };
+        bar.finish_and_clear();
+        saver.take_warnings().into_iter().for_each(|warning| output.warn(warning));
+        for (topic, _, why) in &failed {
+            if matches!(why, NotSaved::Source(it) if is_deleted(it))
+                && self.topics.remove(topic).is_some()
+            {
+                self.snapshot.cluster.remove_topic(topic);
+                output
+                    .note(format!("topic {topic} was deleted during the backup, and is left out"));
+            }
+        }
+        for (topic, name, why) in failed {
+            match why {
+                _ if !self.topics.contains_key(&topic) => {}
+                NotSaved::Source(it) | NotSaved::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
+                NotSaved::Stale => self.omit(
+                    Exit::Unavailable,
+                    format!("{name}: tombstones expire faster than it is read; raise delete.retention.ms"),
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the progress at intervals, until that fails.
+    async fn write_checkpoints(&self) -> Failure {
+        loop {
+            tokio::time::sleep(CHECKPOINT_EVERY).await;
+            if let Err(failure) = self.current().write(self.storage).await {
+                return failure;
+            }
+        }
+    }
+}
+
+/// Returns the partitions of a topic, each beginning with what an earlier backup has saved of it.
+fn work<'a>(cluster: &'a Remote, topic: &SourceTopic, saved: Vec<SavedPartition>) -> Vec<Work<'a>> {
+    let mut saved = saved.into_iter();
+    let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
+    let all = partitions.map(|((number, log), ends)| Work {
+        log,
+        directory: snapshot::directory(topic.name.as_str(), topic.id, number),
+        goal: ends.map(|ends| ends.high_watermark),
+        is_compacted_only: topic.settings().is_compacted_only(),
+        saved: Mutex::new(SavedPartition {
+            is_complete: false,
+            ..saved.next().unwrap_or_default()
+        }),
+    });
+    all.collect()
 }

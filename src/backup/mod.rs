@@ -1,23 +1,28 @@
-//! `ottla backup`: the records of a cluster in a directory or a bucket, and back again with the offsets that they had.
+//! `ottla backup`: stores the records of a cluster in a directory or a bucket, and restores them with their offsets.
 //!
 //! ```text
-//!   snapshots/2026-12-21T19-40-34Z.json               what the cluster was: topics, settings, groups, and the files
-//!   records/orders/<id>/3/…0042-…0961.log              the records 42 to 960 of orders-3, as Kafka's segments have them
+//!   storage   the directory or bucket
+//!   s3        the client of a bucket
+//!   profile   AWS profiles
+//!   snapshot  the document that describes one backup
+//!   create    plans a backup and reports it
+//!   save      writes the files of one partition
+//!   prune     removes old backups
+//!   saved     reads the files of one partition
+//!   verify    lists and checks backups
+//!   restore   plans and runs a restore
 //! ```
 //!
-//! ```text
-//!   storage   ── the directory or bucket
-//!   snapshot  ── the form of what is in it, with its version
-//!   create    ── writes what no earlier snapshot has
-//!   restore   ── topics, records, offsets of groups
-//!   verify    ── reads all of it again
-//! ```
-//!
-//! A file is never changed, and a snapshot is written after its files: whatever is broken off leaves the earlier ones
-//! whole.
+//! A file is named after its content and never changes. A snapshot is marked complete only after all its files are written, so
+//! an interrupted command leaves the earlier backups intact.
 
 mod create;
+mod profile;
+mod prune;
 mod restore;
+mod s3;
+mod save;
+mod saved;
 mod snapshot;
 mod storage;
 mod verify;
@@ -25,33 +30,34 @@ mod verify;
 use super::exit::Exit;
 use super::failure::Failure;
 use super::output::Output;
+use super::stop::or_interrupt;
 use clap::Subcommand;
 use client::Client;
 
-/// What to do with backups.
+/// The subcommands of `ottla backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Write what is new since the last one; the first time everything
+    /// Back up a cluster; writes only what the previous backup lacks
     Create(create::CreateArgs),
-    /// List what was made there
+    /// List the backups in a directory or bucket
     #[command(visible_alias = "ls")]
     List(verify::ListArgs),
-    /// Read every file of a backup and compare it with what was written
+    /// Check that a backup is complete and that all its files are intact
     Verify(verify::VerifyArgs),
-    /// Bring topics, records with their offsets, and consumer groups into a cluster
+    /// Restore topics, records with their offsets, and consumer groups into a cluster
     Restore(restore::RestoreArgs),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 pub(super) async fn run(
     command: BackupCommand,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
-        BackupCommand::Create(args) => create::run(&args, client, output).await,
-        BackupCommand::List(args) => verify::list(&args, output).await,
-        BackupCommand::Verify(args) => verify::run(&args, output).await,
+        BackupCommand::Create(args) => or_interrupt(create::run(&args, client, output)).await,
+        BackupCommand::List(args) => or_interrupt(verify::list(&args, output)).await,
+        BackupCommand::Verify(args) => or_interrupt(verify::run(&args, output)).await,
         BackupCommand::Restore(args) => restore::run(&args, client, output).await,
     }
 }

@@ -22,7 +22,7 @@ use super::failure::Failure;
 use super::output::{Format, Output};
 use super::security::exports;
 use super::table::Table;
-use super::{interrupt, program, span};
+use super::{program, span, stop::interrupt};
 use child::Stopped;
 use clap::Args;
 use client::{Client, Security};

@@ -22,7 +22,7 @@ use super::exit::Exit;
 use super::failure::Failure;
 use super::output::Output;
 use super::position::{self, Choice};
-use super::{clock, escapes, interrupt, record, topic};
+use super::{clock, escapes, record, stop::interrupt, topic};
 use clap::{Args, ValueEnum};
 use client::Client;
 use gather::{Gather, Limits};

@@ -39,6 +39,7 @@ mod client_producer;
 mod compaction;
 mod compatibility;
 mod consumers;
+mod copies;
 mod counted_work;
 mod disk_damage;
 mod disk_full;

@@ -4,7 +4,7 @@ mod acls;
 mod caching;
 mod certificates;
 mod event_source;
-mod node;
+pub mod node;
 pub mod provider;
 mod revocation;
 mod root_certificates;

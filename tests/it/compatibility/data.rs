@@ -60,7 +60,7 @@ async fn opens_whole(release: &str, layout: Layout) {
     assert_eq!(appended["offsets"][0]["offset"], 6);
 }
 
-fn unpack(deployment: &Deployment, archive: &[u8]) {
+pub fn unpack(deployment: &Deployment, archive: &[u8]) {
     let tar = deployment.file("data.tar");
     fs::write(&tar, zstd::decode_all(archive).unwrap()).unwrap();
     let mut extract = Command::new("tar");

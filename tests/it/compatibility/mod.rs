@@ -2,6 +2,7 @@
 
 mod capture;
 mod contents;
+mod copies;
 mod data;
 mod deployment;
 mod interface;

@@ -1,0 +1,118 @@
+//! Backups and mirrored topics that an earlier release wrote are restored and continued.
+
+use super::data::unpack;
+use super::deployment::{Binary, Deployment, Layout, release_dir};
+use crate::copies::site::{Site, assert_copied};
+use crate::harness::{Cluster, Options, eventually};
+use std::path::Path;
+use std::process::Command;
+
+/// The settings of a compacted topic that a large record makes compact, in every release.
+const COMPACTED: &str =
+    "-c cleanup.policy=compact -c segment.bytes=65536 -c min.cleanable.dirty.ratio=0";
+
+/// Starts a node on the data of a fixture's `source` or `target`, or on none.
+async fn start(binary: &Binary, archive: Option<(&[u8], &str)>) -> (Site, Deployment) {
+    let mut deployment = Deployment::prepare(binary.clone(), Layout::ALL[0]);
+    if let Some((archive, role)) = archive {
+        unpack(&deployment, archive);
+        std::fs::rename(deployment.data().join(role), &deployment.cluster.nodes[0].data).unwrap();
+    }
+    deployment.start().await;
+    let unused = Cluster::prepare(Options { nodes: 1, engine: "segment", flags: Vec::new() });
+    (Site { cluster: std::mem::replace(&mut deployment.cluster, unused) }, deployment)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backups_and_mirrors_of_b5cbde0_continue() {
+    let archive = std::fs::read(release_dir("b5cbde0").join("copies.tar.zst")).unwrap();
+    let ((source, _files), (target, _others), fresh) = tokio::join!(
+        async { start(&Binary::current(), Some((&archive, "source"))).await },
+        async { start(&Binary::current(), Some((&archive, "target"))).await },
+        Site::start(1, &[]),
+    );
+    let backups = source.cluster.nodes[0].data.with_file_name("backups");
+    let place = backups.display();
+    assert_eq!(
+        source.done(&format!("backup list {place}")).await.result.as_array().unwrap().len(),
+        2
+    );
+    source.done(&format!("backup verify {place}")).await;
+    fresh.done(&format!("backup restore {place}")).await;
+    for topic in ["orders", "table"] {
+        let (original, copy) =
+            (source.topic(topic).await.unwrap(), fresh.topic(topic).await.unwrap());
+        assert_eq!(copy.content(), original.content(), "{topic}");
+    }
+    assert_eq!(fresh.topic("orders").await.unwrap().groups[&("billing".into(), 0)].0, 3);
+
+    // The mirror continues before and after both clusters finish their upgrade.
+    for finalized in [None, Some(&target), Some(&source)] {
+        if let Some(site) = finalized {
+            site.done("cluster finalize").await;
+        }
+        source.produce("orders", 0, "k=new").await;
+        source.produce("table", 0, "k=new").await;
+        source.commit("billing", ("orders", 0), 5).await;
+        target.done(&source.mirror("--once")).await;
+        assert_copied(&source, &target, "orders").await;
+        assert_copied(&source, &target, "table").await;
+    }
+
+    // A new backup goes to the same location, and continues the topics that the old one has restored.
+    source.done(&format!("backup create {place} --keep 2")).await;
+    fresh.done(&format!("backup restore {place}")).await;
+    assert_copied(&source, &fresh, "orders").await;
+    assert_copied(&source, &fresh, "table").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it writes a fixture: tests/releases/capture runs it"]
+async fn capture_the_copies_of_a_release() {
+    let variable = |name| std::env::var(name).expect("run tests/releases/capture");
+    let binary = Binary::at(Path::new(&variable("RELEASE_BINARY")));
+    let ((mut source, _files), (mut target, _others)) =
+        tokio::join!(start(&binary, None), start(&binary, None));
+    let dir = tempfile::tempdir().unwrap();
+    let released = |site: &Site, line: &str| {
+        let mut command = binary.command();
+        command.args(["--server", site.address()]).args(line.split_whitespace());
+        assert!(command.status().unwrap().success(), "{line}");
+    };
+    let backup = format!("backup create {}", dir.path().join("backups").display());
+    released(&source, "topic create orders -p 2 -c retention.ms=-1");
+    released(&source, &format!("topic create table {COMPACTED}"));
+    source.produce("orders", 0, "a=0 b=1 c=2").await;
+    source.produce("orders", 1, "a=0").await;
+    source.produce("table", 0, "stay=1 k=1").await;
+    released(&source, "topic trim orders -p 0 --before 1");
+    released(&source, &backup);
+    released(&target, &source.mirror("--once"));
+
+    // The source moves on, and compacts away the last record of the mirrored table.
+    source.produce("orders", 0, "d=3 e=4").await;
+    source.commit("billing", ("orders", 0), 3).await;
+    source.produce("table", 0, "k=2").await;
+    eventually("the table is compacted", async || {
+        source.produce("table", 0, &format!("large={}", "x".repeat(40_000))).await;
+        source.partition("table", 0).await.records.iter().all(|it| it["offset"] != 1).then_some(())
+    })
+    .await;
+    eventually("the second backup has a name of its own", async || {
+        released(&source, &backup);
+        (std::fs::read_dir(dir.path().join("backups/snapshots")).unwrap().count() == 2)
+            .then_some(())
+    })
+    .await;
+
+    for (site, role) in [(&mut source, "source"), (&mut target, "target")] {
+        site.cluster.terminate(0).await;
+        std::fs::rename(&site.cluster.nodes[0].data, dir.path().join(role)).unwrap();
+    }
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    let tar = tar.args(["backups", "source", "target"]).current_dir(dir.path()).output().unwrap();
+    assert!(tar.status.success(), "{tar:?}");
+    let archive = zstd::encode_all(tar.stdout.as_slice(), 0).unwrap();
+    std::fs::write(release_dir(&variable("RELEASE_NAME")).join("copies.tar.zst"), archive).unwrap();
+}

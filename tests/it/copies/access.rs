@@ -1,0 +1,152 @@
+//! Backups and mirrors of clusters with access control.
+
+use super::site::{Ran, Running, directory};
+use crate::access_control::node::{Node, PASSWORD};
+use crate::harness::eventually;
+use crate::secured::client;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// Returns a command against `node` by the user whose credentials are in this file. Contexts are kept in `home`.
+fn command(node: &Node, (credentials, home): (&Path, &Path), line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["--server", &node.url(""), "--format", "json"]).args(line.split_whitespace());
+    command.arg("--ca").arg(node.path.join("ca.crt")).arg("--credentials").arg(credentials);
+    command.env("HOME", home).env_remove("XDG_CONFIG_HOME").stdin(Stdio::null());
+    command
+}
+
+async fn as_admin(node: &Node, home: &Path, line: &str) -> Ran {
+    let ran = Ran::of(command(node, (&node.path.join("admin.password"), home), line)).await;
+    assert_eq!(ran.code, 0, "{line}: {ran:?}");
+    ran
+}
+
+fn rule(user: &str, operation: &str, (resource, name): (&str, &str)) -> Value {
+    json!({
+        "principal": format!("User:{user}"), "host": "*", "permission": "allow", "operation": operation,
+        "resource": resource, "name": name, "is_prefix": false,
+    })
+}
+
+async fn allow(node: &Node, rules: &[Value]) {
+    node.administer("POST /v1/acls", json!({"add": rules})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_cannot_see_everything_fails_and_prunes_nothing() {
+    let (node, (dir, place)) = (Node::start(&[]).await, directory());
+    node.produce("one").await;
+    let commit = json!({"offsets": [{"topic": "t", "partition": 0, "offset": 1}]});
+    node.administer("PUT /v1/groups/g/offsets", commit).await;
+    let good = node.run(&format!("backup create {place}")).await["snapshot"].take();
+    let user = node.add_user("backup").await;
+    let credentials = dir.path().join("backup.password");
+    std::fs::write(&credentials, format!("backup:{PASSWORD}")).unwrap();
+    let create = format!("backup create {place} --keep 1");
+    let cluster = ("cluster", "kafka-cluster");
+    allow(
+        &node,
+        &[rule("backup", "describe", cluster), rule("backup", "describe-configs", cluster)],
+    )
+    .await;
+
+    for (omitted, then) in [
+        ("1 topic: this user lacks", rule("backup", "describe", ("topic", "*"))),
+        ("describe-configs on topic t", rule("backup", "describe-configs", ("topic", "*"))),
+        ("read on topic", rule("backup", "read", ("topic", "*"))),
+        ("1 consumer group: this user lacks", rule("backup", "describe", ("group", "*"))),
+    ] {
+        // Without new records, the backup would not have to read any.
+        node.produce("more").await;
+        let ran = Ran::of(command(&node, (&credentials, dir.path()), &create)).await;
+        assert!(ran.code == 1 && ran.stderr.contains(omitted), "{omitted}: {ran:?}");
+        assert_eq!(node.run(&format!("backup verify {place}")).await["snapshot"], good);
+        allow(&node, &[then]).await;
+    }
+    let ran = Ran::of(command(&node, (&credentials, dir.path()), &create)).await;
+    assert_eq!((ran.code, &ran.result["removed"][0]), (0, &good), "{ran:?}");
+
+    // These permissions allow reading the cluster, and no more.
+    let session = "/v1/copy-sessions/00000000-0000-0000-0000-000000000001";
+    for (line, body) in [
+        ("GET /v1/credentials", Value::Null),
+        ("PUT /v1/credentials/backup", json!({"admin": true})),
+        ("POST /v1/mirrors/promote", json!({"topics": ["t"]})),
+        (&format!("PUT {session}"), json!({})),
+    ] {
+        assert_eq!(node.send(&user, line, body).await.status(), 403, "{line}");
+    }
+    let id = node.administer("GET /v1/topics/t", Value::Null).await["id"].take();
+    let import = json!({"offsets": [{"group": "g", "topic_id": id, "partition": 0, "offset": 2}]});
+    let imported: Value = node.send(&user, "PUT /v1/offsets", import).await.json().await.unwrap();
+    assert_eq!(imported["refused"][0]["error_code"], 40301, "{imported}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_are_restored_on_request_and_a_revoked_acl_does_not_return() {
+    let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
+    let (dir, place) = directory();
+    source.add_user("alice").await;
+    let token =
+        source.administer("POST /v1/users/alice/tokens", json!({"name": "job"})).await["token"]
+            .take();
+    let acl = rule("alice", "read", ("topic", "t"));
+    allow(&source, std::slice::from_ref(&acl)).await;
+    let name = source.run(&format!("backup create {place}")).await["snapshot"].take();
+    let snapshot = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
+    assert!(!std::fs::read_to_string(snapshot).unwrap().contains("SCRAM"));
+    source.run(&format!("backup create {place} --include users")).await;
+
+    target.run("topic delete t --yes").await;
+    as_admin(&target, dir.path(), &format!("backup restore {place} --include users")).await;
+    for alice in [
+        client(&target.path, Some(("alice", PASSWORD))),
+        target.with_token(token.as_str().unwrap()),
+    ] {
+        assert_eq!(target.status(&alice, "/v1/topics/t").await, 200);
+    }
+    // The target's administrator has the same name as the source's, and keeps its own password.
+    target.administer("POST /v1/acls", json!({"remove": [acl]})).await;
+    let again = as_admin(&target, dir.path(), &format!("backup restore {place}")).await;
+    assert!(again.plans("1 access rule left out"), "{again:?}");
+    assert_eq!(target.administer("GET /v1/acls", Value::Null).await["rules"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_follows_users_acls_and_quotas_including_their_removal() {
+    let (source, target) = tokio::join!(Node::start(&[]), Node::start(&[]));
+    let (home, _) = directory();
+    as_admin(&source, home.path(), "context add source").await;
+    source.add_user("alice").await;
+    allow(&source, &[rule("alice", "read", ("topic", "t"))]).await;
+    source.run("quota set --user alice --fetch 1000000").await;
+    target.add_user("local").await;
+    let (admin, line) =
+        (target.path.join("admin.password"), "mirror --from source --include users,acls,quotas");
+    let mut mirror = command(&target, (&admin, home.path()), line);
+    let mirror = Running(mirror.stdout(Stdio::null()).spawn().unwrap());
+
+    let until_counts = async |expected: [usize; 3]| {
+        eventually("the target has the source's entries", async || {
+            let mut counts = Vec::new();
+            for (path, field) in [("users", "users"), ("acls", "rules"), ("quotas", "quotas")] {
+                let listed = target.administer(&format!("GET /v1/{path}"), Value::Null).await;
+                counts.push(listed[field].as_array()?.len());
+            }
+            (counts == expected).then_some(())
+        })
+        .await;
+    };
+    until_counts([3, 1, 1]).await;
+    let alice = client(&target.path, Some(("alice", PASSWORD)));
+    assert_eq!(target.status(&alice, "/v1/topics/t").await, 200);
+    source.administer("DELETE /v1/users/alice", Value::Null).await;
+    until_counts([2, 0, 0]).await;
+    assert_eq!(mirror.terminate().await, Some(0));
+
+    let pruned = as_admin(&target, home.path(), &format!("{line} --once --prune")).await;
+    assert_eq!(pruned.plan, ["- user local"]);
+    until_counts([1, 0, 0]).await;
+}

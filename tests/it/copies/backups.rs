@@ -1,0 +1,160 @@
+//! `ottla backup create` and `verify`.
+
+use super::site::{COMPACTED, Site, age_files, assert_copied, directory, record_files};
+use serde_json::{Value, json};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_mirror_notice_that_a_recovery_replaced_records() {
+    let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
+    let (_dir, place) = directory();
+    source.done("topic create t").await;
+    source.produce("t", 0, "a=kept").await;
+    source.cluster.until_in_sync("t").await;
+    source.cluster.kill(0);
+    source.produce("t", 0, "a=lost b=lost").await;
+    source.done(&format!("backup create {place}")).await;
+    target.done(&source.mirror("--once")).await;
+    source.recover().await;
+    source.produce("t", 0, "a=new b=new c=new").await;
+
+    let second = source.done(&format!("backup create {place}")).await;
+    assert!(second.stderr.contains("t-0 has lost records before offset 3"), "{second:?}");
+    let before = target.topic("t").await;
+    target.refused(&source.mirror("--once"), 5, "ottla recover").await;
+    target.refused(&format!("backup restore {place}"), 5, "has other records").await;
+    assert_eq!(target.topic("t").await, before);
+    target.done("topic delete t --yes").await;
+    target.done(&format!("backup restore {place}")).await;
+    assert_copied(&source, &target, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_key_stays_deleted_in_the_next_backup() {
+    let ((source, target), (_dir, place)) = (Site::pair().await, directory());
+    source.done(&format!("topic create t {COMPACTED}")).await;
+    source.produce("t", 0, "stay=1 ada=x").await;
+    source.done(&format!("backup create {place}")).await;
+    target.done(&format!("backup restore {place}")).await;
+    source.produce("t", 0, "ada").await;
+    source.until_compacted("t", 0).await;
+    source.done(&format!("backup create {place}")).await;
+    assert_eq!(source.done(&format!("backup create {place}")).await.result["bytes_written"], 0);
+
+    // A restore on top of the earlier one deletes the key, and a new one never has it.
+    target.done(&format!("backup restore {place}")).await;
+    assert_copied(&source, &target, "t").await;
+    target.done("topic delete t --yes").await;
+    target.done(&format!("backup restore {place}")).await;
+    assert_eq!(target.partition("t", 0).await.records, source.partition("t", 0).await.records);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_backup_is_neither_verified_nor_partly_restored() {
+    let ((source, target), (dir, place)) = (Site::pair().await, directory());
+    for topic in ["a", "b"] {
+        source.done(&format!("topic create {topic}")).await;
+        source.produce(topic, 0, "k=1 k=2").await;
+    }
+    let name = source.done(&format!("backup create {place}")).await.result["snapshot"].take();
+    let (verify, restore) = (format!("backup verify {place}"), format!("backup restore {place}"));
+    let file = record_files(dir.path()).pop().unwrap();
+    let mut bytes = std::fs::read(&file).unwrap();
+    bytes[70] ^= 1;
+    std::fs::write(&file, bytes).unwrap();
+    source.refused(&verify, 74, "checksum").await;
+    target.refused(&restore, 74, "checksum").await;
+    assert_eq!(target.get("/v1/topics").await["topics"], json!([]));
+
+    let path = dir.path().join(format!("snapshots/{}.json", name.as_str().unwrap()));
+    let mut snapshot: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    snapshot["topics"]["b"]["partitions"][0]["files"] = json!([]);
+    std::fs::write(&path, snapshot.to_string()).unwrap();
+    source.refused(&verify, 74, "no file covers").await;
+    std::fs::write(&path, "{").unwrap();
+    assert!(source.done(&format!("backup list {place}")).await.result[0]["error"].is_string());
+
+    source.done(&format!("backup create {place} --full")).await;
+    assert_eq!(source.done(&verify).await.result["records"], 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incomplete_backup_fails_and_prunes_nothing() {
+    let (mut source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
+    let (dir, place) = directory();
+    source.done("topic create safe").await;
+    source.done("topic create single --replication-factor 1").await;
+    source.produce("safe", 0, "k=1").await;
+    source.produce("single", 0, "k=1").await;
+    let good = source.done(&format!("backup create {place}")).await.result["snapshot"].take();
+    age_files(dir.path());
+    let holder = source.cluster.leader("single", 0).await;
+    source.cluster.kill(holder);
+    source.produce("safe", 0, "k=2").await;
+
+    source.refused(&format!("backup create {place} --keep 1 --timeout 10s"), 6, "single-0").await;
+    let listed = source.done(&format!("backup list {place}")).await.result;
+    assert_eq!((&listed[0]["snapshot"], &listed[1]["is_complete"]), (&good, &json!(false)));
+    let partial = format!("{place} --snapshot {}", listed[1]["snapshot"].as_str().unwrap());
+    source.refused(&format!("backup verify {partial}"), 1, "single-0").await;
+    target.refused(&format!("backup restore {partial}"), 5, "--allow-incomplete").await;
+    target.done(&format!("backup restore {partial} --topic safe")).await;
+    assert_copied(&source, &target, "safe").await;
+
+    // A subset is complete, and replaces only backups of the same subset.
+    source.done(&format!("backup create {place} --topics safe --keep 1")).await;
+    assert_eq!(source.done(&format!("backup verify {place}")).await.result["snapshot"], good);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pruning_keeps_the_files_of_the_remaining_backups() {
+    let (source, (dir, place)) = (Site::start(1, &[]).await, directory());
+    source.done("topic create t").await;
+    let mut names = Vec::new();
+    for value in ["k=1", "k=2", "k=3"] {
+        source.produce("t", 0, value).await;
+        names.push(source.done(&format!("backup create {place}")).await.result["snapshot"].take());
+    }
+    source.done("topic trim t -p 0 --before 1").await;
+    age_files(dir.path());
+    let pruned = source.done(&format!("backup create {place} --keep 1")).await.result;
+    assert_eq!(pruned["removed"], json!(names), "each backup has a name of its own");
+    assert_eq!(record_files(dir.path()).len(), 2);
+
+    source.done("topic delete t --yes").await;
+    let empty = source.done(&format!("backup create {place} --keep 1")).await;
+    assert!(empty.stderr.contains("is kept, because the new one has no topics"), "{empty:?}");
+    let kept = pruned["snapshot"].as_str().unwrap();
+    let verified = source.done(&format!("backup verify {place} --snapshot {kept}")).await;
+    assert_eq!(verified.result["records"], 2);
+    source.refused("backup create s3:/backups/prod", 2, "s3://BUCKET").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_and_groups_that_come_and_go_fail_no_command() {
+    let ((source, target), (_dir, place)) = (Site::pair().await, directory());
+    source.done("topic create t").await;
+    source.produce("t", 0, "k=1").await;
+    let churn = async {
+        for number in 0.. {
+            let name = format!("brief-{number}");
+            source.call(&format!("PUT /v1/topics/{name}"), json!({})).await;
+            source.produce(&name, 0, "k=1").await;
+            source.commit("brief", (&name, 0), 1).await;
+            source.call("DELETE /v1/groups/brief", Value::Null).await;
+            source.call(&format!("DELETE /v1/topics/{name}"), Value::Null).await;
+        }
+    };
+    let commands = async {
+        for _ in 0..6 {
+            source.done(&format!("backup create {place}")).await;
+            source.done(&format!("backup verify {place}")).await;
+            source.done("cluster export --offsets").await;
+            target.done(&source.mirror("--once")).await;
+        }
+    };
+    tokio::select! {
+        () = churn => unreachable!(),
+        () = commands => {}
+    }
+    assert_copied(&source, &target, "t").await;
+}

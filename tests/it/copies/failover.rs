@@ -1,0 +1,119 @@
+//! Other writers of a mirrored topic, and `ottla mirror promote`.
+
+use super::site::{Site, assert_copied};
+use crate::harness::eventually;
+use crate::kafka::{Connection, PRODUCE, producing};
+use protocol::kafka::ErrorCode;
+use reqwest::StatusCode;
+use serde_json::json;
+
+async fn mirrored(target_nodes: usize) -> (Site, Site) {
+    let (source, target) = tokio::join!(Site::start(1, &[]), Site::start(target_nodes, &[]));
+    source.done("topic create t").await;
+    source.produce("t", 0, "k=1 k=2").await;
+    source.commit("g", ("t", 0), 1).await;
+    (source, target)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_mirror_is_the_only_writer_even_after_the_controller_fails() {
+    let (source, mut target) = mirrored(3).await;
+    target.done("topic create t --replication-factor 3").await;
+    let mirror = target.spawn(&source.mirror("--session-timeout 1m"));
+    target.until_end("t", 0, 2).await;
+    assert_eq!(target.try_produce("t").await, StatusCode::CONFLICT);
+    let leader = target.cluster.leader("t", 0).await;
+    let mut kafka = Connection::dial(&target.cluster.nodes[leader].kafka).await;
+    let response = kafka.ask(PRODUCE, &producing("t", &["own"])).await;
+    assert_eq!(
+        ErrorCode(response.responses[0].partition_responses[0].error_code),
+        ErrorCode::POLICY_VIOLATION
+    );
+    target.refused(&source.mirror("--once"), 5, "another mirror or restore").await;
+
+    let controller = target.get("/v1/cluster").await["controller"].as_u64().unwrap();
+    target.cluster.kill(usize::try_from(controller).unwrap() - 1);
+    assert_eq!(target.try_produce("t").await, StatusCode::CONFLICT);
+    source.produce("t", 0, "k=3").await;
+    target.until_end("t", 0, 3).await;
+
+    assert_eq!(mirror.terminate().await, Some(0));
+    assert_eq!(target.done("mirror status").await.result[0]["state"], "stopped");
+    assert_eq!(target.try_produce("t").await, StatusCode::OK);
+    assert_eq!(target.done("mirror status").await.result[0]["state"], "written");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_after_the_kill_of_a_mirror_succeeds_and_is_never_overlooked() {
+    let (source, target) = mirrored(1).await;
+    let mirror = target.spawn(&source.mirror("--session-timeout 1s"));
+    target.until_end("t", 0, 2).await;
+    drop(mirror);
+    assert_eq!(target.try_produce("t").await, StatusCode::OK);
+
+    // The source no longer has the offset that the other writer took, so no comparison of records could reveal it.
+    source.produce("t", 0, "k=3 k=4").await;
+    source.done("topic trim t -p 0 --before 3").await;
+    target.refused(&source.mirror("--once"), 5, "another writer").await;
+    target.done(&source.mirror("--once --adopt t")).await;
+    assert_eq!(target.partition("t", 0).await.end, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_waits_for_a_quiet_source_and_ends_the_mirror() {
+    let (source, target) = mirrored(1).await;
+    let mut mirror = target.spawn(&source.mirror(""));
+    target.until_end("t", 0, 2).await;
+    source.produce("t", 0, "k=3").await;
+    source.commit("g", ("t", 0), 3).await;
+    target.done("mirror promote --dry-run --timeout 2m").await;
+    assert_eq!(target.done("mirror status").await.result[0]["state"], "mirroring");
+    target.done("mirror promote --timeout 2m").await;
+    assert_copied(&source, &target, "t").await;
+    assert_eq!(target.try_produce("t").await, StatusCode::OK);
+    assert_eq!(mirror.until_ended().await, Some(0));
+    target.refused(&source.mirror("--once"), 5, "was promoted").await;
+
+    // The old source is a prefix of the new one, so it can be brought up to date.
+    source.done(&target.mirror("--once")).await;
+    assert_copied(&target, &source, "t").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_without_a_mirror_catches_up_unless_the_source_is_still_written() {
+    let (source, target) = mirrored(1).await;
+    target.done(&source.mirror("--once")).await;
+    target.refused("mirror promote", 5, "no mirror is running").await;
+    let promote = format!("mirror promote --from {}", source.address());
+    let writing = eventually("the test ends", async || {
+        source.produce("t", 0, "k=more").await;
+        None::<()>
+    });
+    tokio::select! {
+        () = writing => unreachable!(),
+        _ = target.refused(&promote, 5, "still accepts records") => {}
+    }
+    source.produce("t", 0, "k=last").await;
+    target.done(&promote).await;
+    assert_copied(&source, &target, "t").await;
+    assert_eq!(target.done("mirror status").await.result[0]["state"], "promoted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_source_needs_a_forced_promotion() {
+    let (mut source, target) = mirrored(1).await;
+    let mut mirror = target.spawn(&source.mirror(""));
+    target.until_end("t", 0, 2).await;
+    source.cluster.kill(0);
+    let first =
+        target.until_status("t", |view| view["state"] == "failing").await["lag_seconds"].as_f64();
+    target.until_status("t", |view| view["lag_seconds"].as_f64() > first).await;
+    target.refused("mirror promote --timeout 5s", 5, "--force").await;
+
+    let forced = target.done("mirror promote --force").await;
+    assert!(forced.stderr.contains("t may lack what the source accepted"), "{forced:?}");
+    assert_eq!(target.try_produce("t").await, StatusCode::OK);
+    assert_eq!(mirror.until_ended().await, Some(0));
+    let (status, _) = target.send("POST /v1/mirrors/promote", json!({"topics": ["none"]})).await;
+    assert_eq!(status, StatusCode::NOT_FOUND);
+}

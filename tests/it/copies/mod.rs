@@ -1,0 +1,9 @@
+//! Backups, restores and mirrors: the target equals the source, or the command fails and changes nothing.
+
+mod access;
+mod backups;
+mod failover;
+mod mirrors;
+mod model;
+mod restores;
+pub mod site;

@@ -1,0 +1,422 @@
+//! A seeded test of backups, restores and mirrors on real clusters.
+//!
+//! Each seed interleaves writes, tombstones, compaction, trims, recreated topics, one recovery and commits with backups, restores
+//! and mirrors, some of which are killed. The model tracks only which write took each offset in the source, in each backup and in
+//! the target. From that it knows whether a topic of the target is a prefix of what is copied into it. If it is, the command must
+//! make the topic equal. If not, the command must fail, name the topic and leave it unchanged.
+//!
+//! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that planted bugs are found.
+
+use super::site::{COMPACTED, Ran, Site, Topic, age_files, directory};
+use crate::harness::eventually;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::{RngExt, SeedableRng};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TOPICS: [&str; 2] = ["events", "table"];
+const PARTITIONS: usize = 2;
+const STEPS: usize = 60;
+/// The number of steps during which the node that later survives is down.
+const LAGGING_STEPS: usize = 8;
+
+/// The history of a topic: its id in the source, and the number of the write at each offset of each partition.
+#[derive(Debug, Clone, Default)]
+struct Writes {
+    source_id: String,
+    partitions: [Vec<u64>; PARTITIONS],
+}
+
+/// The topics of the source at one time, with their histories.
+type State = BTreeMap<&'static str, (Topic, Writes)>;
+
+struct Model {
+    chance: StdRng,
+    source: Site,
+    target: Site,
+    backups_dir: (tempfile::TempDir, String),
+    writes: u64,
+    source_writes: BTreeMap<&'static str, Writes>,
+    /// The history that each topic of the target is a prefix of.
+    target_writes: BTreeMap<&'static str, Writes>,
+    backups: BTreeMap<String, State>,
+    is_lagging: bool,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_target_equals_the_source_or_nothing_changes() {
+    let seeds = std::env::var("COPY_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
+    let (first, end) = seeds.split_once("..").expect("COPY_SEEDS=FIRST..END");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        println!("seed {seed}");
+        Box::pin(Model::start(seed).await.play()).await;
+    }
+}
+
+impl Model {
+    async fn start(seed: u64) -> Self {
+        let (source, target) = tokio::join!(Site::start(3, &[]), Site::start(1, &[]));
+        let mut model = Self {
+            chance: StdRng::seed_from_u64(seed),
+            source,
+            target,
+            backups_dir: directory(),
+            writes: 0,
+            source_writes: BTreeMap::new(),
+            target_writes: BTreeMap::new(),
+            backups: BTreeMap::new(),
+            is_lagging: false,
+        };
+        for topic in TOPICS {
+            model.create(topic).await;
+        }
+        model.source.commit("first", (TOPICS[0], 0), 0).await;
+        model
+    }
+
+    async fn play(mut self) {
+        let lag_begins = self.chance.random_range(STEPS / 4..STEPS * 3 / 4);
+        for step in 0..STEPS {
+            if step == lag_begins {
+                self.source.cluster.until_healthy().await;
+                self.source.cluster.kill(0);
+                self.is_lagging = true;
+                self.produce_everywhere().await;
+            } else if step == lag_begins + LAGGING_STEPS {
+                self.recover().await;
+            }
+            let (topic, partition) = (
+                *TOPICS.choose(&mut self.chance).unwrap(),
+                self.chance.random_range(0..PARTITIONS),
+            );
+            match self.chance.random_range(0..100) {
+                0..20 => self.produce(topic, partition).await,
+                20..32 => self.delete_key(partition).await,
+                32..38 => self.trim(partition).await,
+                38..46 => self.commit(topic, partition).await,
+                46..50 => self.alter(topic).await,
+                50..54 if !self.is_lagging => self.create(topic).await,
+                50..57 => self.write_to_target(topic, partition).await,
+                57..71 => self.back_up().await,
+                71..84 => self.restore().await,
+                _ => self.mirror().await,
+            }
+        }
+    }
+
+    /// Creates a topic in the source, in place of the one that has its name.
+    async fn create(&mut self, topic: &'static str) {
+        println!("create {topic}");
+        self.source.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+        let settings = if topic == "table" { COMPACTED } else { "" };
+        let created =
+            self.source.done(&format!("topic create {topic} -p {PARTITIONS} {settings}")).await;
+        let source_id = created.result["topic"]["id"].as_str().unwrap().to_owned();
+        let before = self.source_writes.insert(topic, Writes { source_id, ..Writes::default() });
+        // The new topic may outgrow the old one and lose the records that would give it away.
+        if let Some(before) = before.filter(|_| topic == "events" && self.chance.random()) {
+            for (partition, old) in before.partitions.iter().enumerate() {
+                self.append(topic, partition, &vec![Some(0); old.len() + 1]).await;
+                self.source
+                    .done(&format!("topic trim {topic} -p {partition} --before {}", old.len()))
+                    .await;
+            }
+        }
+    }
+
+    /// Appends a value for each `Some(key)`, and a tombstone for the key that was written last for each `None`.
+    async fn append(&mut self, topic: &'static str, partition: usize, keys: &[Option<u8>]) {
+        let mut records = Vec::new();
+        for key in keys {
+            self.writes += 1;
+            self.source_writes.get_mut(topic).unwrap().partitions[partition].push(self.writes);
+            records.push(match key {
+                Some(key) => format!("k{key}={}", self.writes),
+                None => self
+                    .source
+                    .partition(topic, partition)
+                    .await
+                    .live()
+                    .into_keys()
+                    .next()
+                    .unwrap_or("k0".into()),
+            });
+        }
+        println!("produce {topic}-{partition}: {records:?}");
+        // A write whose outcome is unknown is repeated, so the end is checked against the model.
+        self.source.produce(topic, partition, &records.join(" ")).await;
+        let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
+        self.source_writes.get_mut(topic).unwrap().partitions[partition].resize(end, self.writes);
+    }
+
+    async fn produce(&mut self, topic: &'static str, partition: usize) {
+        let keys: Vec<_> = (0..self.chance.random_range(1..6))
+            .map(|_| Some(self.chance.random_range(0..5)))
+            .collect();
+        self.append(topic, partition, &keys).await;
+    }
+
+    async fn produce_everywhere(&mut self) {
+        for (topic, partition) in
+            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |at| (it, at)))
+        {
+            self.produce(topic, partition).await;
+        }
+    }
+
+    async fn delete_key(&mut self, partition: usize) {
+        self.append("table", partition, &[None]).await;
+        if self.chance.random_bool(0.7) {
+            println!("compact table-{partition}");
+            self.source.until_compacted("table", partition).await;
+        }
+    }
+
+    async fn trim(&mut self, partition: usize) {
+        let log = self.source.partition("events", partition).await;
+        let offset = self.chance.random_range(log.start..=log.end);
+        println!("trim events-{partition} to {offset}");
+        let line = format!("POST /v1/topics/events/partitions/{partition}/trim");
+        self.source.call(&line, json!({"offset": offset})).await;
+    }
+
+    /// Commits an offset in the source, and sometimes the last possible one in the target.
+    async fn commit(&mut self, topic: &'static str, partition: usize) {
+        let end = self.source.partition(topic, partition).await.end;
+        let offset = self.chance.random_range(0..=end / 2);
+        println!("commit {topic}-{partition} at {offset}");
+        self.source.commit("g", (topic, partition), offset).await;
+        if let Some(copy) = self.target.topic(topic).await.filter(|_| self.chance.random()) {
+            self.target.commit("g", (topic, partition), copy.partitions[partition].end).await;
+        }
+    }
+
+    async fn alter(&mut self, topic: &'static str) {
+        let hours = self.chance.random_range(1..1000_u64);
+        println!("alter {topic}");
+        let change = json!({"retention.ms": (hours * 3_600_000).to_string()});
+        self.source.call(&format!("PATCH /v1/topics/{topic}/config"), change).await;
+    }
+
+    async fn write_to_target(&mut self, topic: &'static str, partition: usize) {
+        let Some(copy) = self.target.topic(topic).await else { return };
+        println!("write to the target's {topic}-{partition}");
+        self.writes += 1;
+        self.target.produce(topic, partition, &format!("own={}", self.writes)).await;
+        let writes = &mut self.target_writes.get_mut(topic).unwrap().partitions[partition];
+        writes.truncate(usize::try_from(copy.partitions[partition].end).unwrap());
+        writes.push(self.writes);
+    }
+
+    /// Makes the source lose what it has accepted since its first node went down, after copying it, and then outgrow that.
+    async fn recover(&mut self) {
+        self.back_up().await;
+        self.mirror().await;
+        println!("recover");
+        self.source.recover().await;
+        self.is_lagging = false;
+        for (topic, partition) in
+            TOPICS.into_iter().flat_map(|it| (0..PARTITIONS).map(move |at| (it, at)))
+        {
+            let end = usize::try_from(self.source.partition(topic, partition).await.end).unwrap();
+            let writes = &mut self.source_writes.get_mut(topic).unwrap().partitions[partition];
+            let lost = writes.drain(end..).count();
+            if self.chance.random_bool(0.8) {
+                self.append(topic, partition, &vec![Some(1); lost + 1]).await;
+            }
+        }
+    }
+
+    async fn source_state(&self) -> State {
+        let mut state = State::new();
+        for (name, writes) in &self.source_writes {
+            state.insert(name, (self.source.topic(name).await.unwrap(), writes.clone()));
+        }
+        state
+    }
+
+    /// Kills a command at a random point. A restore or a mirror sometimes takes the target's node with it.
+    async fn kill_midway(&mut self, line: &str, is_on_target: bool) {
+        let (delay, kills_node) = (self.chance.random_range(0..250), self.chance.random_bool(0.3));
+        println!("  killed after {delay} ms");
+        let running = if is_on_target { &self.target } else { &self.source }.spawn(line);
+        tokio::time::sleep(Duration::from_millis(delay)).await;
+        if is_on_target && kills_node {
+            self.target.cluster.kill(0);
+            drop(running);
+            self.target.cluster.start_node(0);
+            self.target.cluster.until_healthy().await;
+            return;
+        }
+        drop(running);
+        eventually("the target has no requests left", async || {
+            let metrics = self
+                .target
+                .cluster
+                .client
+                .get(self.target.cluster.url(0, "/metrics"))
+                .send()
+                .await
+                .ok()?;
+            metrics.text().await.ok()?.contains("ottla_http_requests_in_flight 1\n").then_some(())
+        })
+        .await;
+    }
+
+    async fn back_up(&mut self) {
+        let (state, place) = (self.source_state().await, self.backups_dir.1.clone());
+        let keep = if self.chance.random_bool(0.3) { "--keep 2" } else { "" };
+        println!("back up {keep}");
+        age_files(self.backups_dir.0.path());
+        let line = format!("backup create {place} {keep}");
+        if self.chance.random_bool(0.25) {
+            self.kill_midway(&line, false).await;
+        } else {
+            self.source.done(&line).await;
+        }
+        let listed = self.source.done(&format!("backup list {place}")).await.result;
+        let complete = listed.as_array().unwrap().iter().filter(|it| it["is_complete"] == true);
+        let names: Vec<&str> = complete.map(|it| it["snapshot"].as_str().unwrap()).collect();
+        assert!(names.len() >= self.backups.len().min(2), "complete backups were pruned: {listed}");
+        self.backups.retain(|name, _| names.contains(&name.as_str()));
+        for name in names {
+            self.backups.entry(name.to_owned()).or_insert_with(|| state.clone());
+        }
+    }
+
+    async fn restore(&mut self) {
+        let newest = self.backups.iter().next_back().filter(|_| self.chance.random_bool(0.7));
+        let Some((name, state)) = newest.or_else(|| self.backups.iter().choose(&mut self.chance))
+        else {
+            return;
+        };
+        let (backup, state) = (format!("{} --snapshot {name}", self.backups_dir.1), state.clone());
+        println!("restore {name}");
+        self.source.done(&format!("backup verify {backup}")).await;
+        if self.chance.random() {
+            for topic in TOPICS {
+                self.delete_from_target(topic).await;
+            }
+        }
+        self.copy(&format!("backup restore {backup}"), &state, true).await;
+    }
+
+    async fn mirror(&mut self) {
+        println!("mirror");
+        let (line, state) =
+            (self.source.mirror("--once --follow-trims"), self.source_state().await);
+        self.copy(&line, &state, false).await;
+    }
+
+    async fn delete_from_target(&mut self, topic: &'static str) {
+        println!("  delete the target's {topic}");
+        self.target.send(&format!("DELETE /v1/topics/{topic}"), Value::Null).await;
+        self.target_writes.remove(topic);
+    }
+
+    /// Runs a restore or a mirror of `state`, and checks each topic. A restore is all or nothing.
+    async fn copy(&mut self, line: &str, state: &State, is_all_or_nothing: bool) {
+        let (line, mut before) = (format!("{line} --session-timeout 1s"), BTreeMap::new());
+        for topic in TOPICS {
+            before.insert(topic, self.target.topic(topic).await);
+        }
+        let is_foreign = |name: &&str| {
+            before[name]
+                .as_ref()
+                .is_some_and(|copy| !is_prefix(copy, &self.target_writes[name], &state[name].1))
+        };
+        let mut refused: Vec<&'static str> = TOPICS.into_iter().filter(is_foreign).collect();
+        let ran = if self.chance.random_bool(0.25) {
+            self.kill_midway(&line, true).await;
+            None
+        } else {
+            Some(self.target.run(&line).await)
+        };
+        if let Some(ran) = &ran {
+            // A true copy cannot be told from a diverged one once a recovered source has removed the records in question.
+            let unverifiable =
+                TOPICS.into_iter().filter(|it| names(ran, it, "the source was recovered"));
+            refused.extend(unverifiable);
+            assert_eq!(
+                ran.code,
+                if refused.is_empty() { 0 } else { 5 },
+                "{refused:?} are foreign: {ran:?}"
+            );
+            assert!(
+                refused.iter().all(|topic| names(ran, topic, "other records")),
+                "{refused:?}: {ran:?}"
+            );
+        }
+        for topic in TOPICS {
+            let after = self.target.topic(topic).await;
+            if refused.contains(&topic) || (is_all_or_nothing && !refused.is_empty()) {
+                assert_unchanged(before[topic].as_ref(), after.as_ref(), topic);
+                continue;
+            }
+            let (original, writes) = &state[topic];
+            let grew = |copy: &Topic| {
+                before[topic]
+                    .as_ref()
+                    .is_none_or(|old| old.content().1 != copy.content().1 || is_empty(copy))
+            };
+            if after.as_ref().is_some_and(grew) || ran.is_some() {
+                self.target_writes.insert(topic, writes.clone());
+            }
+            if ran.is_some() {
+                assert_equal(original, before[topic].as_ref(), &after.unwrap(), topic);
+            }
+        }
+        for topic in refused {
+            if self.chance.random_bool(0.8) {
+                self.delete_from_target(topic).await;
+            }
+        }
+    }
+}
+
+fn is_empty(topic: &Topic) -> bool {
+    topic.partitions.iter().all(|partition| partition.end == 0)
+}
+
+/// Returns whether each offset of `copy`, whose history is `copied`, was taken by the same write in `source`.
+fn is_prefix(copy: &Topic, copied: &Writes, source: &Writes) -> bool {
+    let partitions = copy.partitions.iter().zip(&copied.partitions).zip(&source.partitions);
+    let mut pairs = partitions
+        .map(|((log, ours), theirs)| (&ours[..usize::try_from(log.end).unwrap()], theirs));
+    is_empty(copy)
+        || (copied.source_id == source.source_id
+            && pairs.all(|(ours, theirs)| theirs.starts_with(ours)))
+}
+
+/// Returns whether a line of a command's error is about a topic and has these words.
+fn names(ran: &Ran, topic: &str, words: &str) -> bool {
+    let error: Value =
+        serde_json::from_str(ran.stderr.lines().last().unwrap_or("")).unwrap_or_default();
+    let message = error["error"]["message"].as_str().unwrap_or_default();
+    message.lines().any(|line| line.starts_with(topic) && line.contains(words))
+}
+
+fn assert_unchanged(before: Option<&Topic>, after: Option<&Topic>, name: &str) {
+    let [before, after] = [before, after].map(|it| it.map(|it| (&it.id, it.content(), &it.groups)));
+    assert_eq!(after, before, "the refused topic {name} was changed");
+}
+
+fn assert_equal(original: &Topic, before: Option<&Topic>, copy: &Topic, name: &str) {
+    let (mut expected, mut groups) =
+        (original.content(), before.map(|it| it.groups.clone()).unwrap_or_default());
+    // An older backup does not bring back what the copy has already trimmed.
+    for (partition, old) in expected.1.iter_mut().zip(before.iter().flat_map(|it| it.content().1)) {
+        partition.start = partition.start.max(old.start);
+        partition.records.retain(|record| record["offset"].as_u64() >= Some(old.start));
+    }
+    assert_eq!(copy.content(), expected, "topic {name} differs from its source");
+    for (key, (offset, metadata)) in &original.groups {
+        let offset = original.partitions[usize::try_from(key.1).unwrap()].end.min(*offset);
+        if groups.get(key).is_none_or(|(had, _)| *had <= offset) {
+            groups.insert(key.clone(), (offset, metadata.clone()));
+        }
+    }
+    assert_eq!(copy.groups, groups, "the groups of topic {name} differ from those of its source");
+}
