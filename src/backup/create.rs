@@ -6,7 +6,7 @@ use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
 use crate::copy::access::{Access, Part};
 use crate::copy::log::{Log, RemoteLog};
-use crate::copy::offsets;
+use crate::copy::offsets::{self, Offsets};
 use crate::copy::remote::{REQUESTS_AT_ONCE, Remote, is_deleted};
 use crate::copy::source::{SourceTopic, TopicPattern};
 use crate::exit::Exit;
@@ -100,9 +100,9 @@ pub(super) async fn run(
     backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
 
     let saver = Saver::new(&storage, &existing);
-    let saved = backup.save(&saver, output).await;
+    let result = backup.save(&saver, output).await;
     let mut snapshot = backup.current();
-    if let Err(failure) = saved {
+    if let Err(failure) = result {
         // The next backup continues from here. If this write fails too, the first failure is the one to report.
         drop(snapshot.write(&storage).await);
         return Err(failure);
@@ -193,7 +193,11 @@ impl<'a> Backup<'a> {
             backup.snapshot.credentials = Some(Access::read(cluster, &[Part::Users]).await?.users);
         }
         // The offsets are read before the ends of the partitions, so that no group is ahead of the backup.
-        let committed = offsets::read(cluster).await?;
+        let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
+            backup
+                .omit(failure.exit, format!("the offsets of consumer groups: {}", failure.message));
+            Offsets::default()
+        });
         let mut inventory = cluster.inventory().await?;
         let hidden_topics = inventory.hidden_topics.unwrap_or(0);
         for (count, noun) in [(hidden_topics, "topic"), (committed.hidden_groups, "consumer group")]

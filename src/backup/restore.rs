@@ -235,12 +235,12 @@ impl<'a> Restore<'a> {
             && target.hidden_topics.unwrap_or(0) == 0;
         let lacking = wanted.differing_from(&found);
         for part in parts.into_iter().filter(|part| !args.include.contains(part)) {
-            let why = match part {
-                Part::Acls if target.user.is_none() => {
-                    "the target has no access control".to_owned()
-                }
-                _ if is_new => continue,
-                _ => format!("the target is in use; --include {} restores them", part.name()),
+            let why = if part == Part::Acls && target.user.is_none() {
+                "the target has no access control".to_owned()
+            } else if is_new {
+                continue;
+            } else {
+                format!("the target is in use; --include {} restores them", part.name())
             };
             lines.extend((lacking.len(part) > 0).then(|| left_out(part, lacking.len(part), &why)));
             wanted.clear(part);

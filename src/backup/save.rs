@@ -252,7 +252,7 @@ impl Reader<'_> {
                     batches.push(batch);
                 }
                 None if self.state.next < self.fetched => {
-                    self.state.next = self.fetched.min(self.end)
+                    self.state.next = self.fetched.min(self.end);
                 }
                 None => self.fetch().await?,
             }

@@ -127,11 +127,14 @@ impl Remote {
             }
         });
         let topics: Vec<_> = described.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        // Credentials are the only sign of access control here. The name in a certificate is not known.
+        let security = self.client.security();
+        let by_password = security.user.as_ref().map(|(name, _)| name.clone());
         Ok(Inventory {
             cluster_id: cluster.cluster_id,
             feature_level: cluster.feature_level,
             brokers: u32::try_from(cluster.brokers.len()).unwrap_or(u32::MAX),
-            user: self.client.security().user.as_ref().map(|(name, _)| name.clone()),
+            user: by_password.or(security.certificate.as_ref().map(|_| String::new())),
             denied: Vec::new(),
             hidden_topics: None,
             topics: topics.into_iter().flatten().collect(),

@@ -93,6 +93,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Group {{ $labels.group }} is behind in {{ $labels.topic }} by {{ $value | humanizeDuration }}.
+      - alert: OttlaMirrorBehind
+        expr: >-
+          max by (job, cluster, namespace, topic) (ottla_mirror_lag_seconds) > 60
+          or max by (job, cluster, namespace, topic) (ottla_mirror_offsets_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The copy of {{ $labels.topic }} is behind its source by {{ $value | humanizeDuration }}.
+      - alert: OttlaMirrorDown
+        expr: max by (job, cluster, namespace, topic) (ottla_mirror_up) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: No mirror is copying {{ $labels.topic }}. `ottla mirror status` gives the reason.
+      - alert: OttlaMirrorMissedRecords
+        expr: max by (job, cluster, namespace, topic) (ottla_mirror_missed_records) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The source of {{ $labels.topic }} removed {{ $value }} records before the mirror could copy them.
       - alert: OttlaCertificateExpires
         expr: ottla_certificate_expires_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -198,8 +198,8 @@ async fn catch_up(
 
 async fn ends(cluster: &Remote, names: &BTreeSet<&str>) -> Result<Ends, Failure> {
     let topics = cluster.inventory().await?.topics.into_iter();
-    let named = topics.filter(|topic| names.contains(topic.name.as_str()));
-    let ends = named.map(|it| {
+    let wanted = topics.filter(|topic| names.contains(topic.name.as_str()));
+    let ends = wanted.map(|it| {
         (it.name, it.partitions.iter().map(|ends| ends.map(|it| it.high_watermark)).collect())
     });
     Ok(ends.collect())

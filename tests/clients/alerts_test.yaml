@@ -51,3 +51,19 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="OttlaClusterDown"}', value: 1 }]
+  - name: a mirror that stops, lags or misses records fires for that topic alone
+    interval: 1m
+    input_series:
+      - { series: 'ottla_controller_known{job="ottla",instance="n1"}', values: 1+0x20 }
+      - { series: 'ottla_mirror_up{job="ottla",instance="n1",topic="good"}', values: 1+0x20 }
+      - { series: 'ottla_mirror_lag_seconds{job="ottla",instance="n1",topic="good"}', values: 0.2+0x20 }
+      - { series: 'ottla_mirror_up{job="ottla",instance="n1",topic="bad"}', values: 0+0x20 }
+      - { series: 'ottla_mirror_lag_seconds{job="ottla",instance="n1",topic="bad"}', values: 0+60x20 }
+      - { series: 'ottla_mirror_missed_records{job="ottla",instance="n1",topic="bad"}', values: 6+0x20 }
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="OttlaMirrorBehind",topic="bad"}', value: 1 }
+          - { labels: '{alertname="OttlaMirrorDown",topic="bad"}', value: 1 }
+          - { labels: '{alertname="OttlaMirrorMissedRecords",topic="bad"}', value: 1 }

@@ -90,6 +90,7 @@ const PLAYED: &[(&str, &str)] = &[
     ("docs/monitor.md", "leads"),
     ("docs/operate.md", "feature level"),
     ("docs/backup.md", "restored"),
+    ("docs/mirror.md", "promoted"),
 ];
 
 /// Waits for the first line of a command that goes on for ever, and ends it.
@@ -110,7 +111,7 @@ fn played(command: &str) -> Option<String> {
         }
         // Its hosts do not exist: the settings are checked, and nothing listens.
         _ if command.starts_with("ottla server") => format!("{command} --check"),
-        _ if command.starts_with("ottla mirror") => format!("{command} --once"),
+        _ if command.starts_with("ottla mirror --from") => format!("{command} --once"),
         _ if command.starts_with("ottla bench") => shortened(command),
         // A member would follow the topic for ever.
         _ if command.contains("ottla consume") && !command.contains("--no-follow") => {

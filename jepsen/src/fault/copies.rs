@@ -1,12 +1,14 @@
 //! A partition is copied to another topic, as backups are restored and clusters mirrored, while the leader of the copy dies.
-//! Each piece is sent twice at the same time, as it is when an answer was lost. Effect: records that were copied.
+//! Each piece is sent twice at the same time, as it is when an answer was lost. The copy is then claimed, and must refuse
+//! another writer. Effect: records that were copied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::client::{Client, Error, FetchAt, PartitionId, TopicName};
-use protocol::batch::{BatchError, Record, RecordBatch};
-use tokio::time::Instant;
+use ::client::{Acks, AppendAt, Client, Error, FetchAt, PartitionId, TopicName};
+use protocol::api::{Claim, ClaimTarget, CopyHeartbeat, CopyKind};
+use protocol::batch::{BatchError, Compression, Record, RecordBatch};
+use tokio::time::{Instant, sleep};
 
 use super::strike::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
@@ -78,6 +80,9 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         let seen = format!("a copy of partition {} has another record at offset {offset}", key.0);
         stage.broke(Promise::CopiesAreTheSame, seen);
     }
+    if takes_another_writer(&client, &to).await.map_err(|error| lasting(error.to_string()))? {
+        stage.broke(Promise::CopiesAreTheSame, format!("{copy} is claimed, and took a record"));
+    }
     stage
         .cluster()
         .admin
@@ -86,6 +91,40 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         .map_err(|why| Trouble::Lasting(format!("topic {copy} cannot be deleted: {why}")))?;
     stage.until_whole().await?;
     Ok(effect)
+}
+
+/// Claims a topic as a mirror does, and returns whether a write succeeds while the session sends heartbeats.
+async fn takes_another_writer(
+    client: &Client,
+    at: &(TopicName, PartitionId),
+) -> Result<bool, Error> {
+    // The topic's id is unique, so it also serves as that of the session and of the source.
+    let id = client.describe(&at.0).await?.id;
+    let claim = Claim {
+        session: id,
+        session_timeout_ms: 60_000,
+        kind: CopyKind::Mirror,
+        source_cluster_id: id,
+        source_topic_id: id,
+        epochs: BTreeMap::new(),
+        target: ClaimTarget::Existing(id),
+        requires: Vec::new(),
+        validate_only: false,
+    };
+    client.claim(&at.0, &claim).await?;
+    let heartbeats = async {
+        loop {
+            drop(client.renew_session(id, &CopyHeartbeat::default()).await);
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let batch = RecordBatch::build(&[Record::default()], Compression::None).into_bytes();
+    let append =
+        AppendAt { topic: &at.0, partition: at.1, acks: Acks::Quorum, leader: None, after: None };
+    tokio::select! {
+        written = client.append(append, batch, Instant::now() + client.timeout()) => Ok(written.is_ok()),
+        never = heartbeats => never,
+    }
 }
 
 /// Whether a piece does not fit what is there.

@@ -316,6 +316,7 @@ pub const TRIALS: &[Trial] = &[
     ),
     idempotent("peer-unchecked", &[(1_500, Kind::Trespass, 300)], TRESPASSED),
     log("copy-unchecked", &[(1_500, Kind::Copy, 300)], &[Sign::Anomaly(Name::CopyDiffers)]),
+    log("claim-ignored", &[(1_500, Kind::Copy, 300)], &[Sign::Anomaly(Name::CopyDiffers)]),
     idempotent("epoch-unchecked", &[], &[Sign::Anomaly(Name::ZombieWrite)]),
     Trial {
         // Some member has to oversleep, and then commit what another has by then.
@@ -403,12 +404,11 @@ mod tests {
 
     /// Clients of one cluster see these rarely or never. In `.ci/nightly planted`, the simulation, a test of `raft` and the
     /// model test of backups and mirrors find them.
-    const FOUND_FROM_WITHIN: [Bug; 13] = [
+    const FOUND_FROM_WITHIN: [Bug; 12] = [
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,
         Bug::MemberIdReused,
         Bug::NewcomerVotes,
-        Bug::ClaimIgnored,
         Bug::OriginNotStored,
         Bug::CopyJoinsTopics,
         Bug::CopyIgnoresRecovery,

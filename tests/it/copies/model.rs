@@ -6,6 +6,7 @@
 //! make the topic equal. If not, the command must fail, name the topic and leave it unchanged.
 //!
 //! `COPY_SEEDS=FIRST..END` chooses other seeds. `.ci/nightly copies` runs many, and checks that planted bugs are found.
+#![expect(clippy::print_stdout, reason = "the output of a failed test lists its steps")]
 
 use super::site::{COMPACTED, Ran, Site, Topic, age_files, directory};
 use crate::harness::eventually;

@@ -6,6 +6,7 @@ use crate::faults::State;
 use crate::member::Member;
 use crate::outside::Ports;
 use jepsen::fault::{speak_as_stranger, trespass};
+use protocol::api::{Claim, ClaimTarget, CopyKind, CopyState, EpochStart};
 use protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
 use raft::{Acks, GroupId, NodeId};
@@ -20,6 +21,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use storage::EngineKind;
 use storage::disk::Disk;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 /// By then every node has noticed what became of a disk.
 const NOTICED: Duration = Duration::from_secs(5);
@@ -38,6 +40,8 @@ enum Drill {
     Attack,
     /// A piece of a copy that is sent twice at the same time is there once.
     Copy,
+    /// A claimed topic keeps its origin and refuses other writers across a power cut, until its session expires.
+    Claim,
     /// Partitions that nobody uses keep their leaders.
     Rest,
     /// A node with an empty disk is not let in under the id of a member.
@@ -54,9 +58,10 @@ enum Drill {
     LyingDisk,
 }
 
-const DRILLS: [(Drill, &str); 9] = [
+const DRILLS: [(Drill, &str); 10] = [
     (Drill::Attack, "attack"),
     (Drill::Copy, "copy"),
+    (Drill::Claim, "claim"),
     (Drill::Rest, "rest"),
     (Drill::WipedDisk, "wiped-disk"),
     (Drill::FullDisks, "full-disks"),
@@ -83,6 +88,7 @@ impl Cluster {
         match drill {
             Drill::Attack => self.attack(node, topic).await,
             Drill::Copy => self.copy_twice(node, topic).await,
+            Drill::Claim => self.claim(node, topic).await,
             Drill::Rest => self.rest(node, topic).await,
             Drill::WipedDisk => self.come_back_empty(node).await,
             Drill::FullDisks => self.fill_disks(node, topic).await,
@@ -144,6 +150,59 @@ impl Cluster {
         let outcomes = tokio::join!(copy(), copy());
         let ends = replicas.tail(topic, FIRST, Freshness::Linearizable).await.unwrap();
         assert_eq!(ends.high_watermark, 1, "one record was copied twice: {outcomes:?}");
+    }
+
+    async fn claim(&mut self, node: NodeId, topic: &TopicName) {
+        let (session, deadline) = (Uuid::from_u128(1), || Instant::now() + CHANGE_PATIENCE);
+        let id = self.broker(node).cluster().topic(topic).unwrap().id;
+        let claim = Claim {
+            session,
+            session_timeout_ms: 5000,
+            kind: CopyKind::Mirror,
+            source_cluster_id: Uuid::from_u128(2),
+            source_topic_id: Uuid::from_u128(3),
+            epochs: BTreeMap::new(),
+            target: ClaimTarget::Existing(id),
+            requires: Vec::new(),
+            validate_only: false,
+        };
+        let cluster = self.broker(node).cluster();
+        cluster.claim_topic(topic, claim, deadline()).await.unwrap();
+        // These fill several segments of the metadata's log, so that the origin must come back from a checkpoint.
+        let mut epochs = BTreeMap::new();
+        for round in 0..8 {
+            let starts = (0..4).map(|at| EpochStart { epoch: round + at, start_offset: 1 << 40 });
+            epochs = (0..1000).map(|partition| (partition, starts.clone().collect())).collect();
+            cluster.record_epochs(topic, (session, epochs.clone()), deadline()).await.unwrap();
+        }
+        sleep(NOTICED).await;
+        self.blackout();
+        self.settle().await;
+        let origin = |broker: &Broker| broker.cluster().metadata().origins().get(id).cloned();
+        for (other, broker) in self.brokers() {
+            let kept = origin(&broker).is_some_and(|origin| origin.epochs == epochs);
+            assert!(kept, "node {other} has lost the origin of a copy");
+        }
+
+        let heartbeats = async {
+            loop {
+                drop(self.broker(node).copies().heartbeat(session, None, deadline()).await);
+                sleep(Duration::from_millis(500)).await;
+            }
+        };
+        let write = async {
+            sleep(NOTICED).await;
+            self.produce(node, topic, 1).await
+        };
+        let refused = tokio::select! {
+            biased;
+            written = write => written,
+            never = heartbeats => never,
+        };
+        assert_eq!(refused, Err(ErrorKind::PolicyViolation), "a claimed topic took a write");
+        assert_eq!(self.produce(node, topic, 1).await, Ok(()), "the session has expired");
+        sleep(NOTICED).await;
+        assert_eq!(origin(self.broker(node)).unwrap().state, CopyState::Written);
     }
 
     async fn rest(&self, node: NodeId, topic: &TopicName) {

@@ -22,6 +22,10 @@ impl Cluster {
     ) -> Result<Created, Error> {
         self.image().require_copies()?;
         let origin = origin_of(&claim)?;
+        if !claim.validate_only {
+            // Otherwise a session that has sent no heartbeat yet would count as expired.
+            self.replicas.copies().heartbeat(claim.session, None, deadline).await?;
+        }
         let id = match &claim.target {
             ClaimTarget::Existing(id) | ClaimTarget::Adopt(id) => *id,
             ClaimTarget::Create(shape) => {

@@ -103,7 +103,7 @@ impl Copies {
         Self { router, metadata, sessions: Mutex::default(), waiting_writes }
     }
 
-    /// Renews a session and replaces its report.
+    /// Renews a session, and replaces its report if there is a new one.
     pub async fn heartbeat(
         &self,
         session: Uuid,

@@ -26,7 +26,8 @@ pub(super) struct Sessions {
 struct Session {
     heartbeats: u64,
     heard: Instant,
-    report: Option<MirrorReport>,
+    /// The last report, with the time of its arrival.
+    report: Option<(Instant, MirrorReport)>,
 }
 
 impl Sessions {
@@ -60,8 +61,12 @@ impl Sessions {
                 }
             }
         }
-        let heartbeats = self.known.get(&session).map_or(0, |known| known.heartbeats) + 1;
-        self.known.insert(session, Session { heartbeats, heard: now, report });
+        let new = Session { heartbeats: 0, heard: now, report: None };
+        let known = self.known.entry(session).or_insert(new);
+        (known.heartbeats, known.heard) = (known.heartbeats + 1, now);
+        if let Some(report) = report {
+            known.report = Some((now, report));
+        }
         Ok(())
     }
 
@@ -78,7 +83,7 @@ impl Sessions {
     pub(super) fn mirrors(&self, image: &Image, now: Instant) -> Vec<MirrorView> {
         let mut reported: BTreeMap<(Uuid, &str), &TopicReport> = BTreeMap::new();
         for (id, session) in &self.known {
-            let topics = session.report.iter().flat_map(|report| &report.topics);
+            let topics = session.report.iter().flat_map(|(_, report)| &report.topics);
             reported.extend(topics.map(|topic| ((*id, topic.topic.as_str()), topic)));
         }
         let mut views = BTreeMap::new();
@@ -110,7 +115,7 @@ impl Sessions {
         now: Instant,
     ) -> MirrorView {
         let session = self.known.get(&origin.session).filter(|_| origin.is_guarded());
-        let report = session.and_then(|it| Some((now - it.heard, it.report.as_ref()?)));
+        let report = session.and_then(|it| it.report.as_ref()).map(|(at, it)| (now - *at, it));
         let error = report.and_then(|(_, report)| {
             topic.and_then(|topic| topic.error.clone()).or_else(|| report.error.clone())
         });
