@@ -85,14 +85,17 @@ def timed(*words: str) -> tuple[float, float, int]:
 def fill(address: str, gib: int) -> None:
     """Writes records of 1,000 random characters to six partitions."""
     Api(address).call("PUT", "/v1/topics/t", {"partitions": 6})
-    text = base64.b64encode(os.urandom(48 * MIB))
+    # A child's peak memory starts at that of this process, so the buffer is small.
+    text = base64.b64encode(os.urandom(3 * MIB))
     lines = b"".join(text[at : at + 1000] + b"\n" for at in range(0, len(text), 1000))
     words = [OTTLA, "--server", address, "--quiet", "produce", "t", "--compression", "none"]
+    began = time.monotonic()
     with subprocess.Popen(words, stdin=subprocess.PIPE) as producer:
         assert producer.stdin
-        for _ in range(gib * 16):
+        for _ in range(gib * 256):
             producer.stdin.write(lines)
     assert producer.returncode == 0
+    print(f"ottla produce: {1024 * gib / (time.monotonic() - began):.0f} MiB/s")
 
 
 def server_rates(work: Path, endpoint: str, gib: int) -> tuple[float, float]:
