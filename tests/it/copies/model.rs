@@ -116,6 +116,10 @@ impl Model {
             self.source.done(&format!("topic create {topic} -p {PARTITIONS} {settings}")).await;
         let source_id = created.result["topic"]["id"].as_str().unwrap().to_owned();
         let before = self.source_writes.insert(topic, Writes { source_id, ..Writes::default() });
+        if topic == "table" {
+            // A key that is never overwritten keeps the log start from moving past deleted ones.
+            self.append(topic, 0, &[Some(9)]).await;
+        }
         // The new topic may outgrow the old one and lose the records that would give it away.
         if let Some(before) = before.filter(|_| topic == "events" && self.chance.random()) {
             for (partition, old) in before.partitions.iter().enumerate() {
@@ -168,10 +172,19 @@ impl Model {
     }
 
     async fn delete_key(&mut self, partition: usize) {
+        let is_between_backups = self.chance.random_bool(0.3);
+        if is_between_backups {
+            self.produce("table", partition).await;
+            self.back_up().await;
+        }
         self.append("table", partition, &[None]).await;
         if self.chance.random_bool(0.7) {
             println!("compact table-{partition}");
             self.source.until_compacted("table", partition).await;
+        }
+        if is_between_backups {
+            self.back_up().await;
+            self.restore().await;
         }
     }
 
