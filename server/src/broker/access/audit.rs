@@ -1,5 +1,5 @@
-//! The audit log: one line of JSON per action, with user, address and result, in a file that is rotated by size or in a
-//! topic. It never delays a request: lines that cannot be written in time are left out, and counted.
+//! The audit log: one JSON line per action, with the user, address and outcome, written to a size-rotated file or to a
+//! topic. Auditing never delays a request: lines that cannot be written in time are dropped and counted.
 
 use crate::broker::cluster::{Cluster, NewTopic};
 use crate::broker::replicas::{AppendTerms, Idempotence, NewRecord, Replicas};
@@ -24,30 +24,30 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Lines that wait for the disk.
+/// The maximum number of lines queued for one sink.
 const QUEUE_MAX: usize = 4096;
-/// Bytes after which a new file is begun, ...
+/// The size in bytes at which the file is rotated.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// ... and how many of the old ones stay.
+/// The number of rotated files to keep.
 const FILES_MAX: u32 = 4;
-/// The longest action that is noted: anybody can send a longer path.
+/// The length at which an action is truncated, because any client can send an arbitrarily long path.
 const ACTION_BYTES_MAX: usize = 1024;
-/// `retention.bytes` of a topic that is made: anybody can cause lines.
+/// `retention.bytes` of an auto-created audit topic. It is bounded because any client can generate lines.
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
-/// How long lines may take to get into a topic.
+/// The timeout for writing lines to the audit topic.
 const TOPIC_PATIENCE: Duration = Duration::from_secs(30);
 
-/// What came of a request.
+/// The outcome of an audited request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuditOutcome {
-    /// It was done.
+    /// The request succeeded.
     Done,
-    /// It was allowed, and could not be done.
+    /// The request was authorized, but failed.
     Failed,
-    /// It was allowed; what became of each of its parts stands in its answer alone.
+    /// The request was authorized. Only its response has the outcome of each of its parts.
     Allowed,
-    /// It was not allowed.
+    /// The request was denied.
     Denied,
 }
 
@@ -60,7 +60,7 @@ struct Line {
     interface: &'static str,
     action: String,
     outcome: AuditOutcome,
-    /// Lines before this one that were left out.
+    /// The number of lines dropped before this one.
     #[serde(skip_serializing_if = "is_zero")]
     left_out: u64,
 }
@@ -70,14 +70,14 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// Where lines go.
+/// A destination for audit lines.
 pub(super) enum Sink {
     File(PathBuf),
-    /// A topic, which is made if it is missing. The key of a record is the user.
+    /// A topic, which is created if it does not exist. Records are keyed by user name.
     Topic(TopicName, Arc<Replicas>, Arc<Cluster>),
 }
 
-/// The audit log, with a queue for each sink: a topic without a leader does not hold up the file.
+/// The audit log. Each sink has its own queue, so that a leaderless topic does not block the file.
 #[derive(Debug, Default)]
 pub(super) struct Audit(Vec<Queue>);
 
@@ -106,7 +106,7 @@ impl Audit {
         Self(sinks.map(start).collect())
     }
 
-    /// Whether anything is written.
+    /// Returns whether any sink is configured.
     pub(super) fn is_on(&self) -> bool {
         !self.0.is_empty()
     }
@@ -235,7 +235,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let text = fs::read_to_string(&path).unwrap();
-        assert_eq!(text.lines().count(), QUEUE_MAX, "the last one was left out");
+        assert_eq!(text.lines().count(), QUEUE_MAX, "the last line was dropped");
         let first: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         assert_eq!((&first["user"], &first["outcome"]), (&"eve".into(), &"denied".into()));
     }

@@ -7,30 +7,30 @@ use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 
-/// A caller who was recognised, or has shown nothing.
+/// An authenticated or anonymous client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The name of the authenticated user.
     pub user: UserName,
-    /// What shows that it is he.
+    /// The credential that authenticated the user.
     pub proof: Proof,
 }
 
-/// By what a caller was recognised.
+/// The credential with which a client authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
-    /// By the certificate of his connection, or by nothing.
+    /// The certificate of the connection, or no credential for an anonymous client.
     Connection,
-    /// By his password, of which this is known.
+    /// A password, represented by the verifiers that were stored at login.
     Password(Password),
-    /// By one of his tokens.
+    /// One of the user's API tokens.
     Token(TokenHash),
-    /// By what an identity provider signed, up to this second from 1970 on.
+    /// A token signed by an identity provider.
     Signed {
-        /// The last second in which it counts.
+        /// The last second in which the token is valid, in seconds since the Unix epoch.
         until: i64,
     },
-    /// By a client certificate.
+    /// A verified client certificate.
     Certificate {
         /// When the certificate was issued, in milliseconds since the Unix epoch.
         issued_ms: i64,
@@ -42,7 +42,7 @@ fn now() -> i64 {
 }
 
 impl Identity {
-    /// Of a connection that has shown a certificate, or nothing.
+    /// Returns the identity of a connection: the user that its certificate names, or the anonymous user.
     pub fn of_connection(certified: Option<UserName>) -> Self {
         let user = certified.unwrap_or_else(UserName::anonymous);
         Self { user, proof: Proof::Connection }
@@ -75,15 +75,15 @@ impl Identity {
         }
     }
 
-    /// How long it counts from now on, if it ends by itself.
+    /// Returns the time until the credential expires, or `None` if it has no expiry.
     pub fn ends_in(&self, table: &AccessTable) -> Option<Duration> {
-        // The last second counts whole.
+        // The credential is valid until the end of its last second.
         let end_ms = self.last_second(table)?.saturating_add(1).saturating_mul(1000);
         let left_ms = end_ms.saturating_sub(Timestamp::now().as_millisecond());
         Some(Duration::from_millis(u64::try_from(left_ms).unwrap_or(0)))
     }
 
-    /// The listeners watch the expiry of certificates, so it does not appear here.
+    /// Returns the last second in which a token is valid. The listeners check the expiry of certificates.
     fn last_second(&self, table: &AccessTable) -> Option<i64> {
         match &self.proof {
             Proof::Connection | Proof::Certificate { .. } | Proof::Password(_) => None,

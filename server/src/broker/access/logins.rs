@@ -1,5 +1,5 @@
-//! Names and passwords. To check one costs a millisecond of a processor, by design: so it is done on few threads,
-//! successful checks are cached for a while, and repeated failures are throttled.
+//! Password authentication. By design a check costs a millisecond of CPU time, so checks run on a limited number of
+//! threads, successful checks are cached for a while, and repeated failures are throttled.
 
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{AccessTable, User};
@@ -16,23 +16,23 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Logins that failed, of one address in one second.
+/// The number of failed logins per second after which an address is throttled.
 const FAILURES_MAX: u32 = 10;
 const FAILURES_WINDOW: Duration = Duration::from_secs(1);
-/// Addresses whose failures are counted.
+/// The number of tracked addresses at which expired failure counts are evicted.
 const ADDRESSES_MAX: usize = 10_000;
-/// How long a login that was right is remembered; not after a change of the password.
+/// How long a successful login is cached. A password change invalidates the entry.
 const REMEMBERED: Duration = Duration::from_mins(5);
-/// How many are.
+/// The maximum number of cached logins.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// A name and its password, under a key that nobody else has.
+/// An HMAC of a user name and password, under a key that only this process has.
 type Fingerprint = [u8; 32];
 
 pub(super) struct Logins {
-    /// Made at the start, and never written down.
+    /// The HMAC key, generated at startup and never persisted.
     key: [u8; 32],
-    /// Passwords that are checked at the same time: half the processors.
+    /// Limits concurrent password checks to half the number of processors.
     turns: Arc<Semaphore>,
     right: Mutex<HashMap<Fingerprint, (Verifier, Instant)>>,
     failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
@@ -74,7 +74,7 @@ impl Logins {
         {
             return Ok(user.clone());
         }
-        // Who does not exist takes as long.
+        // Check a dummy verifier for an unknown user, so that timing does not reveal which users exist.
         let (mechanism, verifier) = known
             .clone()
             .unwrap_or_else(|| (Mechanism::Sha256, self.of_nobody(Mechanism::Sha256, name)));
@@ -137,8 +137,8 @@ impl Logins {
 
     fn fingerprint(&self, name: &str, password: &str) -> Fingerprint {
         let mut mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(&self.key).expect("any length is a key");
-        // No name has this byte.
+            <Hmac<Sha256> as Mac>::new_from_slice(&self.key).expect("HMAC accepts keys of any length");
+        // NUL is a safe separator, because no user name contains it.
         for part in [name.as_bytes(), b"\0", password.as_bytes()] {
             mac.update(part);
         }
@@ -146,12 +146,12 @@ impl Logins {
     }
 }
 
-/// The same words whatever was wrong.
+/// Returns the error for a failed login. It does not reveal whether the name or the password was wrong.
 pub(super) fn wrong() -> Error {
     Error::new(ErrorKind::Unauthenticated, "the name or the password is wrong")
 }
 
-/// What a password that was sent as it is can be checked with.
+/// Returns a verifier of `user` against which a plaintext password can be checked.
 fn of_password(user: &User) -> Option<(Mechanism, Verifier)> {
     let verifier = |mechanism| Some((mechanism, user.password.verifier(mechanism)?.clone()));
     Mechanism::ALL.into_iter().find_map(verifier)
@@ -187,7 +187,7 @@ mod tests {
             logins.note_failure(host);
         }
         let refused = logins.check_patience(host);
-        // A machine that is very busy may take longer than the window.
+        // On a heavily loaded machine the window may have expired already.
         assert!(refused.is_err() || logins.failures.lock()[&host].1.elapsed() >= FAILURES_WINDOW);
         logins.check_patience("10.0.0.2".parse().unwrap()).unwrap();
     }

@@ -1,14 +1,14 @@
-//! Authentication and authorization, from the users and access rules in the metadata. Each broker decides locally, even
-//! while the metadata has no leader.
+//! Authentication and authorization, based on the users and ACLs in the metadata. Each broker decides locally, even
+//! while there is no controller.
 //!
 //! ```text
-//!   Access ── users and rules: shown, changed; the rights of a caller, compiled once for each table of them
-//!     ├── quotas ── how much each may write, read, and keep the node busy; how often an address may connect
-//!     ├── partitions ── topics that callers create and delete, as fast as their quotas let them
-//!     ├── audit ── who did what
-//!     ├── identity ── who was recognised, and by what
+//!   Access ── lists and changes users and ACLs; caches each client's permissions per version of the access table
+//!     ├── quotas ── limits on produce, fetch and request time per client, and on connections per address
+//!     ├── partitions ── topic creation and deletion, throttled by the mutation quota
+//!     ├── audit ── the audit log
+//!     ├── identity ── the authenticated user and its credential
 //!     ├── provider ── the keys of an identity provider that signs tokens
-//!     └── logins ── names and passwords, checked off the threads that serve; failures are counted by address
+//!     └── logins ── password checks on blocking threads; failures are counted per address
 //! ```
 
 mod audit;
@@ -48,36 +48,37 @@ pub use partitions::Requester;
 pub(crate) use provider::is_private;
 pub use quotas::Meter;
 
-/// Callers whose rights are kept compiled: beyond it they are compiled anew.
+/// The maximum number of clients with cached permissions. The cache is cleared when it is full.
 const COMPILED_MAX: usize = 4096;
 
-/// Who has to log in.
+/// Whether clients must authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LoginPolicy {
-    /// Nobody: everybody may do everything.
+    /// No authentication: every client has all permissions.
     Open,
-    /// Who does not may do everything, and who does what the rules say: for as long as a cluster changes over.
+    /// Anonymous clients have all permissions, and authenticated clients are subject to ACLs. Meant for the migration
+    /// to a secured cluster.
     Optional,
-    /// Everybody, before anything else.
+    /// Every client must authenticate first.
     Required,
 }
 
-/// How callers are recognised, and where it is written down what they do.
+/// The authentication and audit options of a broker.
 #[derive(Debug, Clone)]
 pub struct AccessOptions {
-    /// Who has to log in.
+    /// Whether clients must authenticate.
     pub logins: LoginPolicy,
-    /// The identity provider whose tokens are taken, if any.
+    /// The identity provider whose tokens are accepted, if any.
     pub provider: Option<Expected>,
-    /// Where it is written who did what, if anywhere.
+    /// The path of the audit log file, if any.
     pub audit_file: Option<PathBuf>,
-    /// The topic that gets the same lines, if any.
+    /// The topic to which audit lines are produced, if any.
     pub audit_topic: Option<TopicName>,
     /// Whether `/metrics` needs no login.
     pub public_metrics: bool,
 }
 
-/// Who calls, and what he may do.
+/// The authentication, authorization, quota and audit service of a broker.
 pub struct Access {
     router: Arc<Router>,
     cluster: Arc<Cluster>,
@@ -93,13 +94,13 @@ pub struct Access {
     audit: Audit,
 }
 
-/// The rights of callers as one table of rules gives them.
+/// A cache of client permissions, computed from one version of the access table.
 #[derive(Default)]
 struct Compiled {
     table: Arc<AccessTable>,
-    /// By address, then by name, so that nothing is copied to find them.
+    /// Nested by address and then by user name, so that a lookup needs no clone of the key.
     rights: HashMap<IpAddr, HashMap<UserName, Arc<Rights>>>,
-    /// How many that are.
+    /// The number of cached entries.
     callers: usize,
 }
 
@@ -122,7 +123,7 @@ impl Compiled {
     }
 }
 
-/// Of whoever may do everything.
+/// The permissions of an administrator, which allow everything.
 static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::of_admin()));
 
 impl Access {
@@ -154,12 +155,12 @@ impl Access {
         }
     }
 
-    /// Whether it is written down what is done.
+    /// Returns whether the audit log is enabled.
     pub fn is_audited(&self) -> bool {
         self.audit.is_on()
     }
 
-    /// Writes down who did what from where, and what came of it.
+    /// Records an action in the audit log, with its user, client address and outcome.
     pub fn note(
         &self,
         who: (&UserName, IpAddr),
@@ -170,18 +171,19 @@ impl Access {
         self.audit.note(who, interface, action, outcome);
     }
 
-    /// What measures how much a user and his software do, if they have a limit.
+    /// Returns the meter for a user and client ID, or `None` if no quota applies to them.
     pub fn meter(&self, who: (&str, &str), measured: Measured) -> Option<Meter> {
         self.quotas.meter(self.router.image().access(), who, measured)
     }
 
-    /// Counts a connection from an address; if too many came from there, how long until the next one is taken.
+    /// Counts a connection from an address. If the address exceeds its quota, fails with the time until the next
+    /// connection is accepted.
     pub fn count_connection(&self, from: IpAddr) -> Result<(), Duration> {
         let meter = self.quotas.of_address(self.router.image().access(), from);
         meter.map_or(Ok(()), |meter| meter.claim(1))
     }
 
-    /// Sets how much somebody may do in a second; without a limit the quota is removed.
+    /// Sets the rate limits of `owner`. A quota without any limit is removed.
     pub async fn set_quota(
         &self,
         owner: QuotaOwner,
@@ -193,27 +195,29 @@ impl Access {
         self.change(AccessChange::SetQuota { owner, quota }, deadline).await
     }
 
-    /// Who has to log in.
+    /// Returns whether clients must authenticate.
     pub fn policy(&self) -> LoginPolicy {
         self.policy
     }
 
-    /// Whether `/metrics` needs no login.
+    /// Returns whether `/metrics` is served without authentication.
     pub fn has_public_metrics(&self) -> bool {
         self.public_metrics
     }
 
-    /// Refuses while a closed node that has started knows only the users and rules from before: some may have been removed since.
+    /// Fails while a secured node has not caught up with the metadata since it started, because it may still have users
+    /// and ACLs that were deleted in the meantime.
     pub fn check_current(&self) -> Result<(), Error> {
         if self.policy == LoginPolicy::Required { self.cluster.check_caught_up() } else { Ok(()) }
     }
 
-    /// The users and rules as this broker knows them.
+    /// Returns this broker's current view of the users and ACLs.
     pub fn table(&self) -> Arc<AccessTable> {
         Arc::clone(self.router.image().access())
     }
 
-    /// What a user may do who calls from there, as of now: who goes on for long asks again.
+    /// Returns the current permissions of `user` connecting from `host`. Long-running requests must call this again to
+    /// see changes.
     pub fn rights(&self, user: &UserName, host: IpAddr) -> Arc<Rights> {
         let is_free = match self.policy {
             LoginPolicy::Open => true,
@@ -245,7 +249,7 @@ impl Access {
         self.compiled.lock().rights(image.access(), user, host)
     }
 
-    /// Waits until users and rules are others than these; gives the new ones, or nothing once the broker ends.
+    /// Waits until the access table differs from `since` and returns the new one, or `None` if the broker shuts down.
     pub async fn changed(&self, since: &Arc<AccessTable>) -> Option<Arc<AccessTable>> {
         let mut images = self.router.images();
         let is_other = |image: &Arc<Image>| !Arc::ptr_eq(image.access(), since);
@@ -253,7 +257,8 @@ impl Access {
         Some(Arc::clone(image.access()))
     }
 
-    /// Checks a name and a password that were sent as they are. One of his tokens is as good as his password.
+    /// Authenticates a user name and plaintext password. One of the user's API tokens is accepted in place of the
+    /// password.
     pub async fn log_in(
         &self,
         name: &str,
@@ -310,7 +315,7 @@ impl Access {
         Ok(identity)
     }
 
-    /// What the login of a user is checked with, whether or not there is one.
+    /// Returns the SCRAM verifier of a user, or a dummy verifier if the user has none or does not exist.
     pub fn verifier(&self, mechanism: Mechanism, name: &str) -> Verifier {
         let user = UserName::new(name).ok();
         let table = self.table();
@@ -319,17 +324,17 @@ impl Access {
         verifier.unwrap_or_else(|| self.logins.of_nobody(mechanism, name))
     }
 
-    /// Refuses who failed too often lately.
+    /// Fails if too many logins from `host` have failed recently.
     pub fn check_patience(&self, host: IpAddr) -> Result<(), Error> {
         self.logins.check_patience(host)
     }
 
-    /// A login from there has failed.
+    /// Records a failed login from `host`.
     pub fn note_failure(&self, host: IpAddr) {
         self.logins.note_failure(host);
     }
 
-    /// Makes a user, or changes him.
+    /// Creates or updates a user.
     pub async fn set_user(
         &self,
         name: UserName,
@@ -339,14 +344,14 @@ impl Access {
         self.change(AccessChange::SetUser { name, change: Some(change) }, deadline).await
     }
 
-    /// Makes a token; gives its text, which nobody can read again.
+    /// Creates an API token and returns its secret, which cannot be retrieved later.
     pub async fn make_token(&self, token: Token, deadline: Instant) -> Result<String, Error> {
         let (text, hash) = TokenHash::make();
         self.change(AccessChange::SetToken { hash, token: Some(token) }, deadline).await?;
         Ok(text)
     }
 
-    /// Gives a user exactly these tokens.
+    /// Replaces all of a user's tokens with `tokens`.
     pub async fn replace_tokens(
         &self,
         user: &UserName,
@@ -368,7 +373,7 @@ impl Access {
         Ok(())
     }
 
-    /// Removes a token of a user. What goes on by it ends.
+    /// Deletes a user's token, which ends the sessions that authenticated with it.
     pub async fn remove_token(
         &self,
         user: &UserName,
@@ -401,7 +406,7 @@ impl Access {
         self.change(AccessChange::AlterRules { add: Vec::new(), remove }, deadline).await
     }
 
-    /// Adds rules, and removes others.
+    /// Adds the ACLs in `add` and deletes those in `remove`.
     pub async fn change_rules(
         &self,
         add: Vec<Rule>,
@@ -418,11 +423,11 @@ impl Access {
     }
 }
 
-/// Makes the verifiers of a password, off the threads that serve.
+/// Computes the verifiers of a password on a blocking thread.
 pub async fn hashed(password: String) -> Result<Password, Error> {
     const BYTES_MAX: usize = 1024;
     if password.is_empty() || password.len() > BYTES_MAX {
-        let message = format!("a password has 1 to {BYTES_MAX} bytes");
+        let message = format!("a password must have 1 to {BYTES_MAX} bytes");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let hashing = blocking(move || Password::of(&password));

@@ -1,4 +1,4 @@
-//! Topics that callers create, grow and delete, as fast as their quotas let them (KIP-599).
+//! Topic creation, growth and deletion, throttled by the client's partition mutation quota (KIP-599).
 
 use super::{Access, Meter};
 use crate::broker::cluster::{Created, NewTopic, ReplicaAssignment};
@@ -9,14 +9,15 @@ use protocol::api::{self, ClaimTarget, TopicSummary};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Who has topics changed.
+/// The client that requests a topic change.
 #[derive(Debug, Clone, Copy)]
 pub struct Requester<'a> {
     /// The user that made the request.
     pub user: &'a str,
-    /// What his software calls itself.
+    /// The client ID that the request carries.
     pub client_id: &'a str,
-    /// Whether he understands to be refused for a while. Others are let through, and wait before their next request.
+    /// Whether the client can handle a throttling error. If not, the request is accepted and the client's next request
+    /// is delayed.
     pub can_be_refused: bool,
 }
 
@@ -128,19 +129,19 @@ impl Access {
 
 fn refused(user: &str, owed: Duration) -> Error {
     let message = format!(
-        "user {user} has created and deleted as many partitions as the controller_mutation_rate of the quota allows"
+        "user {user} has exceeded the controller_mutation_rate quota for creating and deleting partitions"
     );
     Error::new(ErrorKind::Busy, message).with_retry_after(owed)
 }
 
-/// Partitions that count in a quota before it is known whether they change.
+/// Partitions that were charged to a quota before the outcome of the change is known.
 struct Claim {
     meter: Option<Meter>,
     count: usize,
 }
 
 impl Claim {
-    /// Gives them back if nothing has changed, or ever will.
+    /// Refunds the charge if the request definitely changed nothing.
     fn settle<T>(self, result: &Result<T, Error>, has_changed: impl FnOnce(&T) -> bool) {
         let counts = match result {
             Ok(done) => has_changed(done),

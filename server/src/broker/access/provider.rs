@@ -1,5 +1,6 @@
-//! The identity provider whose signed tokens are taken (`OpenID` Connect Discovery 1.0): its published keys, fetched again each
-//! hour, and at once when a token names one that is not known. While it cannot be reached the last ones count.
+//! The identity provider whose signed tokens are accepted (`OpenID` Connect Discovery 1.0). Its published keys are
+//! refreshed every hour, and immediately when a token names an unknown key. While the provider is unreachable, the last
+//! fetched keys stay valid.
 
 use crate::security::signed::{self, Expected, Invalid, KeySet, Signed};
 use crate::security::tls::client_for;
@@ -23,12 +24,12 @@ const RETRY_EVERY: Duration = Duration::from_secs(10);
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// The least time between a failed fetch and one that a login triggers. The login waits for it.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long the provider may take.
+/// The timeout for a request to the provider.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest answer that is taken.
+/// The maximum size of a response from the provider.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The provider, and what it has published.
+/// An identity provider and its published keys.
 #[derive(Clone)]
 pub(super) struct Provider {
     expected: Expected,
@@ -56,14 +57,14 @@ pub(super) enum TokenError {
     ProviderUnavailable,
 }
 
-/// What a provider says of itself, as far as it is needed.
+/// The required fields of the provider's discovery document.
 #[derive(Deserialize)]
 struct Description {
     issuer: String,
     jwks_uri: String,
 }
 
-/// Whether what comes from there is what the provider sent: it came encrypted, or from this machine.
+/// Returns whether responses from `address` can be trusted: it uses HTTPS, or HTTP on the loopback interface.
 pub(crate) fn is_private(address: &str) -> bool {
     let Ok(url) = Url::parse(address) else { return false };
     let is_here = ["localhost", "127.0.0.1", "[::1]"].contains(&url.host_str().unwrap_or_default());
@@ -130,10 +131,10 @@ impl Provider {
         let place = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let description: Description = self.get(&place).await?;
         if description.issuer != *issuer {
-            return Err(format!("it calls itself {:?}", description.issuer));
+            return Err(format!("its discovery document names the issuer {:?}", description.issuer));
         }
         if !is_private(&description.jwks_uri) {
-            return Err(format!("its keys are at {:?}, which is not https", description.jwks_uri));
+            return Err(format!("its jwks_uri {:?} is not https", description.jwks_uri));
         }
         self.get(&description.jwks_uri).await
     }
@@ -160,7 +161,7 @@ impl Provider {
         serde_json::from_slice(&body).map_err(|error| format!("{address}: {error}"))
     }
 
-    /// Fetches the keys again and again. Runs as long as the broker.
+    /// Refreshes the keys periodically for the lifetime of the broker.
     pub(super) async fn keep_fresh(self) {
         loop {
             let mut fetches = self.fetches.lock().await;

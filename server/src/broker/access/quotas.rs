@@ -1,4 +1,4 @@
-//! The limits of callers on this node. The most specific quota that matches a caller applies.
+//! Client quotas, enforced per node. The most specific quota that matches a client applies.
 
 use crate::callers::network;
 use crate::metadata::AccessTable;
@@ -10,27 +10,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage::planted;
 
-/// Callers that are measured at the same time, each by himself. Those who owe nothing are forgotten first; while all owe
-/// something, the others share one account.
+/// The maximum number of clients that have their own token bucket. Full buckets are evicted first. If none can be
+/// evicted, further clients share one bucket.
 const ACCOUNTS_MAX: usize = 10_000;
-/// How often it is looked for accounts to forget: that looks at all of them.
+/// The minimum interval between eviction passes, each of which scans all buckets.
 const FORGET_EVERY: Duration = Duration::from_secs(1);
 
-/// A caller and what is measured of him.
+/// A quota owner and the measured quantity.
 type Key = (QuotaOwner, Measured);
 
-/// What the callers have left.
+/// The remaining quota of each client.
 #[derive(Debug, Default)]
 pub(super) struct Quotas(Mutex<Accounts>);
 
 #[derive(Debug, Default)]
 struct Accounts {
     buckets: HashMap<Key, (Bucket, Rate)>,
-    /// When it was last looked for those to forget.
+    /// When the last eviction pass ran.
     cleaned: Option<Instant>,
 }
 
-/// Measures one caller.
+/// Tracks one client's usage of one quota.
 #[derive(Debug, Clone)]
 pub struct Meter {
     quotas: Arc<Quotas>,
@@ -39,7 +39,7 @@ pub struct Meter {
 }
 
 impl Quotas {
-    /// What measures a caller, if he has a limit.
+    /// Returns the meter for a user and client ID, or `None` if no quota applies to them.
     pub(super) fn meter(
         self: &Arc<Self>,
         table: &AccessTable,
@@ -49,12 +49,12 @@ impl Quotas {
         if !table.has_quotas() {
             return None;
         }
-        // A client may say a longer name, and as many of them as it likes.
+        // The client chooses its ID, so truncate it to bound memory use.
         let client_id = &client_id[..client_id.floor_char_boundary(NAME_BYTES_MAX)];
         let owners = QuotaOwner::of(user, client_id).into_iter();
         let mut limits = owners.filter_map(|it| Some((table.quota(&it)?.rate(measured)?, it)));
         let (rate, owner) = limits.next()?;
-        // Each whom a limit for all is for has his own.
+        // A default quota applies to each matching client separately.
         let own = |of: Option<String>, name: &str| {
             of.map(|of| if of == EACH { name.to_owned() } else { of })
         };
@@ -63,7 +63,7 @@ impl Quotas {
         Some(Meter { quotas: Arc::clone(self), key: (owner, measured), rate })
     }
 
-    /// What measures how often an address connects, if that is limited.
+    /// Returns the meter for the connection rate of an address, or `None` if it is unlimited.
     pub(super) fn of_address(self: &Arc<Self>, table: &AccessTable, ip: IpAddr) -> Option<Meter> {
         if !table.has_quotas() {
             return None;
@@ -80,7 +80,7 @@ impl Quotas {
 }
 
 impl Accounts {
-    /// The account of a caller. It is new if he owed nothing.
+    /// Returns the bucket of a client, and creates a full one if the client has none.
     fn of(&mut self, key: &Key, rate: Rate, now: Instant) -> &mut Bucket {
         if self.buckets.len() >= ACCOUNTS_MAX
             && self.cleaned.is_none_or(|at| now.saturating_duration_since(at) >= FORGET_EVERY)
@@ -98,27 +98,27 @@ impl Accounts {
 }
 
 impl Meter {
-    /// What Kafka calls the limit.
+    /// Returns the Kafka name of the quota.
     pub fn limit(&self) -> &'static str {
         self.key.1.kafka_name()
     }
 
-    /// He has used so much.
+    /// Charges `amount` to the quota, even if that exceeds it.
     pub fn take(&self, amount: usize) {
         self.with(|bucket, now| bucket.take(amount, self.rate, now));
     }
 
-    /// He uses so much, unless he has to wait; then it is said how long.
+    /// Charges `amount` to the quota, or fails with the throttle time if the client must wait.
     pub fn claim(&self, amount: usize) -> Result<(), Duration> {
         self.with(|bucket, now| bucket.claim(amount, self.rate, now))
     }
 
-    /// He has not used what was taken.
+    /// Refunds `amount` that was charged but not used.
     pub fn put_back(&self, amount: usize) {
         self.with(|bucket, now| bucket.put_back(amount, self.rate, now));
     }
 
-    /// How long he has to wait before he goes on.
+    /// Returns how long the client must wait before its next request.
     pub fn owed(&self) -> Duration {
         self.with(|bucket, now| bucket.owed(self.rate, now))
     }
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(meter("modest").claim(1), Ok(()));
         assert!(quotas.meter(table, ("greedy", "app"), Measured::Fetched).is_none());
 
-        // Whoever has one address of IPv6 has its whole network.
+        // An IPv6 client controls its whole network, so the network shares one quota.
         let connect = |ip: &str| quotas.of_address(table, ip.parse().unwrap()).unwrap().claim(2);
         assert_eq!(connect("fd00::1"), Ok(()));
         assert!(connect("fd00::2").is_err());
@@ -174,7 +174,7 @@ mod tests {
         for name in 0..ACCOUNTS_MAX {
             accounts.of(&key(name), RATE, start).take(10_000, RATE, start);
         }
-        // All owe something, so those who come now share an account, and nobody else's is touched.
+        // No bucket can be evicted, so new clients share one and existing buckets are unaffected.
         for name in ACCOUNTS_MAX..3 * ACCOUNTS_MAX {
             accounts.of(&key(name), RATE, start).take(1, RATE, start);
         }
@@ -183,7 +183,7 @@ mod tests {
             |accounts: &mut Accounts, name| accounts.of(&key(name), RATE, start).owed(RATE, start);
         assert_eq!(owed(&mut accounts, 0), Duration::from_secs(9));
         assert_eq!(owed(&mut accounts, ACCOUNTS_MAX), Duration::from_secs(19));
-        // Who owes nothing is forgotten, and there is room again.
+        // Buckets that have refilled are evicted, which frees capacity.
         accounts.of(&key(3 * ACCOUNTS_MAX), RATE, start + Duration::from_mins(1));
         assert_eq!(accounts.buckets.len(), 1);
     }

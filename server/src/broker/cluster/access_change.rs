@@ -1,4 +1,4 @@
-//! Changes of who can log in, and of what is allowed to whom.
+//! Changes to users, tokens, ACLs and quotas.
 
 use crate::metadata::{Command, Image, UserChange};
 use crate::security::quota::{Quota, QuotaOwner};
@@ -8,38 +8,38 @@ use serde::{Deserialize, Serialize};
 /// One change to authentication or access control.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) enum AccessChange {
-    /// A user is made or changed; without a change he is removed.
+    /// Creates, updates or deletes a user.
     SetUser {
         /// The name of the user to set or remove.
         name: UserName,
-        /// What is new.
+        /// The fields to change, or `None` to delete the user.
         change: Option<UserChange>,
     },
-    /// Access rules come and go.
+    /// Adds and deletes ACLs.
     AlterRules {
-        /// Those that come.
+        /// The ACLs to add.
         add: Vec<Rule>,
-        /// Those that go.
+        /// The ACLs to delete.
         remove: Vec<Rule>,
     },
-    /// A token is set or removed.
+    /// Creates or deletes an API token.
     SetToken {
-        /// What it is recognised by.
+        /// The hash that identifies the token.
         hash: TokenHash,
-        /// Whose it is; nothing to remove it.
+        /// The token's owner, name and expiry, or `None` to delete it.
         token: Option<Token>,
     },
-    /// Somebody gets other limits.
+    /// Sets or removes a quota.
     SetQuota {
-        /// Whose limits they are.
+        /// The user, client ID or address that the quota applies to.
         owner: QuotaOwner,
-        /// The limits; without any the quota is removed.
+        /// The new limits. A quota without any limit is removed.
         quota: Quota,
     },
 }
 
 impl AccessChange {
-    /// The command that makes it.
+    /// Returns the metadata command that applies this change.
     pub(super) fn command(&self, image: &Image) -> Command {
         match self.clone() {
             Self::SetUser { name, change: None } if image.has_level(2) => {
@@ -55,7 +55,7 @@ impl AccessChange {
         }
     }
 
-    /// Says in the log that it was made.
+    /// Logs that the change was applied at `revision`.
     pub(super) fn tell(&self, revision: u64) {
         match self {
             Self::SetUser { name, change } => {
@@ -64,10 +64,10 @@ impl AccessChange {
             }
             Self::AlterRules { add, remove } => {
                 let (added, removed) = (add.len(), remove.len());
-                tracing::info!(added, removed, revision, "access rules were changed");
+                tracing::info!(added, removed, revision, "ACLs were changed");
             }
             Self::SetToken { token: Some(Token { user, name, .. }), .. } => {
-                tracing::info!(user = ?user.as_str(), ?name, revision, "a token was made");
+                tracing::info!(user = ?user.as_str(), ?name, revision, "a token was created");
             }
             Self::SetToken { token: None, .. } => {
                 tracing::info!(revision, "a token was removed");

@@ -32,12 +32,12 @@ impl ReplicaAssignment {
         Ok(Self(partitions.into_iter().map(|(_, replicas)| replicas).collect()))
     }
 
-    /// The number of partitions that it covers.
+    /// Returns the number of partitions that the assignment covers.
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.0.len()).unwrap_or(u32::MAX)
     }
 
-    /// The number of replicas of its first partition.
+    /// Returns the number of replicas of the first partition.
     pub fn replication_factor(&self) -> u32 {
         u32::try_from(self.0.first().map_or(0, Vec::len)).unwrap_or(u32::MAX)
     }

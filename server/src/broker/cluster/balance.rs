@@ -1,5 +1,5 @@
-//! Which replicas move so that no broker has much more than others: a pure function of where they are and of how large
-//! their logs are.
+//! Plans replica moves that even out the load across brokers. The plan is a pure function of the current placement and
+//! the log sizes.
 
 use super::room::PlacementCapacity;
 use crate::metadata::placement::Candidate;
@@ -7,37 +7,37 @@ use crate::metadata::{Image, NewPlacement};
 use raft::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A replica counts as so many bytes beside its log: it costs memory, files and heartbeats too.
+/// The fixed weight of a replica, added to its log size, because it also costs memory, files and heartbeats.
 const REPLICA_BYTES: u64 = 16 << 20;
-/// How much more than others a broker may have, in percent: below it a move costs more than it brings.
+/// The tolerated imbalance between brokers, in percent. Below it, a move costs more than it gains.
 const TOLERANCE_PERCENT: u64 = 10;
-/// The most moves of one plan. A later one goes on from there.
+/// The maximum number of moves in one plan. The next plan continues from the result.
 const MOVES_MAX: usize = 256;
 
-/// What each broker has, while moves are planned.
+/// The projected load of each broker during planning.
 struct Spread<'a> {
     sites: &'a [Candidate],
     loads: BTreeMap<NodeId, u64>,
-    /// How many groups prefer each as their leader.
+    /// The number of groups for which each broker is the preferred leader.
     leaders: BTreeMap<NodeId, usize>,
     groups: BTreeMap<GroupId, Vec<NodeId>>,
     sizes: &'a BTreeMap<GroupId, u64>,
 }
 
-/// One replica that would move.
+/// A candidate move of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Shift {
-    /// What the heavier of the two brokers has afterwards.
+    /// The load of the more loaded of the two brokers after the move.
     heavier: u64,
-    /// Whether the preferred leaders are spread less evenly than they could be.
+    /// Whether the move leaves preferred leaders less evenly spread than they could be.
     upsets_leaders: bool,
-    /// What is copied.
+    /// The weight of the replica that is copied.
     weight: u64,
     group: GroupId,
     to: NodeId,
 }
 
-/// The groups that are to be elsewhere. `sizes` are the bytes of their logs.
+/// Returns the new placements of the groups that should move. `sizes` has the log size of each group in bytes.
 pub(super) fn balance(
     image: &Image,
     room: &PlacementCapacity,
@@ -66,7 +66,7 @@ pub(super) fn balance(
 }
 
 impl Spread<'_> {
-    /// How much a replica of a group counts.
+    /// Returns the weight of one replica of `group`.
     fn weight(&self, group: GroupId) -> u64 {
         self.sizes.get(&group).copied().unwrap_or(0) + REPLICA_BYTES
     }
@@ -85,8 +85,8 @@ impl Spread<'_> {
         }
     }
 
-    /// The move that makes it most even, away from the broker that has most of those that can give something; none if it is
-    /// even enough.
+    /// Returns the best move off the most loaded broker that has a movable replica, or `None` if the cluster is
+    /// balanced.
     fn next(&self) -> Option<(NodeId, Shift)> {
         let mut givers: Vec<(u64, NodeId)> =
             self.loads.iter().map(|(node, load)| (*load, *node)).collect();
@@ -100,7 +100,7 @@ impl Spread<'_> {
         givers.into_iter().find_map(|(_, from)| Some((from, self.best(from, &takers)?)))
     }
 
-    /// The best move away from a broker. `takers` are all brokers, the one that has least first.
+    /// Returns the best move off broker `from`. `takers` lists all brokers, least loaded first.
     fn best(&self, from: NodeId, takers: &[NodeId]) -> Option<Shift> {
         let has = *self.loads.get(&from)?;
         let shifts = self.groups.iter().filter_map(|(group, replicas)| {
@@ -125,7 +125,8 @@ impl Spread<'_> {
         shifts.min()
     }
 
-    /// On how many racks a group lies with one replica elsewhere. Brokers without a rack are each one of their own.
+    /// Returns the number of racks that `replicas` span after moving `from` to `to`. A broker without a rack counts as
+    /// its own rack.
     fn racks(&self, replicas: &[NodeId], from: NodeId, to: NodeId) -> usize {
         let placed = replicas.iter().map(|node| if *node == from { to } else { *node });
         let rack = |node: NodeId| {
@@ -166,7 +167,7 @@ mod tests {
     use protocol::TopicName;
     use uuid::Uuid;
 
-    /// Brokers of these racks, and partitions that are all on the first three.
+    /// Returns an image with one broker per entry of `racks`, and all partitions on the first three brokers.
     fn image(racks: &[Option<&str>], partitions: usize) -> Image {
         let mut image = Image::default();
         for (id, rack) in (1..).zip(racks) {
@@ -187,7 +188,7 @@ mod tests {
         image
     }
 
-    /// How many replicas each broker has after a plan.
+    /// Returns the number of replicas on each broker after `plan` is applied.
     fn counts(image: &Image, plan: &[NewPlacement]) -> Vec<usize> {
         let topic = image.topics().next().unwrap().1;
         let placed = topic.partitions.iter().map(|placed| {
@@ -204,7 +205,7 @@ mod tests {
         let (image, room) = (image(&[None; 4], 12), PlacementCapacity::of(&[1, 2, 3, 4]));
         let plan = balance(&image, &room, &BTreeMap::new());
         assert_eq!(counts(&image, &plan), [9; 4]);
-        assert!(plan.len() <= 9, "no replica moves for nothing: {plan:?}");
+        assert!(plan.len() <= 9, "no replica moves needlessly: {plan:?}");
         let leads = |moved: &&NewPlacement| moved.replicas[0] == NodeId(4);
         assert_eq!(plan.iter().filter(leads).count(), 3, "{plan:?}");
         let room = PlacementCapacity::of(&[1, 2, 3]);

@@ -1,4 +1,4 @@
-//! The calls about the cluster: registrations and changes of its metadata, and how brokers are.
+//! Inter-broker calls for cluster management: registration, metadata changes and broker status.
 
 use super::access_change::AccessChange;
 use super::assignment::ReplicaAssignment;
@@ -13,15 +13,15 @@ use raft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Registers the broker that calls. Any other call is refused from a broker that has not registered.
+/// Registers the calling broker. All other calls from an unregistered broker are rejected.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Register {
     pub(in crate::broker) broker: Registration,
-    /// The version that it runs.
+    /// The software version that the broker runs.
     pub(super) software: Software,
-    /// The founders of the cluster, if the broker was started to be one.
+    /// The initial members of the cluster, if the broker was started as one of them.
     pub(super) founders: Vec<NodeId>,
-    /// Where clients of Kafka's protocol reach it.
+    /// The broker's addresses for Kafka clients.
     pub(super) listeners: Listeners,
 }
 
@@ -34,7 +34,7 @@ impl Call for Register {
     }
 }
 
-/// A change of the metadata, as it was asked for. The leader of the metadata group plans it.
+/// A requested metadata change, which the controller turns into a command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) enum Change {
     CreateTopic(NewTopic),
@@ -50,28 +50,28 @@ pub(in crate::broker) enum Change {
     CreateCoordinators,
     ReserveProducerIds,
     Finalize,
-    /// Replicas are to be elsewhere.
+    /// Starts or cancels replica moves.
     Move(MoveRequest),
-    /// The members of a group are those that the move of a revision wanted.
+    /// Completes the move that began at revision `since`, once the group has its target members.
     FinishMove {
         group: GroupId,
         since: u64,
     },
-    /// A broker is to be emptied, or left alone, or is as usual again.
+    /// Drains a broker, puts it into maintenance, or makes it active again.
     SetBrokerState {
         broker: NodeId,
         state: BrokerState,
     },
-    /// A broker leaves for good.
+    /// Removes a broker permanently.
     RemoveBroker(NodeId),
-    /// Brokers are gone for good, and replicas go on that had lost their majority.
+    /// Declares brokers permanently lost, and restarts groups that lost their quorum from the surviving replicas.
     Recover {
         lost: Vec<NodeId>,
         survivors: Vec<NewPlacement>,
     },
-    /// Settings of all brokers are set, or reset.
+    /// Sets or resets cluster-wide settings.
     AlterCluster(BTreeMap<String, Option<String>>),
-    /// Who can log in changes, or what is allowed to whom.
+    /// Changes users, tokens, ACLs or quotas.
     Access(AccessChange),
     /// Creates a topic on the given brokers. Needs feature level 2.
     CreateAssignedTopic {
@@ -105,18 +105,18 @@ impl Call for Change {
 /// The result of a change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Changed {
-    /// The revision of the metadata that has the change.
+    /// The metadata revision that contains the change.
     pub(super) revision: u64,
-    /// The groups that it concerns.
+    /// The groups that the change affects.
     pub(super) groups: Vec<GroupId>,
     /// The topic, if one was created.
     pub(super) created: Option<Created>,
 }
 
-/// Asks how a broker is.
+/// Requests the status of a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetStatus {
-    /// These groups with the sizes of their logs; all that it leads, without sizes, if `None`.
+    /// The groups to report, with their log sizes. `None` requests all groups that the broker leads, without sizes.
     pub(super) groups: Option<Vec<GroupId>>,
 }
 
@@ -133,38 +133,38 @@ impl Call for GetStatus {
     }
 }
 
-/// How a broker and its replicas are.
+/// The status of a broker and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct NodeStatus {
-    /// The groups that it leads.
+    /// The groups that the broker leads.
     pub(super) groups: Vec<GroupStatus>,
-    /// Replicas that stopped or are damaged, and why; only if all groups were asked for.
+    /// Stopped or damaged replicas, with the reason. Set only if all groups were requested.
     pub(super) broken: Vec<(GroupId, String)>,
-    /// Those of the replicas asked for whose log lost committed entries, and which.
+    /// The requested replicas whose logs lost committed entries, with a description of the loss.
     pub(super) lost: Vec<(GroupId, String)>,
-    /// What its clock says, in milliseconds since 1970.
+    /// The broker's wall clock, in milliseconds since the Unix epoch.
     pub(super) at_ms: i64,
-    /// How many files it may open.
+    /// The broker's limit on open files.
     pub(super) descriptors: usize,
 }
 
-/// A group as its leader sees it.
+/// The status of a group, as reported by its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct GroupStatus {
     pub(super) group: GroupId,
     pub(super) term: u64,
     pub(super) log_start: u64,
     pub(super) high_watermark: u64,
-    /// The leader and its followers that are in sync.
+    /// The in-sync replicas, including the leader.
     pub(super) in_sync: Vec<NodeId>,
     pub(super) size_bytes: u64,
-    /// About how much of that each follower has; with sizes only.
+    /// An estimate of how many of those bytes each follower has. Set only if sizes were requested.
     pub(super) copied_bytes: Vec<(NodeId, u64)>,
-    /// Whether a majority answers the leader.
+    /// Whether a quorum responds to the leader.
     pub(super) has_quorum: bool,
 }
 
-/// Waits until a broker has a revision of the metadata, and its replicas of these groups are as that says.
+/// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups` with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Settle {
     pub(in crate::broker) revision: u64,
@@ -184,7 +184,7 @@ impl Call for Settle {
     }
 }
 
-/// Asks how far the replicas of groups are that a broker has open, whether or not they have a leader.
+/// Requests the log positions of a broker's open replicas of `groups`, whether or not they have a leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetEnds {
     pub(super) groups: Vec<GroupId>,
@@ -199,7 +199,7 @@ impl Call for GetEnds {
     }
 }
 
-/// How far a replica is.
+/// The log position of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct ReplicaEnd {
     pub(super) group: GroupId,

@@ -1,12 +1,13 @@
-//! How many replicas a broker can hold: each keeps a file open, and a process may open only so many.
+//! The replica limit of a broker. Each replica keeps a file open, so the process's file descriptor limit bounds their
+//! number.
 //!
 //! ```text
-//!   descriptors of the process │ 1/2 logs │ 1/4 HTTP connections │ the rest: peers, segments that are read, state
+//!   descriptors of the process │ 1/2 logs │ 1/4 HTTP connections │ the rest: peers, segments being read, state
 //! ```
 //!
-//! Each broker tells its limit when it is asked whether it answers; of one that has not answered yet the limit of the
-//! leader of the metadata is taken. A broker whose real limit is lower opens what it can, and the rest once there are
-//! descriptors.
+//! Each broker reports its limit in response to liveness checks. Until a broker has responded, the controller assumes
+//! its own limit for it. A broker whose real limit is lower opens as many replicas as it can, and the rest once
+//! descriptors become available.
 
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Command, Image, NewPlacement};
@@ -14,23 +15,23 @@ use raft::NodeId;
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 
-/// The part of the descriptors that is for logs.
+/// The divisor that gives the share of file descriptors reserved for logs.
 const LOGS_PART: usize = 2;
-/// The part that is for HTTP connections.
+/// The divisor that gives the share of file descriptors reserved for HTTP connections.
 const CONNECTIONS_PART: usize = 4;
 
-/// How many files this process may open.
+/// Returns this process's limit on open files.
 pub(crate) fn descriptors() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
-/// How many HTTP connections it may have.
+/// Returns the maximum number of HTTP connections.
 pub(crate) fn connections_max() -> usize {
     (descriptors() / CONNECTIONS_PART).max(1)
 }
 
-/// Refuses a command that would give a broker more replicas than it can open.
+/// Rejects a command that would give a broker more replicas than it can open.
 pub(super) fn check(
     image: &Image,
     command: &Command,
@@ -46,8 +47,8 @@ pub(super) fn check(
         let have = image.hosted_by(node).count() + image.coordinators_on(node).count();
         if have + more > most {
             let message = format!(
-                "broker {node} holds {have} replicas and would get {more} more; with {descriptors} open files \
-                 (ulimit -n) it holds at most {most}"
+                "broker {node} holds {have} replicas and would get {more} more; its limit of {descriptors} open files \
+                (ulimit -n) allows at most {most}"
             );
             return Err(Error::new(ErrorKind::InvalidSettings, message));
         }
@@ -55,8 +56,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The broker of each replica that a command creates. New coordinators do not count: they are few, consumer groups cannot work
-/// without them, and their files fit into the last quarter of the descriptors.
+/// Returns the broker of each replica that a command creates. New coordinators are not counted: they are few, consumer
+/// groups cannot work without them, and their files fit into the last quarter of the descriptors.
 fn new_replicas(image: &Image, command: &Command) -> Vec<NodeId> {
     match command {
         Command::CreateTopic { placement, .. }

@@ -1,5 +1,5 @@
-//! Changes of the metadata: asked for anywhere, planned and proposed by the leader of the metadata group, then awaited
-//! on every broker that can be reached, so that any of them answers right afterwards.
+//! Metadata changes. Any broker accepts the request, and the controller plans and proposes the change. The request then
+//! waits until every reachable broker has applied it, so that all of them reflect it as soon as the request completes.
 
 use super::calls::{Change, Changed, Register, Settle};
 use super::plan::Plan;
@@ -22,13 +22,13 @@ use raft::{GroupId, NodeId, Proposal, Role};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// When a consumer group that came before its cluster was whole may come again.
+/// The retry delay for a consumer group request that arrives before all initial members have registered.
 const COORDINATORS_RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How long a change waits for enough brokers that answer: one that starts, or is busy, is soon heard of.
+/// How long a change waits for enough responsive brokers. A broker that is starting or busy usually responds soon.
 const BROKERS_PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks at that.
+/// The polling interval while a change waits for responsive brokers.
 const BROKERS_LOOK: Duration = Duration::from_millis(50);
-/// How long a change waits for a broker that answers but is slow to follow.
+/// How long a change waits for a reachable broker that is slow to apply it.
 const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A call that changes the metadata.
@@ -38,7 +38,8 @@ enum Planned<'a> {
     Change(&'a Change),
 }
 
-/// Until when a change waits for brokers: early enough for its caller to be told which ones are missing.
+/// Returns when to stop waiting for brokers. It is before `deadline`, so that the caller still learns which brokers are
+/// missing.
 fn patience(deadline: Instant) -> Instant {
     let now = Instant::now();
     let left = deadline.saturating_duration_since(now);
@@ -74,7 +75,7 @@ impl Serve<Settle> for Cluster {
 }
 
 impl Cluster {
-    /// Asks the leader of the metadata group for a change.
+    /// Sends a change to the controller.
     pub(super) async fn change<C>(&self, change: C, deadline: Instant) -> Result<Changed, Error>
     where
         C: Call<Reply = Changed>,
@@ -84,7 +85,7 @@ impl Cluster {
         self.router.route(self, &target, change, deadline).await
     }
 
-    /// Asks for a change and waits until every broker that can be reached has followed.
+    /// Sends a change to the controller and waits until every reachable broker has applied it.
     pub(in crate::broker) async fn change_and_settle(
         &self,
         change: Change,
@@ -95,8 +96,8 @@ impl Cluster {
         Ok(changed)
     }
 
-    /// Waits until every broker that can be reached is settled, or the deadline. Not an error: the change is
-    /// committed all the same.
+    /// Waits until every reachable broker has applied `revision`, or until the deadline. A timeout is not an error,
+    /// because the change is already committed.
     async fn settle(&self, revision: u64, groups: Vec<GroupId>, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + SETTLE_PATIENCE);
         let image = self.image();
@@ -109,11 +110,11 @@ impl Cluster {
         let (here, others) = futures::future::join(here, others).await;
         let unsettled = others.iter().filter(|answer| !matches!(answer, Ok(Ok(())))).count();
         if here.is_err() || unsettled > 0 {
-            tracing::debug!(revision, unsettled, here = here.is_ok(), "not settled everywhere");
+            tracing::debug!(revision, unsettled, here = here.is_ok(), "not every broker has applied the change");
         }
     }
 
-    /// Makes a change as the leader of the metadata group; waits for brokers that it needs.
+    /// Executes a change on the controller, and retries for a while if brokers that it needs are unavailable.
     async fn make(&self, change: Planned<'_>, deadline: Instant) -> Result<Changed, NotServed> {
         let patience = patience(deadline);
         loop {
@@ -133,8 +134,8 @@ impl Cluster {
         change: Planned<'_>,
         deadline: Instant,
     ) -> Result<Changed, NotServed> {
-        // One at a time: each placement sees the ones before it.
-        let busy = |_elapsed| Error::new(ErrorKind::NotReady, "many changes wait for their turn");
+        // Changes are serialized, so that each placement accounts for the previous ones.
+        let busy = |_elapsed| Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes");
         let turn = timeout_at(deadline, self.plans.turn.acquire()).await.map_err(busy)?;
         let _turn = turn.map_err(|_closed| NotServed::no_leader())?;
         loop {
@@ -152,7 +153,7 @@ impl Cluster {
             let deleted = groups_of(&image, &command);
             match self.propose(&command, deadline).await? {
                 Ok(revision) => {
-                    // A registration takes up to three commands, and is one line.
+                    // A registration takes up to three commands, but is logged only once.
                     if !matches!(
                         command,
                         Command::NoteSoftware { .. } | Command::NoteListeners { .. }
@@ -172,8 +173,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until a majority of the metadata group answers this leader: it would plan with brokers that are gone only for
-    /// itself, and say that there is nothing to do where its successor has done something.
+    /// Waits until a quorum of the metadata group confirms this node's leadership. Otherwise an isolated controller
+    /// would treat healthy brokers as down, or report that there is nothing to do based on metadata that its successor
+    /// has changed.
     async fn await_majority(&self, deadline: Instant) -> Result<(), NotServed> {
         let patience = patience(deadline);
         loop {
@@ -200,7 +202,7 @@ impl Cluster {
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
         let appended = self.router.appended(&Target::metadata(Vec::new()), outcome)?;
         storage::codec::decode(&appended.answer).map_err(|error| {
-            Error::new(ErrorKind::Internal, format!("the metadata's answer: {error}")).into()
+            Error::new(ErrorKind::Internal, format!("cannot decode the metadata group's response: {error}")).into()
         })
     }
 
@@ -213,7 +215,7 @@ impl Cluster {
                 if let Some(why) = software.too_old_for(image.software()) {
                     return Err(Error::new(ErrorKind::InvalidRequest, why));
                 }
-                // One thing at a time: it registers until all of it is noted.
+                // Each call records one fact. The broker registers repeatedly until all are recorded.
                 let id = broker.id;
                 return propose(if image.broker(id) != Some(broker) {
                     Command::Register(broker.clone())
@@ -283,15 +285,15 @@ impl Cluster {
         }
     }
 
-    /// The coordinators of consumer groups, as many as this node is set to make. Their number and places
-    /// stay, so they wait until every node that founds the cluster is there.
+    /// Plans the configured number of consumer group coordinators. Their number and placement are fixed at creation, so
+    /// this fails until every initial member of the cluster has registered.
     fn plan_coordinators(&self, image: &Image) -> Result<Plan, Error> {
         if image.coordinators().next().is_some() {
             let groups = image.coordinators().map(|(_, placed)| placed.group).collect();
             return Ok(Plan::Done { created: None, groups });
         }
         if let Some(node) = self.absent(image).first() {
-            let message = format!("there are no coordinators before node {node} has registered");
+            let message = format!("group coordinators cannot be created until node {node} has registered");
             let error = Error::new(ErrorKind::NotReady, message);
             return Err(error.with_retry_after(COORDINATORS_RETRY_AFTER));
         }
@@ -302,7 +304,8 @@ impl Cluster {
         Ok(Plan::Propose { command, created: None })
     }
 
-    /// A node that was told to found a cluster has a log of its own: it must not join another.
+    /// Rejects a node that was started as an initial member of another cluster: it has its own metadata log, so it must
+    /// not join.
     fn check_founders(
         &self,
         image: &Image,
@@ -315,8 +318,8 @@ impl Cluster {
             return Ok(());
         }
         let message = format!(
-            "node {node} was started to found a cluster, but this cluster was founded without it: \
-             start it with --join and an empty data directory"
+            "node {node} was started as an initial member, but this cluster was bootstrapped without it: \
+            start it with --join and an empty data directory"
         );
         Err(Error::new(ErrorKind::InvalidRequest, message))
     }
@@ -353,7 +356,8 @@ fn plan_finalize(image: &Image) -> Result<Plan, Error> {
     }
 }
 
-/// The groups that a command creates, or of the topic that it grows or deletes, as of `image`.
+/// Returns the groups that a command creates or moves, or those of the topic that it grows or deletes, according to
+/// `image`.
 fn groups_of(image: &Image, command: &Command) -> Vec<GroupId> {
     if matches!(command, Command::CreateCoordinators { .. }) {
         return image.coordinators().map(|(_, placed)| placed.group).collect();
@@ -397,7 +401,7 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Change::DeleteTopic(topic) => tracing::info!(%topic, revision, "topic deleted"),
         Change::AlterTopic { name, .. } => tracing::info!(topic = %name, revision, "topic altered"),
         Change::AlterCluster(changes) => {
-            tracing::info!(?changes, revision, "settings of the cluster were changed");
+            tracing::info!(?changes, revision, "cluster settings changed");
         }
         Change::AddPartitions { name, count }
         | Change::AddAssignedPartitions { name, count, .. } => {
@@ -408,9 +412,9 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Change::Finalize => tracing::info!(revision, "the cluster's feature level was raised"),
         Change::Move(request) => {
             let cause = request.cause().name();
-            tracing::info!(cause, revision, "replicas are to move");
+            tracing::info!(cause, revision, "replica moves requested");
         }
-        Change::FinishMove { group, .. } => tracing::debug!(%group, revision, "a group has moved"),
+        Change::FinishMove { group, .. } => tracing::debug!(%group, revision, "replica move finished"),
         Change::SetBrokerState { broker, state } => {
             tracing::info!(%broker, state = state.name(), revision, "a broker's state was set");
         }
@@ -418,7 +422,7 @@ fn log_change(change: Planned<'_>, revision: u64) {
         Change::Access(change) => change.tell(revision),
         Change::Recover { lost, survivors } => {
             let groups = survivors.len();
-            tracing::warn!(?lost, groups, revision, "brokers were struck out that are lost");
+            tracing::warn!(?lost, groups, revision, "lost brokers were removed");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! The clocks of the brokers. Records age by the clock of whoever leads their partition: one that is days ahead would have all
-//! of them removed, on every replica. So removal by age uses the median of the brokers' clocks. A broker whose own clock
-//! is behind goes by its own: it has stamped records by it, which are not as old as they say.
+//! Protection against clock skew between brokers. Retention runs on the partition leader, so a leader whose clock is
+//! days ahead would delete all records on every replica. Time-based deletion therefore uses the median of the brokers'
+//! clocks. A broker whose clock is behind the median uses its own, because the records that it timestamped are younger
+//! than they appear.
 
 use super::Cluster;
 use crate::metadata::Image;
@@ -10,27 +11,27 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clocks that differ by less are as good as each other.
+/// The clock skew above which a clock is reported as wrong.
 const TOLERATED_MS: i64 = 60_000;
 
-/// What the others' clocks said last, in milliseconds since 1970, and when.
+/// The last clock reading of each other broker: when it was taken, and its value in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
 pub(super) struct Clocks(Mutex<BTreeMap<NodeId, (Instant, i64)>>);
 
 impl Clocks {
-    /// A broker was asked then, and answered now with its time.
+    /// Records the clock reading `ms` from a broker's response to a request that was sent at `asked`.
     pub(super) fn note(&self, broker: NodeId, asked: Instant, ms: i64) {
-        // It read its clock about half-way.
+        // Assume that the broker read its clock halfway through the round trip.
         let at = asked + asked.elapsed() / 2;
         self.0.lock().insert(broker, (at, ms));
     }
 
-    /// Forgets the clocks of brokers that the cluster does not have any more.
+    /// Discards the clock readings of removed brokers.
     pub(super) fn forget_removed(&self, image: &Image) {
         self.0.lock().retain(|broker, _| image.broker(*broker).is_some());
     }
 
-    /// What all clocks say now, this one's with them.
+    /// Returns the estimated current reading of every broker's clock, including this broker's.
     fn now(&self, me: NodeId, own_ms: i64) -> BTreeMap<NodeId, i64> {
         let told = self.0.lock();
         let on = |(at, ms): &(Instant, i64)| ms.saturating_add(millis(at.elapsed()));
@@ -42,19 +43,19 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The time in the middle; of two the earlier, at which less is removed.
+/// Returns the median time. For an even count it picks the earlier one, which deletes less.
 fn middle(times: &BTreeMap<NodeId, i64>) -> i64 {
     let mut sorted: Vec<i64> = times.values().copied().collect();
     sorted.sort_unstable();
     sorted.get((sorted.len().saturating_sub(1)) / 2).copied().unwrap_or_default()
 }
 
-/// The time by which a broker with this clock removes things for their age.
+/// Returns the time that a broker whose clock reads `own_ms` uses for time-based deletion.
 fn removal_time(times: &BTreeMap<NodeId, i64>, own_ms: i64) -> i64 {
     middle(times).min(own_ms)
 }
 
-/// A clock that is wrong, in words.
+/// Describes the skew of a broker's clock.
 fn told(broker: NodeId, ahead_ms: i64) -> String {
     let minutes = ahead_ms.unsigned_abs() / 60_000;
     let span = match minutes {
@@ -67,13 +68,13 @@ fn told(broker: NodeId, ahead_ms: i64) -> String {
 }
 
 impl Cluster {
-    /// The time by which things are removed for their age, in milliseconds since 1970.
+    /// Returns the time to use for time-based deletion, in milliseconds since the Unix epoch.
     pub(in crate::broker) fn now_ms(&self) -> i64 {
         let own = self.replicas.now_ms();
         removal_time(&self.liveness.clocks.now(self.router.id(), own), own)
     }
 
-    /// The clocks that differ much from the one in the middle, in words.
+    /// Returns a description of each clock that differs from the median by more than the tolerance.
     pub(super) fn wrong_clocks(&self) -> BTreeMap<NodeId, String> {
         let times = self.liveness.clocks.now(self.router.id(), self.replicas.now_ms());
         let middle = middle(&times);
@@ -100,7 +101,7 @@ mod tests {
             let times = times(&all);
             assert_eq!(middle(&times), expected, "{all:?}");
             assert_eq!(removal_time(&times, 15 * DAY), expected, "{all:?}");
-            assert_eq!(removal_time(&times, 0), 0, "what it stamped itself is not old");
+            assert_eq!(removal_time(&times, 0), 0, "a slow clock must not expire its own records");
         }
     }
 

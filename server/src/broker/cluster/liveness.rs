@@ -1,9 +1,9 @@
-//! Which brokers answer, and whether the metadata group can commit: asked of every broker twice a second, so
-//! that whoever asks this node is told of a lost quorum within two seconds, however it was lost.
+//! Tracks which brokers respond and whether the metadata group can commit. Every broker is polled twice a second, so
+//! this node reports a lost quorum within two seconds, whatever the cause.
 //!
-//! A connection that was cut says nothing by itself, and a leader without a majority goes on to send heartbeats
-//! to the followers that it has. So each broker is asked whether it answers, and whether it leads the metadata
-//! group with a majority behind it.
+//! Passive signals are not enough: a severed connection raises no error, and a leader without a quorum keeps sending
+//! heartbeats to its remaining followers. Each broker is therefore polled, and reports whether it leads the metadata
+//! group with a quorum.
 
 use super::clocks::Clocks;
 use super::status::number;
@@ -19,18 +19,18 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Between two rounds of questions.
+/// The polling interval.
 const EVERY: Duration = Duration::from_millis(500);
-/// How long after its question an answer is believed, and waited for.
+/// The timeout of a poll, and how long its response stays valid. Both count from when the request was sent.
 const BELIEVED_FOR: Duration = Duration::from_millis(1750);
 
-/// How long a lost quorum of partitions lasts before it is told again.
+/// The interval at which the warning about partitions without a quorum is repeated.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_mins(1);
 
-/// How long a wrong clock stays wrong before it is told again.
+/// The interval at which the error about a skewed clock is repeated.
 const CLOCK_TOLD_AGAIN: Duration = Duration::from_hours(1);
 
-/// What the brokers have answered.
+/// The results of polling the other brokers.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     answers: Mutex<Answers>,
@@ -39,13 +39,13 @@ pub(super) struct Liveness {
 
 #[derive(Debug)]
 struct Answers {
-    /// Since when brokers are asked.
+    /// When polling began.
     since: Instant,
-    /// When each broker was asked that answered last.
+    /// For each broker, the send time of the last poll to which it responded.
     at: BTreeMap<NodeId, Instant>,
-    /// How many files each may open.
+    /// Each broker's limit on open files.
     descriptors: BTreeMap<NodeId, usize>,
-    /// Who said that it leads the metadata group with a majority behind it, and when it was asked.
+    /// The broker that reported leading the metadata group with a quorum, and the send time of that poll.
     controller: Option<(NodeId, Instant)>,
 }
 
@@ -61,7 +61,7 @@ impl Default for Answers {
 }
 
 impl Liveness {
-    /// For how long a broker has not answered, as far as this node can tell.
+    /// Returns how long `broker` has not responded to this node.
     pub(super) fn silence(&self, broker: NodeId) -> Duration {
         let answers = self.answers();
         answers.at.get(&broker).unwrap_or(&answers.since).elapsed()
@@ -77,7 +77,7 @@ impl Liveness {
         }
     }
 
-    /// How many files a broker may open, if it has told.
+    /// Returns a broker's limit on open files, if it has reported one.
     pub(super) fn descriptors(&self, broker: NodeId) -> Option<usize> {
         self.answers().descriptors.get(&broker).copied()
     }
@@ -100,37 +100,37 @@ impl Liveness {
     }
 }
 
-/// What was last written to the log of lost quorums.
+/// What was last logged about quorum loss and clock skew, to avoid repeating it.
 #[derive(Debug, Default)]
 struct LogLines {
     /// Whether the metadata group had its quorum.
     had_controller: bool,
-    /// Since when it has none.
+    /// When the metadata group lost its quorum.
     lost_at: Option<Instant>,
-    /// Since when groups are led here without a quorum, as far as it was told.
+    /// When the warning about locally led groups without a quorum was last logged.
     groups_lost_at: Option<Instant>,
-    /// When it was told that the clock here is wrong.
+    /// When the skew of the local clock was last logged.
     clock_told_at: Option<Instant>,
 }
 
 impl Cluster {
-    /// Whether a broker answers. This one does.
+    /// Returns whether `broker` responds. Always true for this broker.
     pub(in crate::broker) fn is_alive(&self, broker: NodeId) -> bool {
         broker == self.router.id()
             || (self.router.node().reachable(broker).is_ok() && self.liveness.answered(broker))
     }
 
-    /// Who leads the metadata group with a majority behind it, as far as this node knows.
+    /// Returns the controller, if this node knows of one that has a quorum.
     pub(in crate::broker) fn controller(&self) -> Option<NodeId> {
         if planted!(QuorumLossUntold) {
             return Some(self.router.id());
         }
         let leader = self.metadata.live_leader()?;
-        // It is not asked over a connection whether this node leads.
+        // This node does not poll itself, so its own leadership needs no confirmation.
         (leader == self.router.id() || self.liveness.controller() == Some(leader)).then_some(leader)
     }
 
-    /// Groups that are led here though no majority of their replicas answers.
+    /// Returns the number of groups that this node leads without a quorum.
     pub(in crate::broker) fn without_quorum(&self) -> usize {
         let lost = |group: &raft::Group| {
             matches!(group.role(), Role::Leading { .. }) && !group.has_quorum()
@@ -138,7 +138,7 @@ impl Cluster {
         self.router.node().groups().iter().filter(|group| lost(group)).count()
     }
 
-    /// Asks the other brokers, round after round, for as long as the broker runs.
+    /// Polls the other brokers periodically for the lifetime of this broker.
     pub(in crate::broker) async fn watch_liveness(self: Arc<Self>, tasks: Tasks) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -148,7 +148,7 @@ impl Cluster {
             let image = self.image();
             let known = image.brokers().map(|broker| broker.id).chain(self.metadata.leader());
             for broker in known.filter(|id| *id != self.router.id()).collect::<BTreeSet<NodeId>>() {
-                // A broker that is silent must not hold up the questions to the others.
+                // An unresponsive broker must not delay the polls of the others.
                 tasks.spawn("liveness", Arc::clone(&self).ask_whether_alive(broker));
             }
             self.liveness.clocks.forget_removed(&image);
@@ -173,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// A line when a quorum is lost, and one when it is back.
+    /// Logs the loss and the recovery of quorums.
     fn tell_of_quorums(&self, image: &Image, lines: &mut LogLines) {
         let node = self.router.id();
         match (self.controller(), lines.had_controller) {
@@ -182,7 +182,7 @@ impl Cluster {
                     let took = since.elapsed().as_millis();
                     tracing::info!(
                         %node,
-                        "the metadata group has its quorum again after {took} ms; node {controller} leads it"
+                        "the metadata group regained its quorum after {took} ms; node {controller} leads it"
                     );
                 } else {
                     tracing::info!(%node, "node {controller} leads the metadata group");
@@ -203,17 +203,17 @@ impl Cluster {
             }
         } else if lines.groups_lost_at.is_none_or(|told| told.elapsed() >= TOLD_AGAIN_AFTER) {
             let groups = number(without, "group", "groups");
-            tracing::warn!(%node, "no majority answers for {groups} led by this node");
+            tracing::warn!(%node, "no quorum responds for {groups} led by this node");
             lines.groups_lost_at = Some(Instant::now());
         }
     }
 
-    /// A line when the clock of this node is wrong, again and again.
+    /// Logs an error periodically while this node's clock is skewed.
     fn tell_of_clock(&self, lines: &mut LogLines) {
         let node = self.router.id();
         match self.wrong_clocks().remove(&node) {
             Some(why) if lines.clock_told_at.is_none_or(|at| at.elapsed() >= CLOCK_TOLD_AGAIN) => {
-                tracing::error!(%node, "{why}: what is removed for its age goes by theirs");
+                tracing::error!(%node, "{why}: time-based deletion uses the earlier of this clock and the brokers' median");
                 lines.clock_told_at = Some(Instant::now());
             }
             Some(_) => {}
@@ -221,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// Why the metadata cannot be changed, with the brokers that do not answer.
+    /// Explains that the metadata group has no quorum, and lists the brokers that do not respond.
     pub(super) fn metadata_lost(&self, image: &Image) -> String {
         let silent: Vec<String> = image
             .brokers()
@@ -231,8 +231,8 @@ impl Cluster {
         let what = "the metadata group has no leader with a quorum";
         match silent.as_slice() {
             [] => what.to_owned(),
-            [one] => format!("{what}: node {one} does not answer"),
-            many => format!("{what}: nodes {} do not answer", many.join(", ")),
+            [one] => format!("{what}: node {one} does not respond"),
+            many => format!("{what}: nodes {} do not respond", many.join(", ")),
         }
     }
 }
@@ -249,7 +249,7 @@ mod tests {
         liveness.note(NodeId(3), false, now);
         assert!(liveness.answered(NodeId(2)) && liveness.answered(NodeId(3)));
         assert_eq!(liveness.controller(), Some(NodeId(2)));
-        // Asked first, so that time goes on for the other one only.
+        // Read this first, so that elapsed time can only increase the other value.
         let heard = liveness.silence(NodeId(2));
         assert!(liveness.silence(NodeId(4)) >= heard);
         liveness.note(NodeId(2), false, now);

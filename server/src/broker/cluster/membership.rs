@@ -1,5 +1,5 @@
-//! Membership: every node registers itself. The leader of the metadata group founds the cluster, adds new brokers to the
-//! group, and lets the group's voters grow with the cluster.
+//! Cluster membership. Every node registers itself. The controller bootstraps the cluster, adds new brokers to the
+//! metadata group, and increases the number of voters as the cluster grows.
 
 use super::repair::is_empty;
 use super::{Cluster, Origin, Register};
@@ -13,21 +13,21 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-/// The most voters of the metadata group: two may fail.
+/// The maximum number of voters in the metadata group, which tolerates two failures.
 pub(in crate::broker) const VOTERS_MAX: usize = 5;
-/// How long one try to register may take.
+/// The timeout of one registration attempt.
 const REGISTER_PATIENCE: Duration = Duration::from_secs(3);
-/// Between two tries.
+/// The delay between registration attempts.
 const REGISTER_RETRY: Duration = Duration::from_millis(250);
-/// How often the leader looks whether the group's members are what they should be.
+/// The interval at which the controller reconciles the membership of the metadata group.
 const MEMBERSHIP_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long a new member may take to catch up before others get their turn.
+/// How long the controller waits for a new member to catch up before it considers other membership changes.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Registers this node, once after each start and whenever the image does not say what it should. With the
-    /// answer it learns how far the metadata was then, so that it knows when it knows everything. Runs as long as the
-    /// broker.
+    /// Registers this node after each start, and again whenever the metadata about it is out of date. The response
+    /// carries the current metadata revision, and the node counts as caught up once it has applied that revision. Runs
+    /// for the lifetime of the broker.
     pub(in crate::broker) async fn keep_registered(self: Arc<Self>) {
         let mut images = self.router.images();
         let mut joins = self.origin.join.iter().cycle();
@@ -49,7 +49,7 @@ impl Cluster {
             {
                 self.end_as(why);
             }
-            // Also if it has moved: then the others may have too.
+            // Use the join addresses even after joining: if this node's address changed, the others' may have too.
             if let Some(address) = joins.next() {
                 self.router.node().set_peer(NodeId::WHOEVER, address);
             }
@@ -83,15 +83,16 @@ impl Cluster {
         }
     }
 
-    /// Has this node end: the cluster does not want it.
+    /// Makes this node shut down because the cluster rejects it.
     pub(super) fn end_as(&self, why: String) {
         self.standing.refused.send_replace(Some(why));
     }
 
-    /// The words of a peer that refuses us.
+    /// Returns the reason why a peer rejects this node, if one does.
     fn refused_by_peers(&self) -> Option<String> {
         let others = self.metadata_candidates();
-        // The nodes that its settings name may all have been replaced. It does not dial their successors, but they dial it.
+        // All nodes in this node's configuration may have been replaced. It does not dial their replacements, but they
+        // dial it.
         if let Some((peer, why)) = self.router.node().known_with_another_disk()
             && !others.contains(peer)
         {
@@ -100,13 +101,13 @@ impl Cluster {
         others.into_iter().filter(|peer| *peer != self.router.id()).find_map(|peer| {
             let why = self.router.node().refused_by(peer)?;
             Some(match peer {
-                NodeId::WHOEVER => format!("the cluster to join refuses this node: {why}"),
-                peer => format!("node {peer} refuses this node: {why}"),
+                NodeId::WHOEVER => format!("the cluster to join rejects this node: {why}"),
+                peer => format!("node {peer} rejects this node: {why}"),
             })
         })
     }
 
-    /// Asks once whether whom this node was told to join is of the cluster that it belongs to already.
+    /// Checks once that the `--join` addresses are in the cluster to which this node already belongs.
     pub(in crate::broker) async fn check_join(self: Arc<Self>) {
         let cluster = self.router.peers().cluster();
         if cluster.is_nil() {
@@ -117,18 +118,17 @@ impl Cluster {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => {
                     let why = format!(
-                        "the data directory is of a node of cluster {cluster}, but {address}, which \
-                         --join names, refuses it: {why}. To join another cluster, start on an empty \
-                         directory"
+                        "the data directory belongs to cluster {cluster}, but the --join address {address} \
+                        rejects this node: {why}. To join another cluster, start on an empty directory"
                     );
                     self.end_as(why);
                 }
-                Err(error) => tracing::debug!(address, %error, "nobody to join there"),
+                Err(error) => tracing::debug!(address, %error, "the join address is unreachable"),
             }
         }
     }
 
-    /// Whom to ask about the metadata, if the replica here knows no leader.
+    /// Returns the nodes to try for metadata requests when the local replica knows no leader.
     pub(super) fn metadata_candidates(&self) -> Vec<NodeId> {
         let mut candidates = self.router.peers().ids();
         candidates.push(self.router.id());
@@ -141,7 +141,7 @@ impl Cluster {
         candidates
     }
 
-    /// Looks after the metadata group while it is led from here. Runs as long as the broker.
+    /// Maintains the metadata group while this node is the controller. Runs for the lifetime of the broker.
     pub(in crate::broker) async fn look_after_metadata(self: Arc<Self>) {
         let mut images = self.router.images();
         let mut roles = self.metadata.watch_role();
@@ -175,8 +175,8 @@ impl Cluster {
             let cluster = self.origin.founding.cluster.unwrap_or_else(Uuid::new_v4);
             let command = Command::Found { cluster };
             match self.propose(&command, deadline).await {
-                Ok(_) => tracing::info!(node = %self.router.id(), "founded the cluster"),
-                Err(why) => tracing::debug!(?why, "the cluster is not founded yet"),
+                Ok(_) => tracing::info!(node = %self.router.id(), "bootstrapped the cluster"),
+                Err(why) => tracing::debug!(?why, "the cluster is not bootstrapped yet"),
             }
             return;
         }
@@ -186,7 +186,7 @@ impl Cluster {
             // This replaces a user of that name that was created while the cluster was unsecured.
             let user = Some(User { password: password.clone(), is_admin: true, ..User::default() });
             match self.propose(&Command::SetUser { name: name.clone(), user }, deadline).await {
-                Ok(_) => tracing::info!(user = ?name.as_str(), "the first administrator was made"),
+                Ok(_) => tracing::info!(user = ?name.as_str(), "created the first administrator"),
                 Err(why) => tracing::debug!(?why, "there is no administrator yet"),
             }
         }
@@ -196,12 +196,13 @@ impl Cluster {
         let wanted = self.wanted_metadata_members(image);
         match self.metadata.approach(&wanted, deadline).await {
             Ok(Step::Done | Step::Settle | Step::CatchUp(_)) => {}
-            Ok(step) => tracing::info!(?step, "the metadata changes its members"),
-            Err(why) => tracing::debug!(why, "the metadata keeps its members for now"),
+            Ok(step) => tracing::info!(?step, "changing the membership of the metadata group"),
+            Err(why) => tracing::debug!(why, "cannot change the membership of the metadata group yet"),
         }
     }
 
-    /// Every broker follows the metadata; an odd number of them votes, at most five.
+    /// Returns the desired membership of the metadata group: every broker replicates it, and an odd number of at most
+    /// five vote.
     fn wanted_metadata_members(&self, image: &Image) -> Membership {
         let (voters, _) = self.metadata.members();
         let followers = self.metadata.replicas().unwrap_or_default();
@@ -216,19 +217,19 @@ impl Cluster {
                 (true, false) if leaves || self.is_lost(node) => Some(Suits::Lost),
                 (true, false) => Some(Suits::Away),
                 (false, true) => Some(Suits::Follows),
-                // Five voters become three over a broker that is lost, but three never one.
+                // A lost broker may shrink five voters to three, but never three to one.
                 (false, false) if leaves || (self.is_lost(node) && voters.len() > 3) => None,
                 (false, false) => Some(Suits::Behind),
             }
         };
-        // A founder that has not registered yet belongs to them too.
+        // Initial members that have not registered yet are members too.
         let registered = image.brokers().map(|broker| broker.id);
         let all: BTreeSet<NodeId> = registered.chain(self.absent(image)).collect();
         let candidate = |node: &NodeId| {
             let rack = image.broker(*node).and_then(|broker| broker.rack.as_deref());
             Some((suits(*node)?, *node, rack))
         };
-        // A broker gives up its vote before it is removed: several may go at once, and be a majority.
+        // Demote a broker before it is removed, because several may leave at once and form a majority of the voters.
         let goes =
             |node: &NodeId| image.state_of(*node) == BrokerState::Leaving && is_empty(image, *node);
         let candidates = all.iter().filter(|node| !goes(node)).filter_map(candidate).collect();
@@ -244,7 +245,7 @@ impl Cluster {
         }
     }
 
-    /// Tells the transport where peers are, and notes it for the next start.
+    /// Passes the peer addresses to the transport and persists them for the next start.
     pub(in crate::broker) fn keep_peers(&self, image: &Image) {
         let (node, peers) = (self.router.node(), self.router.peers());
         let state = self.replicas.store().state();
@@ -260,47 +261,47 @@ impl Cluster {
         if let Some(identity) = peers.join(image.cluster()) {
             node.set_cluster(image.cluster());
             self.warn_unless_written(identity.write(state));
-            tracing::info!(cluster = %image.cluster(), "belongs to the cluster");
+            tracing::info!(cluster = %image.cluster(), "joined the cluster");
         }
     }
 
     fn warn_unless_written(&self, written: io::Result<()>) {
         if let Err(error) = written {
-            // What is not noted now is learned again; a disk that is gone ends the node elsewhere.
-            tracing::warn!(node = %self.router.id(), %error, "the node's own rows cannot be written");
+            // Anything not persisted now is learned again. A failed disk stops the node through another path.
+            tracing::warn!(node = %self.router.id(), %error, "cannot persist the node's identity and peers");
         }
     }
 }
 
-/// A refusal that no retry changes: the cluster does not want this node.
+/// Returns whether the cluster has permanently rejected this node, so that retrying is useless.
 fn is_final(error: &Error) -> bool {
     error.kind == ErrorKind::InvalidRequest
 }
 
-/// How many of so many brokers should vote on the metadata: an odd number, at most five.
+/// Returns the desired number of metadata voters for `brokers` brokers: an odd number, at most five.
 pub(super) fn voters_wanted(brokers: usize) -> usize {
     let most = brokers.min(VOTERS_MAX);
     if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
 }
 
-/// How well a broker suits as a voter on the metadata, the best first.
+/// A broker's suitability as a metadata voter, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suits {
     /// The broker is a voter already.
     Votes,
-    /// It votes, and is away for the moment.
+    /// The broker is a voter, but temporarily unavailable.
     Away,
-    /// It follows, and has everything.
+    /// The broker is an in-sync learner.
     Follows,
-    /// It votes, but leaves or is gone for long.
+    /// The broker is a voter, but is being decommissioned or has been down for a long time.
     Lost,
-    /// It follows, and lacks something for the moment. It is waited for rather than have fewer voters.
+    /// The broker is a lagging learner. Waiting for it is preferred to reducing the number of voters.
     Behind,
 }
 
-/// Who is to vote on the metadata: an odd number, at most five. Who votes goes on to, unless it is lost and another
-/// suits: a voter that is away for a while still counts, and one that is lost is better than none in its place. New ones
-/// come from racks that have the fewest voters.
+/// Chooses the metadata voters: an odd number, at most five. A voter keeps its vote unless it is lost and a replacement
+/// is available. A temporarily unavailable voter still counts, and a lost voter is better than none. New voters come
+/// from the racks that have the fewest.
 fn choose_voters(
     mut brokers: Vec<(Suits, NodeId, Option<&str>)>,
     voting: usize,
@@ -323,8 +324,8 @@ fn choose_voters(
 }
 
 impl Cluster {
-    /// Whether this node can serve: joined, metadata known, its replicas open, disk writable. If not, the reasons, one
-    /// sentence each.
+    /// Checks that this node is ready to serve: it has joined, its metadata is current, its replicas are open and its
+    /// disk is writable. Otherwise returns the reasons, one sentence each.
     pub fn ready(&self) -> Result<(), Vec<String>> {
         let reasons = self.not_ready();
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
@@ -339,7 +340,7 @@ impl Cluster {
         if self.controller().is_none() {
             reasons.push(self.metadata_lost(&image));
         } else if !*self.standing.caught_up.borrow() {
-            reasons.push("this node does not know all metadata yet".to_owned());
+            reasons.push("this node has not caught up with the metadata yet".to_owned());
         }
         reasons.extend(self.replicas.behind(&image));
         let broken = self.router.node().broken();
@@ -350,10 +351,10 @@ impl Cluster {
         let damaged = self.router.node().damaged();
         let damaged = damaged
             .iter()
-            .map(|(group, why)| format!("{} is damaged here: {why}", image.name_of(*group)));
+            .map(|(group, why)| format!("{} is damaged on this node: {why}", image.name_of(*group)));
         reasons.extend(damaged);
-        // A full disk is no reason: this node is needed to make room.
-        reasons.extend(self.replicas.store().failure().map(|(_, why)| format!("the disk: {why}")));
+        // A full disk does not make the node unready, because it must serve the requests that free space.
+        reasons.extend(self.replicas.store().failure().map(|(_, why)| format!("disk failure: {why}")));
         if self.standing.leaving.is_cancelled() {
             reasons.push("shutting down".to_owned());
         }
@@ -365,7 +366,7 @@ impl Cluster {
 mod tests {
     use super::*;
 
-    /// Who is chosen of brokers that vote, that are away, that follow, and that are lost.
+    /// Returns the voters chosen from current voters, unavailable voters, learners and lost voters.
     fn voters(votes: &[u64], away: &[u64], follows: &[u64], lost: &[u64]) -> Vec<u64> {
         let sorts = [Suits::Votes, Suits::Away, Suits::Follows, Suits::Lost];
         let all = sorts.into_iter().zip([votes, away, follows, lost]);
@@ -402,7 +403,7 @@ mod tests {
         };
         assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
         assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
-        // Who votes already goes on to, whatever its rack is.
+        // A current voter keeps its vote regardless of its rack.
         for voter in brokers.iter_mut().take(2) {
             voter.0 = Suits::Votes;
         }

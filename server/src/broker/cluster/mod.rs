@@ -1,27 +1,27 @@
-//! The cluster: its brokers, its topics and its health, from any node.
+//! Cluster administration: brokers, topics and health, available from any node.
 //!
 //! ```text
-//!   Cluster ── topics, settings, views ── from this node's copy of the metadata
-//!     ├── changes ── planned and proposed by the leader of the metadata group, then awaited on every broker
+//!   Cluster ── topics, settings, views ── served from this node's copy of the metadata
+//!     ├── changes ── planned and proposed by the controller, then awaited on every broker
 //!     │     ├── topic_plans, assignment ── new topics, partitions and settings
-//!     │     ├── relocation ── where replicas go that move
-//!     │     └── room, capacity ── where new replicas may go
+//!     │     ├── relocation ── target brokers for replica moves
+//!     │     └── room, capacity ── which brokers can accept new replicas
 //!     ├── claims ── topics that mirrors and restores write
-//!     ├── moves ── replicas that move: asked for, shown, called off
-//!     ├── membership ── registers this node; founds the cluster, lets the metadata's voters grow
-//!     ├── repair ── replicas leave brokers that are to be emptied, or are gone, and go to those that have least
-//!     │     └── balance ── which replicas make it even
-//!     ├── rebuild ── replicas whose logs are damaged are made anew
+//!     ├── moves ── starts, lists and cancels replica moves
+//!     ├── membership ── registers this node, bootstraps the cluster, chooses the metadata voters
+//!     ├── repair ── moves replicas off decommissioned or lost brokers to the least loaded ones
+//!     │     └── balance ── moves that even out the load
+//!     ├── rebuild ── replaces replicas whose logs are damaged
 //!     ├── redundancy ── coordinators get three replicas once there are three brokers
 //!     ├── safety ── whether a broker can be stopped
 //!     ├── probe ── fresh evidence of which brokers are up
-//!     ├── recovery ── groups that lost their majority for good
-//!     ├── liveness ── which brokers answer, who leads the metadata with a majority
+//!     ├── recovery ── groups that lost their quorum permanently
+//!     ├── liveness ── which brokers respond, and whether the controller has a quorum
 //!     ├── in_sync ── the in-sync replicas of partitions, from their leaders
-//!     ├── clocks ── the time by which things are removed for their age
-//!     ├── status ── health and descriptions: asks every broker
+//!     ├── clocks ── the skew-tolerant time for time-based deletion
+//!     ├── status ── health and descriptions, gathered from every broker
 //!     ├── inventory ── all topics with their offsets, for backups and mirrors
-//!     └── producer_ids ── ids that no idempotent producer had before
+//!     └── producer_ids ── unique IDs for idempotent producers
 //! ```
 //!
 //! Settings are made canonical twice: by the node that receives the request, because the controller may run an older version, and
@@ -85,7 +85,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// The cluster, as this node takes part in it.
+/// This node's interface to the cluster's metadata and administration.
 pub struct Cluster {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
@@ -96,70 +96,70 @@ pub struct Cluster {
     liveness: Liveness,
     lagging: LaggingReplicas,
     standing: Standing,
-    /// Ids for producers that are left of the newest block.
+    /// The unused producer IDs of the most recently reserved block.
     producer_ids: Mutex<Range<i64>>,
 }
 
-/// The replicas of the cluster's metadata.
+/// The state of the metadata group's replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetadataQuorum {
-    /// Who leads them.
+    /// The controller, if one with a quorum is known.
     pub leader: Option<NodeId>,
-    /// The term of the newest entry that is known here.
+    /// The term of the latest entry known to this node.
     pub term: u64,
-    /// The index of that entry.
+    /// The index of the latest entry that this node has applied.
     pub committed: u64,
-    /// The replicas that vote, with the last entry that each has, as far as that is known here.
+    /// The voting replicas, each with the index of its last entry, if known.
     pub voters: Vec<(NodeId, Option<u64>)>,
     /// The replicas that do not vote, each with its last entry, if known.
     pub observers: Vec<(NodeId, Option<u64>)>,
 }
 
-/// What this node was told at its start.
+/// The identity and bootstrap options with which this node was started.
 pub(super) struct Origin {
-    /// This node, as it registers.
+    /// The registration that this node sends to the controller.
     pub(super) me: Registration,
-    /// The version that it runs.
+    /// The software version that this node runs.
     pub(super) software: Software,
-    /// Where clients of Kafka's protocol reach it.
+    /// This node's addresses for Kafka clients.
     pub(super) listeners: Listeners,
-    /// The founders of the cluster, if this node is one.
+    /// The initial members of the cluster, if this node is one of them.
     pub(super) founders: Vec<NodeId>,
-    /// Peer addresses of the cluster to join, if it is to join one.
+    /// The peer addresses given with `--join`, if any.
     pub(super) join: Vec<String>,
-    /// What the cluster gets when it is founded.
+    /// The initial state to use if this node bootstraps the cluster.
     pub(super) founding: Founding,
 }
 
-/// What a cluster gets when it is founded.
+/// The initial state of a newly bootstrapped cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Founding {
-    /// Its identity, if certificates have it already.
+    /// The cluster ID, if the certificates already specify one.
     pub cluster: Option<Uuid>,
-    /// Its first administrator. A cluster that has no users gets him later, too.
+    /// The first administrator. It is also created later if the cluster has no administrator.
     pub admin: Option<(UserName, Password)>,
 }
 
-/// How changes are planned while this node leads the metadata group.
+/// The settings and the lock that this node uses to plan changes while it is the controller.
 pub(super) struct Plans {
-    /// The most replicas that a broker is given.
+    /// The maximum number of replicas per broker.
     pub(super) replicas_max: usize,
-    /// How many coordinators of consumer groups are made.
+    /// The number of consumer group coordinators to create.
     pub(super) coordinators: u32,
-    /// The settings that can change while it runs.
+    /// The settings that can change at run time.
     pub(super) live: LiveConfig,
     /// Held while a change is planned and proposed.
     turn: Semaphore,
 }
 
-/// How far this node belongs to its cluster.
+/// This node's membership state.
 struct Standing {
-    /// Whether everything was known here once that was committed before this node started: until then what is
-    /// unknown may still exist.
+    /// Whether this node has applied all metadata that was committed before it started. Until then, an object that it
+    /// does not know may still exist.
     caught_up: watch::Sender<bool>,
-    /// Why the cluster refuses this node.
+    /// The reason why the cluster rejects this node, if it does.
     refused: watch::Sender<Option<String>>,
-    /// Cancelled when this node is to be left alone: it goes on to serve, but is not ready.
+    /// Cancelled when this node begins to shut down. It keeps serving, but reports that it is not ready.
     leaving: CancellationToken,
 }
 
@@ -195,7 +195,7 @@ impl Cluster {
         }
     }
 
-    /// The cluster as this node knows it.
+    /// Returns this node's view of the cluster and its brokers.
     pub fn view(&self) -> ClusterView {
         let image = self.image();
         let view = |broker: &Registration| BrokerView {
@@ -219,7 +219,7 @@ impl Cluster {
         }
     }
 
-    /// The nodes that cannot be reached now, with the addresses that were tried and what came of it.
+    /// Describes each currently unreachable node, with the address that was tried and the error.
     pub fn unreachable(&self) -> Vec<String> {
         let image = self.image();
         let has_joined = image.broker(self.router.id()).is_some();
@@ -235,65 +235,65 @@ impl Cluster {
             .collect()
     }
 
-    /// Whether there are other nodes, and each has proved the cluster's secret since the start.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since it started.
     pub fn peers_have_proved(&self) -> bool {
         self.router.node().all_proved()
     }
 
-    /// From now on nodes are refused that do not prove the cluster's secret.
+    /// Starts rejecting peers that do not authenticate with the cluster secret.
     pub fn require_proof(&self) {
         self.router.node().require_proof();
     }
 
-    /// The id of this node.
+    /// Returns the ID of this node.
     pub fn node(&self) -> NodeId {
         self.router.id()
     }
 
-    /// The metadata as this node knows it.
+    /// Returns this node's current copy of the metadata.
     pub fn metadata(&self) -> Arc<Image> {
         self.image()
     }
 
-    /// The address of a broker's HTTP interface.
+    /// Returns the address of a broker's HTTP interface.
     pub fn http_address(&self, node: NodeId) -> Option<String> {
         self.image().broker(node).map(|broker| broker.http.clone())
     }
 
-    /// All topics; refused until this node knows them all.
+    /// Returns all topics. Fails until this node has caught up with the metadata.
     pub fn topics(&self) -> Result<Vec<TopicSummary>, Error> {
         self.check_caught_up()?;
         Ok(self.image().topics().map(|(name, topic)| summary(name, topic)).collect())
     }
 
-    /// A topic's summary.
+    /// Returns the summary of a topic.
     pub fn topic(&self, name: &TopicName) -> Result<TopicSummary, Error> {
         Ok(summary(name, self.image().topic(name)?))
     }
 
-    /// A topic's settings.
+    /// Returns the settings of a topic.
     pub fn settings(&self, name: &TopicName) -> Result<Vec<SettingView>, Error> {
         Ok(status::setting_views(&self.image().topic(name)?.settings))
     }
 
-    /// A topic as the metadata has it.
+    /// Returns the metadata of a topic.
     pub fn lookup(&self, name: &TopicName) -> Result<Arc<Topic>, Error> {
         self.image().topic(name).cloned()
     }
 
-    /// The error to answer instead of one that says that something does not exist, while this node does not know
-    /// everything: after a start it has to hear from the metadata group once.
+    /// Returns a retriable error to send in place of the not-found `error` if this node has not caught up with the
+    /// metadata since it started, because the object may exist after all.
     pub fn not_known_yet(&self, error: &Error) -> Option<Error> {
         let is_unknown = error.row().status == 404 && error.kind != ErrorKind::NotFound;
         if is_unknown { self.check_caught_up().err() } else { None }
     }
 
-    /// The settings of all brokers that can change while they run.
+    /// Returns the cluster-wide settings that can change at run time.
     pub fn live_settings(&self) -> Vec<SettingView> {
         self.plans.live.views()
     }
 
-    /// Sets such settings, or has each broker take its own again.
+    /// Sets (`Some`) cluster-wide settings, or resets (`None`) them to each broker's own configuration.
     pub async fn alter_live_settings(
         &self,
         changes: BTreeMap<String, Option<String>>,
@@ -305,7 +305,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Follows what is set for the cluster, for as long as the broker runs.
+    /// Applies the cluster-wide settings to this node whenever they change. Runs for the lifetime of the broker.
     pub(in crate::broker) async fn follow_settings(self: Arc<Self>) {
         let (mut images, mut own) = (self.router.images(), self.plans.live.changes());
         loop {
@@ -320,19 +320,19 @@ impl Cluster {
         }
     }
 
-    /// Raises the feature level of the cluster to the highest that all its brokers support, and ends an upgrade by that:
-    /// older versions cannot come back. Refused while a broker runs an older version than others.
+    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support. Afterwards,
+    /// brokers cannot be downgraded. Fails while any broker supports a lower level than the others.
     pub async fn finalize(&self, deadline: Instant) -> Result<ClusterView, Error> {
         self.change_and_settle(Change::Finalize, deadline).await?;
         Ok(self.view())
     }
 
-    /// The settings of this node as they are now.
+    /// Returns this node's current configuration.
     pub fn config(&self) -> Arc<Config> {
         self.plans.live.now()
     }
 
-    /// Creates a topic; returns once every partition has a leader, or the deadline has come.
+    /// Creates a topic, and waits until every partition has a leader or the deadline passes.
     pub async fn create_topic(&self, topic: NewTopic, deadline: Instant) -> Result<Created, Error> {
         self.create_assigned_topic(topic, None, deadline).await
     }
@@ -360,16 +360,16 @@ impl Cluster {
         };
         let changed = self.change_and_settle(change, deadline).await?;
         changed.created.ok_or_else(|| {
-            Error::new(ErrorKind::Internal, "the metadata's answer is not a create's")
+            Error::new(ErrorKind::Internal, "the controller's response does not contain the created topic")
         })
     }
 
-    /// Deletes a topic; its disk space returns on every replica.
+    /// Deletes a topic and frees its disk space on every replica.
     pub async fn delete_topic(&self, name: &TopicName, deadline: Instant) -> Result<(), Error> {
         self.change_and_settle(Change::DeleteTopic(name.clone()), deadline).await.map(drop)
     }
 
-    /// Sets (`Some`) or resets (`None`) settings.
+    /// Sets (`Some`) or resets (`None`) settings of a topic.
     pub async fn alter_topic(
         &self,
         name: &TopicName,
@@ -399,7 +399,7 @@ impl Cluster {
         Ok(status::setting_views(&Settings::of(settings)))
     }
 
-    /// The replication factor of a new topic that specifies none.
+    /// Returns the replication factor of a new topic that specifies none.
     pub fn default_replication_factor(&self) -> u32 {
         let image = self.image();
         topic_plans::default_replication_factor(self.room(&image).brokers(&image))
@@ -440,8 +440,8 @@ impl Cluster {
         self.topic(name)
     }
 
-    /// Why the replica of the metadata on this node stopped, if it did, and the kind of fault of its log: the node
-    /// cannot follow its cluster any more.
+    /// Returns the log fault and the reason if the local metadata replica has stopped. The node can then no longer
+    /// follow its cluster.
     pub fn metadata_failure(&self) -> Option<(Option<raft::Fault>, String)> {
         match self.metadata.health() {
             GroupHealth::Broken(why) => Some((self.metadata.fault(), why)),
@@ -449,7 +449,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the cluster refuses this node, and says why. Never returns while it does not.
+    /// Waits until the cluster rejects this node, and returns the reason. Never returns otherwise.
     pub async fn refused(&self) -> String {
         let mut refused = self.standing.refused.subscribe();
         match refused.wait_for(Option::is_some).await.as_deref() {
@@ -458,7 +458,7 @@ impl Cluster {
         }
     }
 
-    /// The replicas of the metadata, as this node knows them.
+    /// Returns this node's view of the metadata group's replicas.
     pub fn metadata_quorum(&self) -> MetadataQuorum {
         let watermark = self.metadata.watermark();
         let (voters, learners) = self.metadata.members();
@@ -481,29 +481,29 @@ impl Cluster {
         }
     }
 
-    /// Whether a broker answers. This one does.
+    /// Returns whether `broker` responds. Always true for this broker.
     pub fn answers(&self, broker: NodeId) -> bool {
         self.is_alive(broker)
     }
 
-    /// From now on this node is not ready: callers find their way to others.
+    /// Marks this node as not ready, so that clients move to other nodes.
     pub(super) fn leave(&self) {
         self.standing.leaving.cancel();
     }
 
-    /// Refuses what depends on knowing everything, while this node does not.
+    /// Fails if this node has not caught up with the metadata since it started.
     pub(crate) fn check_caught_up(&self) -> Result<(), Error> {
         if *self.standing.caught_up.borrow() {
             return Ok(());
         }
-        let message = "this node has started and does not know yet what there is; ask again";
+        let message = "this node has not loaded the cluster metadata yet; retry";
         Err(Error::new(ErrorKind::NotReady, message))
     }
 
-    /// Returns once everything is known here that was committed before this node started.
+    /// Waits until this node has applied all metadata that was committed before it started.
     pub(in crate::broker) async fn until_caught_up(&self) {
         let mut caught_up = self.standing.caught_up.subscribe();
-        // It cannot fail: the sender is part of this.
+        // This cannot fail, because `self` owns the sender.
         drop(caught_up.wait_for(|is_caught_up| *is_caught_up).await);
     }
 
@@ -512,7 +512,7 @@ impl Cluster {
     }
 }
 
-/// A topic in a list.
+/// Returns the summary of a topic, as shown in topic lists.
 fn summary(name: &TopicName, topic: &Topic) -> TopicSummary {
     TopicSummary {
         name: name.to_string(),

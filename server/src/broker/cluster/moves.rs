@@ -1,4 +1,4 @@
-//! Replicas that move, as callers see them: asked for, shown with how far they are, called off.
+//! The API for replica moves: planning, starting, monitoring and cancelling them.
 
 use super::Cluster;
 use super::balance::balance;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 impl Cluster {
-    /// Where replicas would go; nothing changes.
+    /// Returns the moves that `request` would start, without starting them.
     pub fn plan_moves(&self, request: &MoveRequest) -> Result<Vec<PlannedMove>, Error> {
         let image = self.image();
         let plan = relocation::plan(&image, &self.room(&image), request)?;
@@ -22,7 +22,7 @@ impl Cluster {
         Ok(plan.iter().map(planned).collect())
     }
 
-    /// Has replicas moved; returns once that is noted, long before they are there.
+    /// Starts replica moves. Returns once they are recorded in the metadata, without waiting for the data to be copied.
     pub async fn move_replicas(
         &self,
         request: MoveRequest,
@@ -34,14 +34,14 @@ impl Cluster {
         let planned = |group: &GroupId| {
             let placed = image.placed(*group)?;
             let wanted = image.move_of(*group).map_or(&placed.replicas, |pending| &pending.target);
-            // Another order of the same replicas is in force at once.
+            // Reordering the same replicas takes effect immediately.
             let from = if before.placed(*group).is_some() { &before } else { &image };
             Some(planned(from, *group, wanted))
         };
         Ok(changed.groups.iter().filter_map(planned).collect())
     }
 
-    /// The moves after which no broker has much more than others; asks the leaders how large the logs are.
+    /// Plans moves that even out the load across brokers, using the log sizes that the leaders report.
     pub async fn plan_balance(&self) -> MoveRequest {
         let image = self.image();
         let partitions = image.topics().flat_map(|(_, topic)| topic.partitions.iter());
@@ -51,14 +51,14 @@ impl Cluster {
         let size = |group: &GroupId| Some((*group, told.leader(*group)?.1.size_bytes));
         let sizes = groups.iter().filter_map(size).collect();
         let room = self.room(&image);
-        // It compares every replica with every place: that takes long where there are thousands.
+        // Planning compares every replica with every broker, which is slow with thousands of replicas.
         let planning = blocking(move || balance(&image, &room, &sizes));
         let moves = planning.await.unwrap_or_default();
         MoveRequest::Groups { moves, cause: MoveCause::Balance }
     }
 
-    /// Whether the move that a revision of the metadata asked for is the group's last one, as of now and not only as far as is
-    /// known here.
+    /// Returns whether the move that began at revision `since` is still the group's current move. Checks with the
+    /// controller, because the local metadata may be stale.
     pub(in crate::broker) async fn is_wanted(
         &self,
         group: GroupId,
@@ -71,7 +71,7 @@ impl Cluster {
 
     /// Returns an image that contains every change that was committed before this call.
     pub(super) async fn current_image(&self, deadline: Instant) -> Result<Arc<Image>, Error> {
-        // A change of nothing tells how far the metadata is.
+        // An empty change returns the controller's current revision.
         let nothing = MoveRequest::Groups { moves: Vec::new(), cause: MoveCause::Operator };
         let now = self.change(Change::Move(nothing), deadline).await?;
         let mut images = self.router.images();
@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    /// Notes that a group has the members that the move of a revision wanted.
+    /// Records that the move that began at revision `since` is complete.
     pub(in crate::broker) async fn finish_move(
         &self,
         group: GroupId,
@@ -94,8 +94,8 @@ impl Cluster {
         self.change(Change::FinishMove { group, since }, deadline).await.map(drop)
     }
 
-    /// Has a broker emptied, spared or used as usual. One that leaves can be replaced by another one: that gets its
-    /// replicas, where it can.
+    /// Drains a broker, puts it into maintenance, or makes it active again. A drained broker's replicas go to
+    /// `successor` where possible.
     pub async fn set_broker_state(
         &self,
         broker: NodeId,
@@ -113,17 +113,17 @@ impl Cluster {
         self.change_and_settle(Change::SetBrokerState { broker, state }, deadline).await.map(drop)
     }
 
-    /// Removes a broker without replicas from the cluster, for good. One that answers leaves by being emptied: it would
-    /// end at once.
+    /// Permanently removes a broker that has no replicas. A running broker must be decommissioned instead, because
+    /// removal would stop it immediately.
     pub async fn remove_broker(&self, broker: NodeId, deadline: Instant) -> Result<(), Error> {
         if self.image().broker(broker).is_some() && self.first_running(&[broker]).await.is_some() {
-            let message = format!("broker {broker} answers: decommission it, or stop it first");
+            let message = format!("broker {broker} is running: decommission it, or stop it first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         self.change_and_settle(Change::RemoveBroker(broker), deadline).await.map(drop)
     }
 
-    /// The moves that are under way, with how far each is; asks the leaders.
+    /// Returns the moves in progress, with the progress that their leaders report.
     pub async fn moves(&self) -> Vec<MoveView> {
         let image = self.image();
         let groups: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();
@@ -155,7 +155,7 @@ impl Cluster {
         };
         let silent = pending.target.iter().filter(|node| !self.is_alive(**node));
         let mut waits_for: Vec<String> =
-            silent.map(|node| format!("broker {node} does not answer")).collect();
+            silent.map(|node| format!("broker {node} does not respond")).collect();
         if status.is_none_or(|status| !status.has_quorum) {
             waits_for.push("it has no leader with a quorum".to_owned());
         }

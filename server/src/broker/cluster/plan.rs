@@ -1,10 +1,10 @@
-//! What the controller does for a requested change of the metadata.
+//! The controller's plan for a requested metadata change.
 
 use super::request::Created;
 use crate::metadata::Command;
 use raft::GroupId;
 
-/// The command that makes a change, as of an image.
+/// The action that implements a change, given the current metadata.
 #[derive(Debug)]
 pub(super) enum Plan {
     /// The command to propose, and what it creates.

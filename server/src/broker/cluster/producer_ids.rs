@@ -1,7 +1,7 @@
-//! Ids for idempotent producers: unique in the cluster, from blocks that each broker reserves for itself.
+//! Cluster-wide unique IDs for idempotent producers, allocated from blocks that each broker reserves.
 //!
-//! A block is numbered by the revision of the metadata that its reservation made, which no other command
-//! ever makes. What a broker had left of its block when it stopped is never given to anyone.
+//! A block is numbered by the metadata revision of its reservation, which is unique. IDs that are unused when a broker
+//! stops are never allocated.
 
 use super::{Change, Cluster};
 use crate::error::{Error, ErrorKind};
@@ -10,11 +10,11 @@ use parking_lot::MutexGuard;
 use std::ops::Range;
 use tokio::time::Instant;
 
-/// Ids in a block: a broker asks the metadata once in so many.
+/// The number of IDs in a block. Each block costs one request to the controller.
 const BLOCK_IDS: i64 = 1000;
 
 impl Cluster {
-    /// An id for an idempotent producer, which no other has or had.
+    /// Allocates an ID that no other idempotent producer has ever had.
     pub async fn new_producer(&self, deadline: Instant) -> Result<ProducerId, Error> {
         let left = self.producer_ids().next();
         let id = if left.is_some() {
@@ -23,7 +23,7 @@ impl Cluster {
             let changed = self.change(Change::ReserveProducerIds, deadline).await?;
             let mut block = block(changed.revision)?;
             let first = block.next();
-            // Who asked at the same time has a block too: the rest of one of them is lost.
+            // A concurrent caller may have reserved a block too. The rest of one block is then discarded.
             *self.producer_ids() = block;
             first
         };
@@ -35,7 +35,7 @@ impl Cluster {
     }
 }
 
-/// The block of a revision.
+/// Returns the ID block that belongs to a metadata revision.
 fn block(revision: u64) -> Result<Range<i64>, Error> {
     let first = i64::try_from(revision).ok().and_then(|revision| revision.checked_mul(BLOCK_IDS));
     let block = first.and_then(|first| Some(first..first.checked_add(BLOCK_IDS)?));
@@ -45,7 +45,7 @@ fn block(revision: u64) -> Result<Range<i64>, Error> {
 }
 
 fn exhausted() -> Error {
-    Error::new(ErrorKind::Internal, "there are no more ids for producers")
+    Error::new(ErrorKind::Internal, "the producer IDs are exhausted")
 }
 
 #[cfg(test)]

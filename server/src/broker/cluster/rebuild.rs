@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   with a spare broker   1 2 3 ──move──► 1 4 3
-//!   without one           1 2 3 ──move──► 1 3 ──move──► 1 3 2      node 2 deletes its files, then gets the log anew
+//!   without one           1 2 3 ──move──► 1 3 ──move──► 1 3 2      node 2 deletes its files, then copies the log again
 //! ```
 //!
-//! A move ends only if the other replicas are a majority that has everything, so the damaged files stay for as long as they may
-//! be needed. Nothing is remembered between the two moves: an even number of replicas says that one is missing.
+//! A move completes only when the other replicas form a quorum with the complete log, so the damaged files are kept for
+//! as long as they may be needed. No state is kept between the two moves: an even number of replicas indicates that one
+//! is missing.
 //!
-//! A damaged replica that still runs helps its group to a majority. It is given up only while no other one is stopped or damaged.
+//! A damaged replica that still runs counts towards its group's quorum. It is replaced only while no other replica is
+//! stopped or damaged.
 
 use super::Cluster;
 use super::calls::Change;
@@ -19,11 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two looks.
+/// The interval between checks for damaged replicas.
 const EVERY: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Runs as long as the broker. Each node reports its own replicas, after `repair-after-ms`.
+    /// Requests the replacement of local replicas that have been damaged for `repair-after-ms`. Runs for the lifetime
+    /// of the broker.
     pub(in crate::broker) async fn keep_rebuilding(self: Arc<Self>) {
         self.until_caught_up().await;
         let mut waiting: Vec<((GroupId, Member), Instant)> = Vec::new();
@@ -59,12 +62,13 @@ impl Cluster {
                 .is_ok_and(|plan| !plan.is_empty())
                 && let Some(why) = self.attempt(Change::Move(request)).await
             {
-                tracing::debug!(why, "damaged replicas are not replaced now");
+                tracing::debug!(why, "cannot replace damaged replicas yet");
             }
         }
     }
 
-    /// The groups whose replica here runs although a part of its log is damaged, with what is damaged.
+    /// Returns the groups whose local replica still runs although its log is partly damaged, with a description of the
+    /// damage.
     fn running_damaged(&self) -> Vec<(GroupId, String)> {
         let node = self.router.node();
         let is_damaged = |(id, _): &(GroupId, String)| {
@@ -73,8 +77,8 @@ impl Cluster {
         node.damaged().into_iter().filter(is_damaged).collect()
     }
 
-    /// Whether a group can do without the damaged replica that runs here. If so and it leads, it hands over: it could not fill its
-    /// successor.
+    /// Retires the damaged local replica if its group can do without it, and returns whether it did. A damaged leader
+    /// transfers leadership, because it could not replicate its log to the replacement.
     async fn step_back(&self, image: &Image, group: GroupId, why: &str) -> bool {
         let mut others = image.placed(group).map(Placement::candidates).unwrap_or_default();
         others.retain(|node| *node != self.router.id());
@@ -84,7 +88,7 @@ impl Cluster {
         let told = self.gather(image, None).await;
         if !others.iter().all(|node| told.is_whole(*node, group)) {
             tracing::warn!(
-                "{} is damaged here and is not replaced: another of its replicas is damaged, stopped or away",
+                "{} is damaged on this node and is not replaced: another of its replicas is damaged, stopped or unreachable",
                 image.name_of(group)
             );
             return false;

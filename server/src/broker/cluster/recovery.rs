@@ -1,7 +1,8 @@
-//! Groups that lost their majority for good: in each, the most complete replica continues alone, and others join it.
+//! Recovery of groups that lost their quorum permanently. The most complete replica of each group continues alone, and
+//! new replicas join it.
 //!
-//! What the lost brokers had acknowledged and no other one has is gone. So nothing here happens by itself: somebody names
-//! the brokers that are lost, sees what would be kept, and confirms it.
+//! Acknowledged records that only the lost brokers had are lost. Recovery is therefore never automatic: an operator
+//! names the lost brokers, reviews what would be kept, and confirms.
 
 use super::Cluster;
 use super::calls::{Change, GetEnds, ReplicaEnd};
@@ -23,26 +24,26 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a broker may take to say how far its replicas are.
+/// The timeout for a broker to report the log ends of its replicas.
 const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How far the replicas of a group are that still answer.
+/// The log ends of each group's reachable replicas.
 pub(super) type Ends = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
 
-/// The first offset of groups, and the one after their last committed record.
+/// The log start offset and the high watermark of each group.
 pub(in crate::broker) type Spans = BTreeMap<GroupId, (u64, u64)>;
 
-/// What a recovery would do.
+/// The plan of a recovery.
 pub struct Recovery {
     survivors: Vec<NewPlacement>,
-    /// The same in words and numbers.
+    /// The description of the plan for the operator.
     pub view: RecoveryView,
 }
 
 /// The audit file of recoveries, in the data directory.
 const RECOVERIES: &str = "recovered.jsonl";
 
-/// Appends a recovery that is about to be made to the audit file: the brokers that are given up, and what the survivors had.
+/// Appends a pending recovery to the audit file: the lost brokers, and the state of the surviving replicas.
 pub fn note_recovery(dir: &Path, lost: &[u64], had: &Value) -> io::Result<()> {
     let line = json!({ "at": Timestamp::now().to_string(), "lost": lost, "had": had });
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join(RECOVERIES))?;
@@ -51,7 +52,8 @@ pub fn note_recovery(dir: &Path, lost: &[u64], had: &Value) -> io::Result<()> {
 }
 
 impl Cluster {
-    /// What would become of the groups that lost their majority, were these brokers gone for good; asks the others.
+    /// Plans the recovery of the groups that have no quorum without the `lost` brokers. Queries the remaining brokers
+    /// and changes nothing.
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Recovery, Error> {
         self.check_caught_up()?;
         let image = self.image();
@@ -63,7 +65,7 @@ impl Cluster {
             return Err(Error::new(ErrorKind::PolicyViolation, why));
         }
         if let Some(broker) = self.first_running(lost).await {
-            let why = format!("broker {broker} answers: it is not lost");
+            let why = format!("broker {broker} is running, so it is not lost");
             return Err(Error::new(ErrorKind::PolicyViolation, why));
         }
         let gone = |node: &NodeId| lost.contains(node) || image.broker(*node).is_none();
@@ -89,13 +91,13 @@ impl Cluster {
         Ok(plan(&image, &self.room(&image), lost, (&broken, &ends)))
     }
 
-    /// Strikes the brokers out and has the survivors go on, as a plan of now says.
+    /// Removes the `lost` brokers and restarts the affected groups from their surviving replicas, using a fresh plan.
     pub async fn recover(&self, lost: &[NodeId], deadline: Instant) -> Result<RecoveryView, Error> {
         let Recovery { survivors, view } = self.plan_recovery(lost).await?;
-        tracing::warn!(plan = ?view, "replicas go on without their majority, as was asked for");
+        tracing::warn!(plan = ?view, "recovering replicas without their quorum, as requested");
         let (dir, plan) = (self.plans.live.now().data.clone(), json!(view));
         let ids: Vec<u64> = lost.iter().map(|node| node.0).collect();
-        // A full disk must not stand in the way of a recovery; the log has the plan too.
+        // A full disk must not block a recovery. The plan was also logged above.
         if let Ok(Err(error)) = blocking(move || note_recovery(&dir, &ids, &plan)).await {
             tracing::error!("{RECOVERIES} cannot be written: {error}");
         }
@@ -131,8 +133,8 @@ impl Cluster {
         (ends, silent)
     }
 
-    /// The first offset and the one after the last committed record of each group: as its replica here knows them, else
-    /// as another broker does.
+    /// Returns the log start offset and the high watermark of each group, from the local replica if there is one and
+    /// otherwise from other brokers.
     pub(in crate::broker) async fn spans(&self, groups: &BTreeSet<GroupId>) -> Spans {
         let span = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
         let here: Vec<GroupId> = groups.iter().copied().collect();
@@ -190,7 +192,7 @@ fn plan(
         let name = image.name_of(placed.group);
         let candidates = ends.get(&placed.group).into_iter().flatten();
         let mut candidates = candidates.filter(|(node, _)| placed.replicas.contains(node));
-        // Of two logs the one with the later last entry has all that was committed, as far as any has (Raft, section 5.4.1).
+        // The log with the later last entry has every committed entry that either log has (Raft, section 5.4.1).
         let first = candidates.next();
         let best = candidates.fold(first, |best, other| match best {
             Some(best) if best.1.last >= other.1.last => Some(best),
@@ -207,7 +209,7 @@ fn plan(
             replicas.push(next);
         }
         if replicas.len().is_multiple_of(2) {
-            // Two replicas bear no more failures than one.
+            // Two replicas tolerate no more failures than one.
             replicas.pop();
         }
         views.push(SurvivorView {

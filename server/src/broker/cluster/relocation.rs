@@ -1,5 +1,5 @@
-//! Where replicas go when they are to move: planned by the leader of the metadata group, or by any broker that only
-//! says what would happen. A pure function of the metadata and of which brokers answer.
+//! Chooses the target brokers for replica moves. It runs on the controller, or on any broker for a dry run, and is a
+//! pure function of the metadata and of which brokers respond.
 
 use super::request::{REPLICATION_FACTORS, count};
 use super::room::PlacementCapacity;
@@ -11,53 +11,53 @@ use raft::{GroupId, Member, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Which replicas are to move.
+/// A request to move replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveRequest {
-    /// Partitions, each to the brokers that are named, the preferred leader first.
+    /// Moves each partition to the listed brokers, of which the first is the preferred leader.
     Partitions(Vec<PartitionMove>),
-    /// Every partition of a topic is to have so many replicas.
+    /// Changes the replication factor of every partition of a topic.
     ReplicationFactor {
         /// The topic whose replication factor changes.
         topic: TopicName,
-        /// How many replicas.
+        /// The new replication factor.
         factor: u32,
     },
-    /// Replicas stay where they are, of these partitions, or of all that move if none is named.
+    /// Cancels the moves of these partitions, or all moves if the list is empty.
     CallOff(Vec<(TopicName, PartitionId)>),
-    /// Groups, be they of partitions or of coordinators, each to these brokers.
+    /// Moves Raft groups, of partitions or of coordinators, to the listed brokers.
     Groups {
-        /// The groups with their places.
+        /// The groups and their target brokers.
         moves: Vec<NewPlacement>,
-        /// Why they move.
+        /// The reason for the moves.
         cause: MoveCause,
     },
-    /// Every replica on these brokers is to go to another one.
+    /// Moves every replica off these brokers.
     Away {
-        /// The brokers to empty.
+        /// The brokers to drain.
         brokers: Vec<NodeId>,
-        /// The broker that gets the replicas, where it can.
+        /// The broker that receives the replicas where possible.
         to: Option<NodeId>,
-        /// Why they are emptied.
+        /// The reason for draining the brokers.
         cause: MoveCause,
     },
-    /// Replicas whose logs are damaged are replaced, and groups that lack a replica get one.
+    /// Replaces replicas whose logs are damaged, and adds a replica to groups that lack one.
     Rebuild(Vec<(GroupId, Member)>),
 }
 
-/// The brokers that a partition is to have its replicas on.
+/// The target replicas of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionMove {
     /// The topic of the partition to move.
     pub topic: TopicName,
     /// The number of the partition to move.
     pub partition: PartitionId,
-    /// Its replicas, the preferred leader first.
+    /// The target brokers, with the preferred leader first.
     pub replicas: Vec<NodeId>,
 }
 
 impl MoveRequest {
-    /// Why the replicas move.
+    /// Returns the reason for the moves.
     pub(super) fn cause(&self) -> MoveCause {
         match self {
             Self::Partitions(_) | Self::ReplicationFactor { .. } | Self::CallOff(_) => {
@@ -69,7 +69,7 @@ impl MoveRequest {
     }
 }
 
-/// Where the replicas are to be, as of an image; only of groups for which that is new.
+/// Returns the target placements for `request`, omitting groups whose target does not change.
 pub(super) fn plan(
     image: &Image,
     room: &PlacementCapacity,
@@ -88,7 +88,7 @@ pub(super) fn plan(
             moves.iter().map(checked).collect::<Result<_, _>>()?
         }
         MoveRequest::Away { brokers, to, cause } => {
-            // A repair empties what may be gone.
+            // A repair may drain brokers that were already removed.
             if *cause != MoveCause::Repair {
                 brokers.iter().chain(to).try_for_each(|broker| check_exists(image, *broker))?;
             }
@@ -99,13 +99,13 @@ pub(super) fn plan(
     Ok(plan)
 }
 
-/// The replicas that a group is to have now.
+/// Returns the target replicas of a group if it is moving, and otherwise its current replicas.
 fn wanted_replicas(image: &Image, group: GroupId) -> &[NodeId] {
     let placed = image.placed(group).map_or(&[][..], |placed| &placed.replicas);
     image.move_of(group).map_or(placed, |pending| &pending.target)
 }
 
-/// Refuses a broker that the cluster does not have.
+/// Fails if `broker` is not in the cluster.
 pub(super) fn check_exists(image: &Image, broker: NodeId) -> Result<(), Error> {
     if image.broker(broker).is_some() {
         return Ok(());
@@ -128,14 +128,14 @@ fn explicit(
     check_factor(&name, replicas.len())?;
     let distinct: BTreeSet<&NodeId> = replicas.iter().collect();
     if distinct.len() < replicas.len() {
-        return invalid(format!("{name}: a broker is named twice"));
+        return invalid(format!("{name}: a broker is listed twice"));
     }
     let wanted = NewPlacement { group: placed.group, replicas: replicas.clone() };
     check_room(image, room, &wanted)?;
     Ok(wanted)
 }
 
-/// Refuses brokers that cannot take a replica now.
+/// Fails if a target broker does not exist or cannot accept a new replica now.
 fn check_room(image: &Image, room: &PlacementCapacity, wanted: &NewPlacement) -> Result<(), Error> {
     let name = image.name_of(wanted.group);
     for node in &wanted.replicas {
@@ -168,7 +168,7 @@ fn resize(
     let each = topic.partitions.iter().map(|placed| {
         let mut replicas = wanted_replicas(image, placed.group).to_vec();
         if replicas.len() > factor {
-            // Those that do not answer go first, then the last ones.
+            // Drop unresponsive replicas first, then those at the end of the list.
             let mut by_worth = replicas.clone();
             by_worth.sort_by_key(|node| !room.is_live(*node));
             by_worth.truncate(factor);
@@ -207,7 +207,7 @@ fn call_off(
     named.collect()
 }
 
-/// Another broker for each replica on `away`. A repair leaves out what has no other place.
+/// Chooses a new broker for each replica on `away`. A repair skips replicas for which no broker is available.
 fn empty(
     image: &Image,
     room: &PlacementCapacity,
@@ -233,7 +233,7 @@ fn empty(
         }
         for placed in concerned {
             let mut replicas = wanted_replicas(image, placed.group).to_vec();
-            // A group that is giving up a damaged replica must not get that one back.
+            // A group that is dropping a damaged replica must not get that replica back.
             let is_rebuilt = replicas.len().is_multiple_of(2);
             let barred = [away, if is_rebuilt { &placed.replicas } else { &[] }].concat();
             for at in 0..replicas.len() {
@@ -252,7 +252,7 @@ fn empty(
                     return Err(too_few((&name, replicas.len()), room, image, away));
                 };
                 added.push(new);
-                // In its place, so that leaders stay spread.
+                // Keep the position in the list, so that preferred leaders stay evenly spread.
                 replicas.iter_mut().filter(|it| **it == node).for_each(|it| *it = new);
             }
             plan.push(NewPlacement { group: placed.group, replicas });
@@ -261,7 +261,7 @@ fn empty(
     Ok(plan)
 }
 
-/// The next step of [`super::rebuild`] for each group that has one to take.
+/// Plans the next step of [`super::rebuild`] for each group that needs one.
 fn rebuild(
     image: &Image,
     room: &PlacementCapacity,
@@ -271,9 +271,9 @@ fn rebuild(
     for (group, member) in damaged.iter().copied() {
         let mut replicas = wanted_replicas(image, group).to_vec();
         let Some(at) = replicas.iter().position(|node| *node == member.node) else { continue };
-        // A later replica on that node is not meant. An only copy stays, and a group gives up one replica at a time.
+        // Ignore a newer replica on the same node. Never drop the only copy, and drop one replica of a group at a time.
         if image.member(group, member.node) == member && matches!(replicas.len(), 3 | 5) {
-            // A replica that is on its way out may be damaged too.
+            // A replica that is being removed may be damaged too.
             let barred = image.placed(group).map(Placement::candidates).unwrap_or_default();
             let spare = next(&mut sites, room, &replicas, &barred);
             replicas.splice(at..=at, spare);
@@ -297,8 +297,8 @@ fn next(
     successor(sites, replicas, |site| !away.contains(&site.node) && room.takes(site))
 }
 
-/// The error of a plan for which no broker is left. A broker that does not answer may do so soon, and be the one: right after a
-/// start none has answered yet.
+/// Returns the error for a replica that no broker can accept. It is retriable if an unresponsive broker could accept it
+/// later: right after a start, no broker has responded yet.
 fn too_few(
     (name, factor): (&str, usize),
     room: &PlacementCapacity,
@@ -317,11 +317,11 @@ fn too_few(
     let unfit = if unfit.is_empty() {
         String::new()
     } else {
-        format!("; broker {} does not answer or is to get no replicas", unfit.join(", "))
+        format!("; broker {} does not respond or accepts no new replicas", unfit.join(", "))
     };
     let message = format!(
-        "{name}: no broker is left for one of its {factor} replicas: each needs one of its own{unfit}. Start another \
-         node first"
+        "{name}: no broker is available for one of its {factor} replicas: each needs a separate broker{unfit}. Start another \
+        node first"
     );
     let kind = if may_return { ErrorKind::BrokerUnavailable } else { ErrorKind::PolicyViolation };
     Error::new(kind, message)
@@ -338,7 +338,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Brokers, and a topic of six partitions on the first three.
+    /// Returns an image with `brokers` brokers and a topic of six partitions on the first three.
     fn image(brokers: u64) -> Image {
         let mut image = Image::with_brokers(brokers);
         let order = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
@@ -422,7 +422,7 @@ mod tests {
         let nobody_answers_yet = plan(&image, &PlacementCapacity::of(&[1]), &to(5)).unwrap_err();
         assert_eq!(nobody_answers_yet.kind, ErrorKind::BrokerUnavailable);
         let fewer = replicas(&plan(&image, &room, &to(1)).unwrap());
-        assert_eq!(fewer[..3], [nodes(&[1]), nodes(&[2]), nodes(&[1])], "3 does not answer");
+        assert_eq!(fewer[..3], [nodes(&[1]), nodes(&[2]), nodes(&[1])], "3 does not respond");
         assert_eq!(plan(&image, &room, &to(3)), Ok(Vec::new()));
         assert_eq!(
             plan(&image, &room, &to(2)).unwrap_err().kind,
@@ -445,8 +445,8 @@ mod tests {
         for (replicas, part) in [
             (&[1, 2][..], "2 replicas"),
             (&[1, 2, 9], "no broker 9"),
-            (&[1, 2, 2], "named twice"),
-            (&[1, 2, 5], "broker 5 does not answer"),
+            (&[1, 2, 2], "listed twice"),
+            (&[1, 2, 5], "broker 5 does not respond"),
         ] {
             let error = to(replicas).unwrap_err();
             assert!(error.message.contains(part) && error.message.contains("t-0"), "{error}");
@@ -482,12 +482,12 @@ mod tests {
             assert_eq!(replicas(&moves), [nodes(step)]);
             let (placed_at, cause) = (image.revision(), request.cause());
             let since = image.apply(Command::MoveReplicas { placed_at, moves, cause }).unwrap();
-            assert_eq!(plan(&image, &room, &request).unwrap(), [], "asking again changes nothing");
+            assert_eq!(plan(&image, &room, &request).unwrap(), [], "the request is idempotent");
             let lost = MoveRequest::Away { brokers: nodes(&[3]), to: None, cause };
-            assert_eq!(plan(&image, &room, &lost).unwrap(), [], "the damaged one is no spare");
+            assert_eq!(plan(&image, &room, &lost).unwrap(), [], "the damaged replica is not a spare");
             image.apply(Command::FinishMove { group, since }).unwrap();
             assert_eq!(image.topic(&topic()).unwrap().replication_factor(), 3);
         }
-        assert_eq!(plan(&image, &room, &request).unwrap(), [], "the new replica is not meant");
+        assert_eq!(plan(&image, &room, &request).unwrap(), [], "the new replica is not replaced");
     }
 }

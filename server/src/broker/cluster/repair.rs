@@ -1,5 +1,5 @@
-//! Replicas leave brokers that are to be emptied, those that are gone for too long, and those that have much more than
-//! others. The leader of the metadata group sees to it; where the replicas go is planned like any other move.
+//! Moves replicas off brokers that are being decommissioned, have been down for too long, or are overloaded. It runs on
+//! the controller, and the targets are planned like those of any other move.
 
 use super::Cluster;
 use super::calls::Change;
@@ -10,21 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Between two looks.
+/// The interval between repair checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long one change of the metadata may take.
+/// The timeout of one metadata change.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long what cannot be repaired lasts before it is told again.
+/// The interval at which the warning about a failed repair is repeated.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_mins(10);
 
 impl Cluster {
-    /// Whether a broker has not answered for so long that others take its place.
+    /// Returns whether a broker has been unresponsive for so long that its replicas are replaced.
     pub(super) fn is_lost(&self, broker: NodeId) -> bool {
         let after = self.plans.live.now().repair_after;
         !after.is_zero() && broker != self.router.id() && self.liveness.silence(broker) >= after
     }
 
-    /// Runs as long as the broker.
+    /// Repairs, drains and balances replicas while this node is the controller. Runs for the lifetime of the broker.
     pub(in crate::broker) async fn keep_repaired(self: Arc<Self>) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -40,7 +40,7 @@ impl Cluster {
             let leaving: Vec<NodeId> =
                 brokers().filter(|it| image.state_of(*it) == BrokerState::Leaving).collect();
             let is_lost = |broker: &NodeId| !leaving.contains(broker) && self.is_lost(*broker);
-            // One that was struck out may still have its places.
+            // A broker that a recovery removed may still appear in placements.
             let struck_out = image.removed().filter(|broker| !is_empty(&image, *broker));
             let lost: Vec<NodeId> = brokers().filter(is_lost).chain(struck_out).collect();
             self.replicate_coordinators(&image).await;
@@ -64,7 +64,7 @@ impl Cluster {
             if let Some(why) = failure
                 && told.is_none_or(|told| told.elapsed() >= TOLD_AGAIN_AFTER)
             {
-                tracing::warn!("replicas cannot leave a broker: {why}");
+                tracing::warn!("cannot move replicas off a broker: {why}");
                 told = Some(Instant::now());
             }
         }
@@ -79,8 +79,8 @@ impl Cluster {
         is_time
     }
 
-    /// Moves replicas to brokers that have less, if all brokers are there and used as usual, nothing else moves, and every
-    /// replica is in sync.
+    /// Moves replicas to less loaded brokers, provided that all brokers are up and active, no move is in progress, and
+    /// every replica is in sync.
     async fn balance_if_calm(&self, image: &Image) {
         let is_usual =
             |broker: NodeId| self.is_alive(broker) && image.state_of(broker) == BrokerState::Active;
@@ -90,18 +90,18 @@ impl Cluster {
         }
         let request = self.plan_balance().await;
         if let Some(why) = self.attempt(Change::Move(request)).await {
-            tracing::debug!(why, "replicas stay where they are");
+            tracing::debug!(why, "cannot balance the replicas");
         }
     }
 
-    /// Makes a change; says why not.
+    /// Requests a change, and returns the error message if it fails.
     pub(super) async fn attempt(&self, change: Change) -> Option<String> {
         let changed = self.change(change, Instant::now() + PATIENCE).await;
         changed.err().map(|error| error.message)
     }
 }
 
-/// Whether a broker has no replica of a partition or a coordinator.
+/// Returns whether a broker has no replica of any partition or coordinator.
 pub(super) fn is_empty(image: &Image, broker: NodeId) -> bool {
     image.hosted_by(broker).next().is_none() && image.coordinators_on(broker).next().is_none()
 }

@@ -1,11 +1,11 @@
-//! Topics to create, as the callers of a broker ask for them.
+//! The request and result types of topic creation.
 
 use protocol::TopicName;
 use protocol::api::TopicSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The replication factors there are: odd, so that a majority is worth its cost.
+/// The supported replication factors. They are odd, because an even count tolerates no additional failure.
 pub(super) const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
 
 /// A topic to create.
@@ -13,26 +13,27 @@ pub(super) const REPLICATION_FACTORS: &[u32] = &[1, 3, 5];
 pub struct NewTopic {
     /// The name of the topic.
     pub name: TopicName,
-    /// How many partitions; as many as the node's settings say, if not said.
+    /// The number of partitions. Defaults to the node's setting.
     pub partitions: Option<u32>,
-    /// How many replicas: 1, 3 or 5, at most one a broker; 3 or what the cluster has, if not said.
+    /// The replication factor: 1, 3 or 5, and at most the number of brokers. Defaults to 3, or to 1 with fewer than
+    /// three brokers.
     pub replication_factor: Option<u32>,
-    /// Settings that are not the default.
+    /// The settings that override the defaults.
     pub config: BTreeMap<String, String>,
-    /// Checks the request and creates nothing.
+    /// Whether to validate the request without creating the topic.
     pub validate_only: bool,
 }
 
-/// What a create did.
+/// The result of a topic creation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Created {
-    /// It is new.
+    /// The topic was created.
     New(TopicSummary),
-    /// It existed with exactly these settings.
+    /// The topic already existed with exactly these settings.
     Existed(TopicSummary),
 }
 
-/// A number of partitions or replicas, as a length.
+/// Converts a partition or replica count to `usize`.
 pub(super) fn count(number: u32) -> usize {
     usize::try_from(number).expect("usize has at least 32 bits")
 }
