@@ -1,13 +1,14 @@
-//! What a node's HTTP interface is called, and the rule on `Host`.
+//! The host names of a node's HTTP interface, and validation of the `Host` header.
 //!
-//! | the request | answer |
+//! | request | result |
 //! |---|---|
-//! | HTTP/1.1 or 2 without a host, two `Host` fields, one that is none, an `:authority` that differs | 400 |
-//! | an IP address, `localhost` or a name below it, a name of the node | goes on |
+//! | HTTP/1.1 or 2 without a host, two `Host` fields, an invalid one, or a different `:authority` | 400 |
+//! | an IP address, `localhost` or one of its subdomains, a host name of the node | accepted |
 //! | any other name | 421 |
 //!
-//! A page of `evil.example` whose name was made to resolve to this machine (DNS rebinding) is of the same
-//! origin for its browser; all that gives it away is the name. The port is not looked at: forwarding changes it.
+//! This check defends against DNS rebinding. If `evil.example` resolves to this machine, the browser treats requests
+//! from its pages as same-origin, and only the host name identifies them. The port is ignored because port forwarding
+//! changes it.
 
 use crate::config::{Config, HostName, WebOrigin};
 use crate::error::{Error, ErrorKind};
@@ -15,19 +16,19 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri, Version, header};
 use std::net::{IpAddr, Ipv6Addr};
 
-/// What a node's HTTP interface is called, and which origins' pages may use it. By default it is called by
-/// its addresses and `localhost`, and no other origin may.
+/// The host names that a node's HTTP interface accepts, and the web origins that may use it. By default it accepts IP
+/// addresses and `localhost`, and allows no cross-origin requests.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
-    /// Names of its own.
+    /// Additional host names that the node accepts.
     pub hosts: Vec<HostName>,
-    /// Origins beside its own.
+    /// Allowed origins in addition to the node's own.
     pub origins: Vec<WebOrigin>,
 }
 
 impl Access {
-    /// As a node is configured: it is called by where it listens, what it advertises, the name of its machine, and
-    /// what it is told.
+    /// Builds the rules from a node's configuration. The accepted hosts are the listen address, the advertised address,
+    /// the machine's host name and the names given with `--http-host`.
     pub fn of(config: &Config) -> Self {
         let addresses = [Some(config.http.as_str()), config.advertise_http.as_deref()];
         let named = addresses.into_iter().flatten().filter_map(HostName::of_address);
@@ -36,7 +37,7 @@ impl Access {
         Self { hosts, origins: config.cors_origins.clone() }
     }
 
-    /// Refuses a request whose host is not this node.
+    /// Rejects a request whose host does not identify this node.
     pub(super) fn check(
         &self,
         version: Version,
@@ -53,7 +54,7 @@ impl Access {
         let target = uri.authority();
         match (target, &field) {
             (None, None) if version >= Version::HTTP_11 => {
-                return refuse("no Host field, which a request of HTTP/1.1 must have");
+                return refuse("no Host field; HTTP/1.1 requires one");
             }
             (Some(target), Some(field)) if version >= Version::HTTP_2 && target != field => {
                 return refuse("the authority of the request and its Host field differ");
@@ -68,7 +69,7 @@ impl Access {
 
     fn serves(&self, authority: &Authority) -> Result<(), Error> {
         if authority.as_str().contains('@') {
-            return Err(Error::new(ErrorKind::InvalidRequest, "a Host has no user"));
+            return Err(Error::new(ErrorKind::InvalidRequest, "a Host must not contain a user name"));
         }
         let host = authority.host();
         let name = host.trim_end_matches('.').to_ascii_lowercase();
@@ -80,17 +81,17 @@ impl Access {
             return Ok(());
         }
         let message = format!(
-            "this node is not called {name:?}: it answers to IP addresses, localhost, its machine's name, \
-             the name it advertises and those of --http-host"
+            "this node does not serve host {name:?}: it accepts IP addresses, localhost, the machine's host name, \
+            its advertised name and the names given with --http-host"
         );
         Err(Error::new(ErrorKind::WrongHost, message))
     }
 }
 
-/// Reads a `Host` field: a host, perhaps with a port.
+/// Parses a `Host` field: a host with an optional port.
 pub(super) fn read(value: &[u8]) -> Result<Authority, Error> {
     let refuse = || {
-        let message = format!("Host {:?} is not a host", String::from_utf8_lossy(value));
+        let message = format!("Host {:?} is not a valid host", String::from_utf8_lossy(value));
         Error::new(ErrorKind::InvalidRequest, message)
     };
     let authority = Authority::try_from(value).map_err(|_invalid| refuse())?;
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(checked(Version::HTTP_11, "/x", &[host]), Ok(()), "{host}");
     }
 
-    /// A version, a target, `Host` fields, and what becomes of the request.
+    /// A test case: HTTP version, request target, `Host` fields and expected result.
     type Row<'a> = (Version, &'a str, &'a [&'static str], Result<(), ErrorKind>);
 
     #[test]

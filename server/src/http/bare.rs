@@ -1,5 +1,5 @@
-//! An HTTP server that does nothing but answer: the baseline of `ottla bench`. It is here so that it is compiled as the broker's
-//! own server is, and not as the command.
+//! A minimal HTTP server, the baseline of `ottla bench`. It lives in this crate so that it is compiled with the same
+//! settings as the broker's HTTP server, not with those of the CLI.
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -13,7 +13,8 @@ use std::io;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Answers each `POST` with its own body and each `GET` with `page`, by HTTP/1.1, until it is dropped or cannot accept.
+/// Serves HTTP/1.1, responding to each `POST` with the request body and to each `GET` with `page`. Runs until the
+/// future is dropped or accepting a connection fails.
 pub fn serve(listener: TcpListener, page: Bytes) -> BoxFuture<'static, io::Error> {
     let answers = post(async |body: Bytes| body).get(async move || page.clone());
     let router = Router::new().fallback(answers).layer(DefaultBodyLimit::disable());

@@ -1,4 +1,4 @@
-//! Request bodies: read within bounds of bytes and time, and inflated within bounds.
+//! Reading and decompressing request bodies within size and time limits.
 
 use super::inflate::{self, Coding};
 use super::limits::Limits;
@@ -13,21 +13,21 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
-/// A body and its share of the budget, which is given back with it.
+/// A request body and its share of the memory budget, which is released on drop.
 pub(super) struct Received {
-    /// The body, inflated.
+    /// The decompressed body.
     pub(super) bytes: Bytes,
     share: Share,
 }
 
-/// How large a body may be.
+/// The size limits of a body, as sent and after decompression.
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
     sent: usize,
     inflated: usize,
 }
 
-/// Reads a whole body of records.
+/// Reads the complete body of a produce request.
 pub(super) async fn receive(
     state: &HttpState,
     head: &Parts,
@@ -37,13 +37,13 @@ pub(super) async fn receive(
     receive_within(state, head, body, Bounds { sent, inflated }).await
 }
 
-/// Reads a whole document that administers, with room for what is made of it.
+/// Reads the complete body of an admin request, and reserves memory for its parsed form.
 pub(super) async fn receive_document(
     state: &HttpState,
     head: &Parts,
     body: Body,
 ) -> Result<Received, Error> {
-    /// In memory a value of JSON takes so many times its text, if it is as short as can be.
+    /// The worst-case ratio of a parsed JSON value's memory to the length of its text.
     const GROWTH: usize = 16;
     let most = state.limits.document_bytes_max.min(state.limits.body_bytes_max);
     let bounds = Bounds { sent: most, inflated: most };
@@ -69,7 +69,7 @@ async fn receive_within(
 }
 
 impl Received {
-    /// Its share, for what is made of it.
+    /// Returns the body's share of the budget, which also covers data derived from the body.
     pub(super) fn share(&self) -> &Share {
         &self.share
     }
@@ -82,7 +82,7 @@ async fn read(
     share: &mut Share,
 ) -> Result<Bytes, Error> {
     let too_large = |bytes: u64| {
-        let message = format!("the body has {bytes} bytes or more; at most {most} are taken");
+        let message = format!("the body has {bytes} bytes or more; the limit is {most}");
         Error::new(ErrorKind::BodyTooLarge, message)
     };
     let announced = headers.get(header::CONTENT_LENGTH);
@@ -103,21 +103,21 @@ async fn read(
     loop {
         let pause = (Instant::now() + state.limits.body_pause_max).min(deadline);
         let Ok(chunk) = timeout_at(pause, chunks.next()).await else {
-            let message = format!("the body stopped after {received} bytes");
+            let message = format!("timed out reading the body after {received} bytes");
             return Err(Error::new(ErrorKind::SlowRequest, message));
         };
         let Some(chunk) = chunk else { break };
         let chunk = chunk.map_err(|error| {
-            let message = format!("the body broke off after {received} bytes: {error}");
+            let message = format!("reading the body failed after {received} bytes: {error}");
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         received += chunk.len();
         if received > most {
             return Err(too_large(u64::try_from(received).unwrap_or(u64::MAX)));
         }
-        // What is announced and has not come counts nothing, and no room is made for it.
+        // Bytes that `Content-Length` declares are neither charged nor allocated until they arrive.
         share.cover(received)?;
-        // A body of one chunk is not copied.
+        // A body that arrives in one chunk is not copied.
         match first.take() {
             None if whole.is_empty() => first = Some(chunk),
             None => extend(&mut whole, &chunk, announced),
@@ -130,7 +130,7 @@ async fn read(
     Ok(first.unwrap_or_else(|| whole.freeze()))
 }
 
-/// Makes room for twice what there is, but for no more than is announced.
+/// Appends `chunk`, doubling the buffer when it is full, but not beyond the declared length.
 fn extend(whole: &mut BytesMut, chunk: &[u8], announced: usize) {
     let needed = whole.len() + chunk.len();
     if needed > whole.capacity() {
@@ -140,12 +140,12 @@ fn extend(whole: &mut BytesMut, chunk: &[u8], announced: usize) {
     whole.extend_from_slice(chunk);
 }
 
-/// Refuses a body that is encoded, where it is read as it comes.
+/// Rejects a streamed request body that has a `Content-Encoding`.
 pub(super) fn plain(headers: &HeaderMap) -> Result<(), Error> {
     if coding(headers)?.is_none() {
         return Ok(());
     }
-    let message = "Content-Encoding is not taken of records that are streamed";
+    let message = "Content-Encoding is not supported for streamed records";
     Err(Error::new(ErrorKind::UnsupportedType, message))
 }
 
@@ -159,7 +159,7 @@ fn coding(headers: &HeaderMap) -> Result<Option<Coding>, Error> {
         "zstd" => Ok(Some(Coding::Zstd)),
         other => {
             let message =
-                format!("Content-Encoding {other:?} is not taken; taken: gzip, deflate, zstd");
+                format!("Content-Encoding {other:?} is not supported; supported: gzip, deflate, zstd");
             Err(Error::new(ErrorKind::UnsupportedType, message))
         }
     }

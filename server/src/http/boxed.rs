@@ -1,5 +1,6 @@
-//! All handlers as one type. axum wraps each in half a dozen layers of its own; if the handlers were that many types, so would be
-//! the layers, and the compiler would take twice as long to find out what there is to compile.
+//! Type erasure for handlers. axum wraps each handler in about six generic layers. With a distinct type per handler,
+//! those layers would be instantiated for each one, which doubles the time that the compiler spends collecting
+//! instantiations.
 
 use super::state::HttpState;
 use axum::extract::Request;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 /// Registers handlers with their descriptions, like `utoipa_axum::routes!`.
 macro_rules! routes {
     ($($handler:path),+) => {{
-        // That macro takes `axum` from where it is called: here it finds a table that boxes each handler.
+        // That macro resolves `axum` at the call site, where it finds a router that boxes each handler.
         use $crate::http::boxed as axum;
         let (schemas, paths, table) = utoipa_axum::routes!($($handler),+);
         (schemas, paths, table.0)

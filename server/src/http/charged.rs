@@ -1,8 +1,8 @@
-//! Bodies that count in what their caller may write or read in a second. One that ends comes at once, however large it is, and
-//! the next request waits for it; a stream has to keep to the limit while it goes on.
+//! Bodies that are charged to the user's produce or fetch byte-rate quota. A finite body is transferred without delay,
+//! whatever its size, and the user's next request is throttled instead. A stream is throttled while it runs.
 //!
-//! A body counts as soon as its length is known. Requests that wait for the quota then go on one after the other, each at its own
-//! time, and not in a burst that other callers would feel.
+//! A body is charged as soon as its length is known. Throttled requests therefore resume one at a time, not in a burst
+//! that would affect other clients.
 
 use crate::broker::Meter;
 use axum::body::{Body, Bytes, HttpBody};
@@ -11,20 +11,20 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The most that counts before it has come: a length that is only announced holds up little.
+/// The maximum number of bytes charged before they arrive, so that a declared length alone causes little throttling.
 const PREPAID_BYTES_MAX: usize = 1 << 20;
 
-/// A body whose frames come no faster than its caller may have them.
+/// A body that charges its frames to a quota and, if it is a stream, delays them to stay within the quota.
 struct Charged {
     body: Body,
     meter: Meter,
-    /// Bytes that count already and have not come yet.
+    /// Bytes that have been charged but have not arrived yet.
     prepaid: usize,
     goes_on: bool,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-/// Has a body count.
+/// Wraps `body` so that it is charged to `meter`. `goes_on` marks a stream, which is throttled between frames.
 pub(super) fn charged(body: Body, meter: Meter, goes_on: bool) -> Body {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let prepaid = announced.min(PREPAID_BYTES_MAX);

@@ -1,7 +1,7 @@
-//! A JSON document as a request's body, for admin requests: small, whole, refused by the name of what is
-//! wrong in it.
+//! Extractor for the JSON body of an admin request. The body is small and is read completely. Errors identify the
+//! invalid part.
 //!
-//! Its content type may be any that REST Proxy clients use, and in that dialect it may be missing.
+//! Any content type that REST Proxy clients use is accepted. REST Proxy v2 requests may omit it.
 
 use super::body;
 use super::media;
@@ -12,7 +12,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{Uri, header};
 use serde::de::DeserializeOwned;
 
-/// The body, read. No body at all is an empty document.
+/// A parsed JSON body. A missing body is treated as an empty object.
 pub(super) struct Document<T>(pub(super) T);
 
 impl<T: DeserializeOwned> FromRequest<HttpState> for Document<T> {
@@ -28,7 +28,7 @@ impl<T: DeserializeOwned> FromRequest<HttpState> for Document<T> {
         }
         let text = if empty { b"{}" } else { text(&received.bytes)? };
         let document = objects::from_slice(text)
-            .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("the body: {error}")))?;
+            .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}")))?;
         Ok(Self(document))
     }
 }
@@ -37,13 +37,13 @@ fn is_v2(uri: &Uri) -> bool {
     ["/topics", "/consumers"].iter().any(|state| uri.path().starts_with(state))
 }
 
-/// The JSON of a body: without the mark that some editors put before UTF-8.
+/// Checks that a body is non-empty UTF-8, and returns it without the byte order mark that some editors add.
 pub(super) fn text(body: &[u8]) -> Result<&[u8], Error> {
     const UTF_8: &[u8] = &[0xef, 0xbb, 0xbf];
     let refuse = |message: String| Err(Error::new(ErrorKind::MalformedJson, message));
-    // Its first two characters are ASCII, so a mark or a zero among them gives UTF-16 and UTF-32 away.
+    // JSON starts with two ASCII characters, so a byte order mark or a zero byte there indicates UTF-16 or UTF-32.
     if matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..]) {
-        return refuse("the body is UTF-16 or UTF-32; JSON is taken as UTF-8".to_owned());
+        return refuse("the body is UTF-16 or UTF-32; JSON must be UTF-8".to_owned());
     }
     let text = body.strip_prefix(UTF_8).unwrap_or(body);
     if text.trim_ascii().is_empty() {
@@ -54,8 +54,8 @@ pub(super) fn text(body: &[u8]) -> Result<&[u8], Error> {
         let byte = text.get(at).copied().unwrap_or_default();
         let line = text.get(..at).unwrap_or_default().split(|byte| *byte == b'\n').count();
         return refuse(format!(
-            "the body is not UTF-8, as JSON is: byte {at} (line {line}) is {byte:#04x}, which may be a \
-             letter of another encoding"
+            "the body is not UTF-8, which JSON requires: byte {at} (line {line}) is {byte:#04x}, which may be a \
+            character in another encoding"
         ));
     }
     Ok(text)

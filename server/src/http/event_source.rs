@@ -19,7 +19,7 @@ const ROUTES: [&str; 4] = [
     "/v1/topics/{topic}/partitions/{partition}/records",
     "/v1/topics/{topic}/records",
 ];
-/// The least time before the client reconnects.
+/// The minimum delay before the client reconnects.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 
 /// A request for server-sent events.

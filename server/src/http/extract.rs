@@ -1,4 +1,4 @@
-//! What a request's path and query name, read once and refused with the name of what is wrong.
+//! Extractors for path and query parameters. Errors identify the invalid parameter.
 
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
@@ -7,51 +7,51 @@ use axum::http::request::Parts;
 use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
 
-/// A topic of the path.
+/// The topic in the request path.
 pub(super) struct AtTopic(pub(super) TopicName);
 
-/// A partition of the path.
+/// The topic and partition in the request path.
 pub(super) struct AtPartition(pub(super) TopicName, pub(super) PartitionId);
 
-/// A consumer group of the path.
+/// The consumer group in the request path.
 pub(super) struct AtGroup(pub(super) GroupName);
 
-/// A member of a consumer group of the path.
+/// The consumer group and member in the request path.
 pub(super) struct AtMember(pub(super) GroupName, pub(super) MemberId);
 
-/// A query string; names that it does not have are refused where its type says so.
+/// A parsed query string. Unknown parameters are rejected if `T` denies unknown fields.
 pub(super) struct QueryParams<T>(pub(super) T);
 
-/// Any parameters of the path.
+/// All parameters of the request path, by name.
 pub(super) struct Named(RawPathParams);
 
 impl Named {
-    /// The one of this name.
+    /// Returns the path parameter `name`.
     pub(super) fn get(&self, name: &str) -> Result<&str, Error> {
         let found = self.0.iter().find(|(each, _)| *each == name).map(|(_, value)| value);
-        found.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("the path names no {name}")))
+        found.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("the path has no {name} parameter")))
     }
 
-    /// The topic that the path names.
+    /// Returns the topic in the path.
     pub(super) fn topic(&self) -> Result<TopicName, Error> {
         Ok(TopicName::new(self.get("topic")?)?)
     }
 
-    /// The consumer group.
+    /// Returns the consumer group in the path.
     pub(super) fn group(&self) -> Result<GroupName, Error> {
         GroupName::new(self.get("group")?)
     }
 
-    /// The group's member.
+    /// Returns the group member in the path.
     pub(super) fn member(&self) -> Result<MemberId, Error> {
         MemberId::new(self.get("member")?)
     }
 
-    /// The partition that the path names.
+    /// Returns the partition in the path.
     pub(super) fn partition(&self) -> Result<PartitionId, Error> {
         let text = self.get("partition")?;
         text.parse().map(PartitionId).map_err(|_not_a_number| {
-            let message = format!("partition {text:?} of the path is not a number from 0");
+            let message = format!("partition {text:?} in the path is not a non-negative integer");
             Error::new(ErrorKind::InvalidRequest, message)
         })
     }

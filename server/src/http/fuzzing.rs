@@ -1,4 +1,4 @@
-//! What the fuzzer (`tests/fuzz`) reaches of this interface: bodies with records, and the heads of requests.
+//! Entry points for the fuzzer (`tests/fuzz`): parsing of produce bodies and scanning of request headers.
 
 use super::lines::{Lines, Told};
 use super::record::{Form, Incoming, Reader};
@@ -7,27 +7,27 @@ use std::sync::Arc;
 
 pub use super::rest3::fuzzing::entries;
 
-/// The forms of a body with records.
+/// The format of a produce request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Body {
-    /// A document of this interface.
+    /// A JSON document of the native API.
     Native,
-    /// A record a line.
+    /// Newline-delimited JSON, one record per line.
     Lines,
-    /// A document of REST Proxy v2 with keys and values as JSON.
+    /// A REST Proxy v2 document with JSON keys and values.
     V2Json,
-    /// The same with base64.
+    /// A REST Proxy v2 document with base64 keys and values.
     V2Binary,
-    /// The same with text.
+    /// A REST Proxy v2 document with text keys and values.
     V2Text,
 }
 
-/// A record as it was read.
+/// A record parsed from a request body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadRecord {
-    /// The partition that it names.
+    /// The partition that the record specifies, if any.
     pub partition: Option<u32>,
-    /// The time that it names, ms.
+    /// The timestamp that the record specifies, in milliseconds.
     pub timestamp: Option<i64>,
     /// The key of the record.
     pub key: Option<Vec<u8>>,
@@ -37,7 +37,7 @@ pub struct ReadRecord {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Reads the records of a body; an error says why that cannot be.
+/// Parses the records of a body, or returns the error message.
 pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
@@ -62,12 +62,12 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
         }
     };
     let count = read.map_err(|error| error.message)?;
-    assert_eq!(count, records.len(), "the reader counts what it gives");
+    assert_eq!(count, records.len(), "the reader's count must match the records it emitted");
     Ok(records)
 }
 
-/// Looks at the bytes of a connection that arrive in pieces of so many: the first head with a lone line feed, if there is
-/// one among the first hundred, and whether a request has begun that is not whole.
+/// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the first request whose
+/// headers contain a bare line feed, if any, and whether the last request is incomplete.
 pub fn heads(bytes: &[u8], step: usize) -> (Option<u64>, bool) {
     let told = Arc::new(Told::default());
     let mut lines = Lines::new(Arc::clone(&told));

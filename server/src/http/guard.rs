@@ -1,5 +1,5 @@
 //! The middleware around every request: request id, host and origin checks, limits on requests in flight and on their
-//! heads, rendering of errors, latency metrics, and recovery from a handler's panic.
+//! headers, rendering of errors, latency metrics, and recovery from a handler's panic.
 
 use super::connected::Connected;
 use super::console;
@@ -26,15 +26,15 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
 
-/// The places for requests on one connection.
+/// The semaphore that limits the requests in flight on one connection.
 #[derive(Clone)]
 pub(super) struct Lanes(pub(super) Arc<Semaphore>);
 
-/// Marks a request whose head has lines that end in a lone LF.
+/// Marks a request whose request line or header lines end in a bare LF.
 #[derive(Clone, Copy)]
 pub(super) struct BadHead;
 
-/// Answers a request, and has it followed until its answer is written.
+/// Handles a request, and measures it until its response has been written.
 pub(super) async fn guard(
     State(state): State<HttpState>,
     request: Request,
@@ -47,7 +47,7 @@ pub(super) async fn guard(
     measured.end(user, response)
 }
 
-/// The answer to a request, and who made it, if that was asked.
+/// Returns the response to a request, and the user who sent it if the request was authenticated.
 async fn guarded(
     state: &HttpState,
     began: Instant,
@@ -73,7 +73,7 @@ async fn guarded(
     };
     let mut response = match refused {
         Some(refused) => {
-            // With its body, which nobody reads.
+            // Dropping the request also drops its unread body.
             drop(request);
             refused
         }
@@ -116,7 +116,7 @@ async fn guarded(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if response.status() == StatusCode::UNAUTHORIZED {
-        // The console asks for the password itself; at `Basic` the browser would, too.
+        // The console has its own login form. A `Basic` challenge would make the browser prompt as well.
         let challenge = if is_of_console { who::TOKEN_CHALLENGE } else { who::CHALLENGE };
         let challenge = HeaderValue::from_static(challenge);
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -135,15 +135,15 @@ async fn answer(asked: &Asked, request: Request, next: Next) -> Response {
             .or_else(|| panic.downcast_ref::<String>().cloned())
             .unwrap_or_default();
         tracing::error!(%why, id = ?asked.id, "a handler panicked");
-        let message = "a bug of ours; the node's log has more under this request's id";
+        let message = "internal error (a bug in Ottla); search the node's log for this request's id";
         Error::new(ErrorKind::Internal, message).into_response()
     })
 }
 
-/// Whether a request may go on; with its places.
+/// Runs the admission checks for a request, and returns the concurrency permits to hold while it is handled.
 fn admit(state: &HttpState, page: &Page, request: &Request) -> Result<impl Sized + use<>, Error> {
     if request.extensions().get::<BadHead>().is_some() {
-        let message = "a line of the request's head ends in LF alone; it must end in CRLF";
+        let message = "a request header line ends in a bare LF; it must end in CRLF";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     state.access.check(request.version(), request.uri(), request.headers())?;
@@ -156,7 +156,7 @@ fn admit(state: &HttpState, page: &Page, request: &Request) -> Result<impl Sized
     let lane = request.extensions().get::<Lanes>().map(|Lanes(lanes)| {
         Arc::clone(lanes).try_acquire_owned().map_err(|_full| {
             let most = state.limits.requests_per_connection_max;
-            let message = format!("{most} requests are being answered on this connection already");
+            let message = format!("{most} requests are already in flight on this connection");
             Error::new(ErrorKind::Busy, message)
         })
     });
@@ -167,23 +167,23 @@ fn head_fits(state: &HttpState, headers: &HeaderMap) -> Result<(), Error> {
     let refuse = |message: String| Err(Error::new(ErrorKind::HeadersTooLarge, message));
     let most = state.limits.headers_max;
     if headers.len() > most {
-        return refuse(format!("{} header fields; at most {most} are taken", headers.len()));
+        return refuse(format!("{} header fields; the limit is {most}", headers.len()));
     }
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let most = state.limits.header_bytes_max;
     if bytes > most {
-        return refuse(format!("{bytes} bytes of header fields; at most {most} are taken"));
+        return refuse(format!("{bytes} bytes of header fields; the limit is {most}"));
     }
     Ok(())
 }
 
-/// The answer to a path that there is not.
+/// Returns the error for an unknown path.
 pub(super) async fn no_such_route(request: Request) -> Error {
     let message = format!("no route {}; GET /openapi.json lists all of them", request.uri().path());
     Error::new(ErrorKind::NotFound, message)
 }
 
-/// The answer to a method that a path does not have; `Allow` says which it has.
+/// Returns the error for a method that the path does not support. `Allow` lists the supported methods.
 pub(super) async fn no_such_method(request: Request) -> Error {
     need::not_taken(request.uri(), request.method())
 }
@@ -227,10 +227,10 @@ mod tests {
         let body = axum::body::to_bytes(response.into_body(), 10_000).await.unwrap();
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(body["error_code"], ErrorKind::Internal.row().code);
-        // What broke is for the node's log; the caller gets the id to find it by.
+        // The panic message goes only to the node's log. The client gets the request id to search for.
         assert_eq!(
             body["message"],
-            "a bug of ours; the node's log has more under this request's id"
+            "internal error (a bug in Ottla); search the node's log for this request's id"
         );
         assert_eq!(body["outcome"], serde_json::Value::Null);
         server.shutdown().await.unwrap();

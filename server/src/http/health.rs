@@ -1,5 +1,5 @@
-//! What tools look at: `/livez`, `/readyz`, `/healthz`, `/metrics`, `/openapi.json`; and the probes of proxies
-//! that stood here before: `/status/ready` (Redpanda), `/healthy` and `/ready` (Strimzi).
+//! Operational endpoints: `/livez`, `/readyz`, `/healthz`, `/metrics` and `/openapi.json`. For compatibility, also the
+//! probes of other HTTP proxies: `/status/ready` (Redpanda), `/healthy` and `/ready` (Strimzi).
 
 use super::boxed::routes;
 use super::metrics::partitions;
@@ -16,7 +16,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// All its routes.
+/// Returns the health, metrics and OpenAPI routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(livez))
@@ -30,30 +30,30 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(openapi))
 }
 
-/// Whether this node can serve.
+/// Whether this node is ready to serve requests.
 #[derive(Serialize, ToSchema)]
 struct Readiness {
-    /// No reasons against it.
+    /// True if the node is ready.
     ready: bool,
-    /// Why not, one sentence each.
+    /// The reasons why the node is not ready, one sentence each.
     reasons: Vec<String>,
 }
 
-/// The process runs.
+/// Reports that the process is running.
 #[utoipa::path(
     get, path = "/livez", tag = "health",
-    responses((status = 200, description = "It does", body = String, content_type = "text/plain"))
+    responses((status = 200, description = "The process is running", body = String, content_type = "text/plain"))
 )]
 async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// This node can serve; if not, why not.
+/// Reports whether this node is ready to serve requests.
 #[utoipa::path(
     get, path = "/readyz", tag = "health",
     responses(
-        (status = 200, description = "It can", body = Readiness),
-        (status = 503, description = "It cannot", body = Readiness),
+        (status = 200, description = "The node is ready", body = Readiness),
+        (status = 503, description = "The node is not ready; the body lists the reasons", body = Readiness),
     )
 )]
 async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>) {
@@ -65,45 +65,45 @@ async fn readyz(State(state): State<HttpState>) -> (StatusCode, Json<Readiness>)
     }
 }
 
-/// The same as `/readyz`.
+/// Reports readiness (alias of `/readyz`).
 #[utoipa::path(
     get, path = "/healthz", tag = "health",
     responses(
-        (status = 200, description = "It can serve", body = Readiness),
-        (status = 503, description = "It cannot", body = Readiness),
+        (status = 200, description = "The node is ready", body = Readiness),
+        (status = 503, description = "The node is not ready; the body lists the reasons", body = Readiness),
     )
 )]
 async fn healthz(state: State<HttpState>) -> (StatusCode, Json<Readiness>) {
     readyz(state).await
 }
 
-/// The same as `/readyz`, where Redpanda's proxy has it.
+/// Reports readiness (alias of `/readyz`, compatible with Redpanda's HTTP proxy).
 #[utoipa::path(
     get, path = "/status/ready", tag = "health",
     responses(
-        (status = 200, description = "It can serve", body = Readiness),
-        (status = 503, description = "It cannot", body = Readiness),
+        (status = 200, description = "The node is ready", body = Readiness),
+        (status = 503, description = "The node is not ready; the body lists the reasons", body = Readiness),
     )
 )]
 async fn status_ready(state: State<HttpState>) -> (StatusCode, Json<Readiness>) {
     readyz(state).await
 }
 
-/// The process runs, where Strimzi's bridge says so.
+/// Reports that the process is running (compatible with the Strimzi bridge).
 #[utoipa::path(
     get, path = "/healthy", tag = "health",
-    responses((status = 204, description = "It does"))
+    responses((status = 204, description = "The process is running"))
 )]
 async fn healthy() -> StatusCode {
     StatusCode::NO_CONTENT
 }
 
-/// This node can serve, where Strimzi's bridge says so.
+/// Reports readiness (compatible with the Strimzi bridge).
 #[utoipa::path(
     get, path = "/ready", tag = "health",
     responses(
-        (status = 204, description = "It can"),
-        (status = 503, description = "It cannot", body = Readiness),
+        (status = 204, description = "The node is ready"),
+        (status = 503, description = "The node is not ready; the body lists the reasons", body = Readiness),
     )
 )]
 async fn ready(state: State<HttpState>) -> Response {
@@ -113,7 +113,7 @@ async fn ready(state: State<HttpState>) -> Response {
     }
 }
 
-/// Metrics in the text format of `OpenMetrics`.
+/// Returns this node's metrics in the `OpenMetrics` text format.
 #[utoipa::path(
     get, path = "/metrics", tag = "health",
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
@@ -124,7 +124,7 @@ async fn metrics(State(state): State<HttpState>) -> Result<Response, Error> {
     Ok(typed(OPENMETRICS, text))
 }
 
-/// Metrics of each partition that this node leads, in the same format.
+/// Returns metrics for each partition that this node leads, in the `OpenMetrics` text format.
 #[utoipa::path(
     get, path = "/metrics/partitions", tag = "health",
     responses((status = 200, description = "Metrics", body = String, content_type = "application/openmetrics-text"))
@@ -135,7 +135,7 @@ async fn metrics_of_partitions(State(state): State<HttpState>) -> Result<Respons
     Ok(typed(OPENMETRICS, text))
 }
 
-/// This description of the API.
+/// Returns the OpenAPI description of this API.
 #[utoipa::path(
     get, path = "/openapi.json", tag = "health",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value))

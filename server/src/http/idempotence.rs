@@ -1,10 +1,10 @@
-//! The headers by which the log recognizes records that are sent again.
+//! The request headers that let the log deduplicate retried records.
 //!
-//! | headers | on | the records are |
+//! | headers | accepted on | deduplication |
 //! |---|---|---|
-//! | none | both URLs | not recognized: sent twice, they are there twice |
-//! | `Producer-Id`, `Producer-Seq`, `Producer-Epoch` (0 if missing) | a partition's URL | a producer's, from that sequence number on |
-//! | `Idempotency-Key` | both URLs | those of one request, ever |
+//! | none | topic and partition URLs | none: records sent twice are stored twice |
+//! | `Producer-Id`, `Producer-Seq`, `Producer-Epoch` (default 0) | partition URL | by producer and sequence number |
+//! | `Idempotency-Key` | topic and partition URLs | by key, which identifies a single request |
 
 use crate::broker::Idempotence;
 use crate::error::{Error, ErrorKind};
@@ -16,7 +16,7 @@ const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
 const PRODUCER_SEQ: HeaderName = HeaderName::from_static("producer-seq");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Reads the headers of a request; `is_fixed` where the URL names the partition.
+/// Parses the idempotence headers of a request. `is_fixed` is true if the URL specifies the partition.
 pub(super) fn of(headers: &HeaderMap, is_fixed: bool) -> Result<Idempotence, Error> {
     let id = headers.get(PRODUCER_ID).map(HeaderValue::as_bytes);
     let epoch = number(headers, &PRODUCER_EPOCH, &i16::MAX)?;
@@ -27,10 +27,10 @@ pub(super) fn of(headers: &HeaderMap, is_fixed: bool) -> Result<Idempotence, Err
         (None, _, None) => Err(refuse("Producer-Epoch and Producer-Seq need a Producer-Id")),
         (Some(_), None, None) => Err(refuse("Producer-Id needs a Producer-Seq")),
         (_, _, Some(_)) if id.is_some() || seq.is_some() || epoch.is_some() => {
-            Err(refuse("Producer-… and Idempotency-Key: one of them, not both"))
+            Err(refuse("send either Producer-… headers or an Idempotency-Key, not both"))
         }
         (Some(_), Some(_), _) if !is_fixed => Err(refuse(
-            "Producer-Seq counts the records of a partition: \
+            "Producer-Seq counts the records of a single partition: \
              POST to …/partitions/{partition}/records, or use an Idempotency-Key",
         )),
         (Some(id), Some(seq), _) => {
@@ -41,11 +41,11 @@ pub(super) fn of(headers: &HeaderMap, is_fixed: bool) -> Result<Idempotence, Err
             let key = within("Idempotency-Key", key, KEY_BYTES_MAX)?;
             Ok(Idempotence::Key(key.to_vec()))
         }
-        (Some(_), None, Some(_)) => Err(refuse("Producer-… and Idempotency-Key")),
+        (Some(_), None, Some(_)) => Err(refuse("Producer-… headers conflict with Idempotency-Key")),
     }
 }
 
-/// An id that was given, or a name.
+/// Parses a `Producer-Id`: either a number that the cluster allocated or a name that the client chose.
 fn producer(text: &[u8]) -> Result<ProducerId, Error> {
     let name = within("Producer-Id", text, NAME_BYTES_MAX)?;
     if !name.iter().all(u8::is_ascii_digit) {
@@ -54,7 +54,7 @@ fn producer(text: &[u8]) -> Result<ProducerId, Error> {
     let number = str::from_utf8(name).ok().and_then(|digits| digits.parse().ok());
     number.and_then(ProducerId::new).filter(|id| id.is_allocated()).ok_or_else(|| {
         refuse(format!(
-            "Producer-Id {}: a number must come from POST /v1/producers; else choose a name",
+            "Producer-Id {}: a numeric id must come from POST /v1/producers; otherwise use a name",
             name.escape_ascii()
         ))
     })
@@ -64,10 +64,10 @@ fn within<'a>(what: &str, value: &'a [u8], bytes_max: usize) -> Result<&'a [u8],
     if (1..=bytes_max).contains(&value.len()) {
         return Ok(value);
     }
-    Err(refuse(format!("{what} of {} bytes: 1 to {bytes_max} are taken", value.len())))
+    Err(refuse(format!("{what} has {} bytes: 1 to {bytes_max} are allowed", value.len())))
 }
 
-/// A number from 0 to `most`.
+/// Parses an optional header as a number from 0 to `most`.
 fn number<N: std::str::FromStr + PartialOrd + Default + std::fmt::Display>(
     headers: &HeaderMap,
     name: &HeaderName,
@@ -77,7 +77,7 @@ fn number<N: std::str::FromStr + PartialOrd + Default + std::fmt::Display>(
     let read: Option<N> = value.to_str().ok().and_then(|text| text.trim().parse().ok());
     read.filter(|number| *number >= N::default())
         .map(Some)
-        .ok_or_else(|| refuse(format!("{name} {value:?}: a number from 0 to {most} is taken")))
+        .ok_or_else(|| refuse(format!("{name} {value:?}: expected a number from 0 to {most}")))
 }
 
 fn refuse(message: impl Into<String>) -> Error {
@@ -131,8 +131,8 @@ mod tests {
             (&[("producer-id", "a")], true, "needs a Producer-Seq"),
             (&[("producer-id", "a"), ("producer-epoch", "1")], true, "needs a Producer-Seq"),
             (&[("producer-id", "a"), ("producer-seq", "0")], false, "Producer-Seq counts"),
-            (&[("producer-id", "a"), ("idempotency-key", "k")], true, "one of them"),
-            (&[("producer-epoch", "1"), ("idempotency-key", "k")], true, "one of them"),
+            (&[("producer-id", "a"), ("idempotency-key", "k")], true, "not both"),
+            (&[("producer-epoch", "1"), ("idempotency-key", "k")], true, "not both"),
             (&[("producer-id", "a"), ("producer-seq", "-1")], true, "from 0 to 2147483647"),
             (&[("producer-id", "a"), ("producer-seq", "2147483648")], true, "from 0 to"),
             (&[("producer-id", "a"), ("producer-epoch", "32768")], true, "from 0 to 32767"),

@@ -1,8 +1,9 @@
-//! Inflating what callers sent, or what a log holds, within budgets: a few bytes can stand for gigabytes.
+//! Decompression of request bodies and stored batches within a memory budget. A few compressed bytes can expand to
+//! gigabytes.
 //!
-//! Each step is asked of the budget before it is made. The first mebibyte is inflated where the request is
-//! served; what is more waits for its turn, of which there are few, and leaves the thread to other
-//! requests.
+//! Memory is reserved from the budget before each allocation. The first MiB is decompressed inline in the request's
+//! task. Larger data waits for one of a few decompression permits, and is decompressed without blocking other requests
+//! on the thread.
 
 use crate::callers::AT_ONCE_BYTES;
 use crate::callers::{Budget, Share};
@@ -11,14 +12,14 @@ use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch, Records};
 use std::io::Read;
 
-/// The first step of a body, and of how much it grows at least.
+/// The initial size of the output buffer for a body, and its minimum growth.
 const STEP_BYTES: usize = 64 * 1024;
-/// By how much the room grows that a batch is inflated into.
+/// The factor by which the output buffer for a batch grows.
 const GROWTH: usize = 4;
-/// The largest window of a body: RFC 9659 allows 8 MiB (2^23).
+/// The base-2 logarithm of the largest zstd window for a body. RFC 9659 allows 8 MiB (2^23).
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
-/// How a body is encoded.
+/// The `Content-Encoding` of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Coding {
     /// gzip, RFC 1952.
@@ -29,12 +30,12 @@ pub(super) enum Coding {
     Zstd,
 }
 
-/// Why a batch's records cannot be read.
+/// The reason why a batch's records cannot be read.
 #[derive(Debug)]
 pub(super) enum Unreadable {
-    /// There is no room for them now.
+    /// No memory or decompression permit is available at the moment.
     Busy(Error),
-    /// They are damaged, or more than the limit.
+    /// The records are corrupt or exceed the size limit.
     Batch(BatchError),
 }
 
@@ -44,7 +45,7 @@ impl From<Error> for Unreadable {
     }
 }
 
-/// Inflates a body to at most so many bytes, which `share` covers in addition to what it does.
+/// Decompresses a body to at most `most` bytes. `share` grows to cover the output as well as the input.
 pub(super) fn body(
     coding: Coding,
     encoded: &Bytes,
@@ -56,7 +57,7 @@ pub(super) fn body(
         return Ok(inflated);
     }
     let too_large = || {
-        let message = format!("the body inflates to more than {most} bytes");
+        let message = format!("the body decompresses to more than {most} bytes");
         Error::new(ErrorKind::InflatedTooLarge, message)
     };
     if few == most || says_more(coding, encoded, most) {
@@ -66,7 +67,7 @@ pub(super) fn body(
     inflations.aside(|| body_up_to(coding, encoded, most, share))??.ok_or_else(too_large)
 }
 
-/// Whether a body says itself that it is too much.
+/// Returns whether the body's zstd frame header declares a size above `most`.
 fn says_more(coding: Coding, encoded: &[u8], most: usize) -> bool {
     let size = match coding {
         Coding::Zstd => zstd::zstd_safe::get_frame_content_size(encoded).ok().flatten(),
@@ -75,7 +76,7 @@ fn says_more(coding: Coding, encoded: &[u8], most: usize) -> bool {
     size.is_some_and(|size| usize::try_from(size).map_or(true, |size| size > most))
 }
 
-/// The body, unless it is more than so many bytes.
+/// Returns the decompressed body, or `None` if it exceeds `most` bytes.
 fn body_up_to(
     coding: Coding,
     encoded: &[u8],
@@ -83,7 +84,7 @@ fn body_up_to(
     share: &mut Share,
 ) -> Result<Option<Bytes>, Error> {
     let broken = |error: std::io::Error| {
-        let message = format!("the body cannot be inflated: {error}");
+        let message = format!("the body cannot be decompressed: {error}");
         Error::new(ErrorKind::InvalidRequest, message)
     };
     match coding {
@@ -108,7 +109,7 @@ enum Unread {
     Broken(std::io::Error),
 }
 
-/// Reads in steps, each covered before it is made.
+/// Reads `from` in steps, reserving the memory for each step first. Returns `None` if the output exceeds `most`.
 fn read(
     mut from: impl Read,
     held: usize,
@@ -118,7 +119,7 @@ fn read(
     let mut inflated: Vec<u8> = Vec::new();
     loop {
         if inflated.len() == inflated.capacity() {
-            // One byte more than the most tells that there is more.
+            // Reading one byte past the limit detects output that is too large.
             let room = inflated.len().saturating_mul(2).max(STEP_BYTES).min(most.saturating_add(1));
             share.cover(held.saturating_add(room)).map_err(Unread::Busy)?;
             inflated.reserve_exact(room.saturating_sub(inflated.len()));
@@ -136,7 +137,7 @@ fn read(
     }
 }
 
-/// A batch's records, inflated to at most so many bytes; and the share that covers these.
+/// Decompresses a batch's records to at most `most` bytes. Returns them with the budget share that covers them.
 pub(super) fn records(
     batch: &RecordBatch,
     most: usize,
@@ -196,7 +197,7 @@ mod tests {
                 to.finish().unwrap().into()
             }
             Coding::Zstd => {
-                // As a stream, which does not say its size.
+                // A streamed frame does not declare its size.
                 let mut to = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
                 to.write_all(plain).unwrap();
                 to.finish().unwrap().into()
@@ -231,7 +232,7 @@ mod tests {
         let error = body(Coding::Zstd, &bomb, 100_000_000, &mut budget.share()).unwrap_err();
         assert_eq!(error.kind, ErrorKind::Busy);
         assert!(error.message.contains("the test's bytes"), "{error}");
-        // All of it is given back.
+        // The whole reservation has been released.
         budget.share().cover(1_900_000).unwrap();
     }
 

@@ -1,5 +1,6 @@
-//! What is left of a request's body when its answer is there. If it is short it is passed over. Else the connection cannot be
-//! used again, and the answer says so, so that the caller does not send its next request there.
+//! Handling of a request body that is still unread when the response is ready. A short remainder is read and discarded.
+//! Otherwise the connection cannot be reused, and the response carries `Connection: close` so that the client does not
+//! send another request on it.
 
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::Request;
@@ -13,21 +14,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// What is passed over has at most so many bytes, ...
+/// The maximum size of a remainder that is drained.
 const SHORT_BYTES: u16 = 16 * 1024;
-/// ... and comes within that time: it is on its way, perhaps a packet behind the head.
+/// The time allowed for draining. The remainder is usually in transit, perhaps one packet behind the headers.
 const SHORT_TIME: Duration = Duration::from_secs(1);
 
-/// Knows whether a request's body was read.
+/// Tracks whether a request's body was read to the end.
 pub(super) struct Left(Option<Arc<Mutex<BodyState>>>);
 
-/// What became of a body.
+/// How far a request body has been consumed.
 #[derive(Default)]
 enum BodyState {
     #[default]
     Reading,
     Read,
-    /// Nobody wanted the rest of it.
+    /// The handler dropped the body before its end. Holds the remainder.
     Dropped(Body),
 }
 
@@ -37,7 +38,7 @@ struct Watched {
 }
 
 impl Left {
-    /// Watches a request's body, if it may be left.
+    /// Starts tracking a request's body, unless it is empty or the request uses HTTP/2 or later.
     pub(super) fn watch(request: Request) -> (Request, Self) {
         if request.body().is_end_stream() || request.version() >= Version::HTTP_2 {
             return (request, Self(None));
@@ -48,7 +49,7 @@ impl Left {
         (request, Self(Some(fate)))
     }
 
-    /// Passes over the rest of the body, or says in the answer that the connection ends with it.
+    /// Drains the unread remainder of the body, or adds `Connection: close` to the response.
     pub(super) async fn tell(&self, response: &mut Response) {
         let Some(fate) = &self.0 else { return };
         let BodyState::Dropped(rest) = std::mem::take(&mut *fate.lock()) else { return };
@@ -118,11 +119,11 @@ mod tests {
     async fn an_answer_says_whether_the_connection_goes_on() {
         let long = usize::from(SHORT_BYTES) + 1;
         let (whole, left) = Left::watch(request(long));
-        assert!(!told(&left).await, "it is still being read");
+        assert!(!told(&left).await, "the body is still being read");
         let mut chunks = whole.into_body().into_data_stream();
         while chunks.next().await.is_some() {}
         drop(chunks);
-        assert!(!told(&left).await, "it was read");
+        assert!(!told(&left).await, "the body was read to the end");
 
         let (dropped, left) = Left::watch(request(long));
         drop(dropped);
@@ -130,6 +131,6 @@ mod tests {
 
         let (short, left) = Left::watch(request(long - 1));
         drop(short);
-        assert!(!told(&left).await, "what is short is passed over");
+        assert!(!told(&left).await, "a short remainder is drained");
     }
 }

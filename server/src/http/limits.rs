@@ -1,102 +1,102 @@
-//! The limits of the HTTP interface. Each has a name, a default and a clear answer when it is met.
+//! The limits of the HTTP interface. Each has a name, a default and a defined behaviour when it is exceeded.
 
 use crate::callers::CallerLimits;
 use std::time::Duration;
 
-/// The limits of the HTTP interface, with the answer that each gives.
+/// The limits of the HTTP interface. A status code in parentheses is the response when the limit is exceeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a request body as it arrives: 413.
+    /// Maximum size of a request body as sent, in bytes (413).
     pub body_bytes_max: usize,
-    /// Bytes a body, or a compressed batch, inflates to: 413.
+    /// Maximum decompressed size of a body or a batch, in bytes (413).
     pub inflated_bytes_max: usize,
-    /// Bytes of all bodies being read or worked on, counted as they arrive: 429.
+    /// Maximum total bytes of request bodies being read or processed, counted as they arrive (429).
     pub bodies_bytes_max: usize,
-    /// Of these, bytes of the bodies of one address: 429.
+    /// Maximum bytes of request bodies in flight per client address (429).
     pub bodies_bytes_per_address_max: usize,
-    /// Of these, bytes of the bodies of one connection: 429.
+    /// Maximum bytes of request bodies in flight per connection (429).
     pub bodies_bytes_per_connection_max: usize,
-    /// Bytes of all answers with records until their readers took them, and of what is inflated for them:
-    /// the page ends, or 429.
+    /// Maximum total bytes of record responses that clients have not read yet, including batches decompressed for them.
+    /// At the limit, the page ends early or the request fails with 429.
     pub answers_bytes_max: usize,
-    /// Of these, bytes of the answers to one address.
+    /// Maximum bytes of buffered record responses per client address.
     pub answers_bytes_per_address_max: usize,
-    /// Of these, bytes of the answers on one connection.
+    /// Maximum bytes of buffered record responses per connection.
     pub answers_bytes_per_connection_max: usize,
-    /// Bodies and batches of more than a mebibyte that are inflated at the same time; others wait.
+    /// Maximum number of bodies and batches above 1 MiB that are decompressed concurrently. Others wait.
     pub inflations_max: usize,
-    /// How long one of them may wait for its turn: 429.
+    /// Maximum time to wait for a decompression permit (429).
     pub inflation_wait_max: Duration,
-    /// Bytes of a body that administers, and has no records: 413.
+    /// Maximum size of an admin request body, in bytes (413).
     pub document_bytes_max: usize,
-    /// How deep a JSON value of a record is nested: 400.
+    /// Maximum nesting depth of a JSON value in a record (400).
     pub json_depth_max: usize,
-    /// Header fields of a request: 431.
+    /// Maximum number of header fields in a request (431).
     pub headers_max: usize,
-    /// Bytes of their names and values: 431.
+    /// Maximum total size of a request's header names and values, in bytes (431).
     pub header_bytes_max: usize,
-    /// How long a connection may be idle or take to send a request's head; it is closed then.
+    /// Maximum time that a connection may be idle or spend sending request headers before it is closed.
     pub head_time_max: Duration,
-    /// How long a body may pause: 408.
+    /// Maximum pause between two chunks of a request body (408).
     pub body_pause_max: Duration,
-    /// How long a body may take in all: 408.
+    /// Maximum total time to receive a request body (408).
     pub body_time_max: Duration,
-    /// How long a caller may take next to nothing of an answer that waits; the connection is closed then.
+    /// Time within which a client must read `answer_progress_bytes` of a pending response, or be disconnected.
     pub answer_pause_max: Duration,
-    /// So many bytes are more than next to nothing.
+    /// Minimum number of response bytes that a client must read per `answer_pause_max`.
     pub answer_progress_bytes: usize,
-    /// Bytes of a request that was answered early which are passed over, so that the answer is read.
+    /// Maximum request bytes that are discarded after an early response, so that the client can read the response.
     pub linger_bytes_max: usize,
-    /// How long they are passed over.
+    /// Maximum total time spent discarding request bytes after an early response.
     pub linger_time_max: Duration,
-    /// How long they may pause meanwhile.
+    /// Maximum time to wait for more request bytes to discard after an early response.
     pub linger_pause_max: Duration,
-    /// Connections; further ones wait in the kernel's queue until one closes.
+    /// Maximum number of connections. Further ones wait in the kernel's accept queue until one closes.
     pub connections_max: usize,
-    /// Of these, connections of one address; further ones are closed at once.
+    /// Maximum number of connections per client address. Further ones are closed immediately.
     pub connections_per_address_max: usize,
-    /// Requests being answered that write or administer: 429.
+    /// Maximum number of write and admin requests in flight (429).
     pub requests_max: usize,
-    /// Of these, requests of one address: 429.
+    /// Maximum number of write and admin requests in flight per client address (429).
     pub requests_per_address_max: usize,
-    /// Requests being answered that read, and may wait for something to come: 429.
+    /// Maximum number of read requests in flight, including long polls (429).
     pub reads_max: usize,
-    /// Of these, requests of one address: 429.
+    /// Maximum number of read requests in flight per client address (429).
     pub reads_per_address_max: usize,
-    /// Requests being answered on one connection (HTTP/2): 429.
+    /// Maximum number of requests in flight on one HTTP/2 connection (429).
     pub requests_per_connection_max: usize,
-    /// Streams that follow a log: 429.
+    /// Maximum number of streams that follow a log (429).
     pub follows_max: usize,
-    /// Of these, streams to one address: 429.
+    /// Maximum number of follow streams per client address (429).
     pub follows_per_address_max: usize,
-    /// How long a fetch may wait for records: 400.
+    /// Maximum time that a fetch may ask to wait for records (400).
     pub wait_max: Duration,
-    /// Bytes of batches that one fetch may ask for: 400.
+    /// Maximum bytes of batches that one fetch may request (400).
     pub fetch_bytes_max: usize,
-    /// Bytes after which an answer takes no further record: the page ends there.
+    /// Response size, in bytes, after which no more records are added to the page.
     pub page_bytes_max: usize,
-    /// How long a produce or an admin request may ask to take: 400.
+    /// Maximum timeout that a produce or admin request may specify (400).
     pub timeout_max: Duration,
-    /// How often a stream that follows a log says that it lives.
+    /// Interval between heartbeats on a stream that follows a log.
     pub heartbeat: Duration,
-    /// How long requests may go on once the node is shutting down.
+    /// Time that requests in flight get to finish when the node shuts down.
     pub shutdown_grace: Duration,
 }
 
 const MIB: usize = 1024 * 1024;
 
 impl Limits {
-    /// The limits of a node that was not told otherwise.
+    /// The default limits of a node.
     pub const DEFAULT: Self = Self {
         body_bytes_max: 64 * MIB,
         inflated_bytes_max: 128 * MIB,
         bodies_bytes_max: 512 * MIB,
-        // One body of the largest size, and what it inflates to.
+        // Enough for one body of the maximum size plus its decompressed form.
         bodies_bytes_per_connection_max: 192 * MIB,
         bodies_bytes_per_address_max: 256 * MIB,
         answers_bytes_max: 512 * MIB,
         answers_bytes_per_address_max: 320 * MIB,
-        // A page of the largest size whose last record inflates to the most there is.
+        // Enough for a page of the maximum size whose last record decompresses to the maximum size.
         answers_bytes_per_connection_max: 256 * MIB,
         inflations_max: 2,
         inflation_wait_max: Duration::from_secs(10),
@@ -129,7 +129,7 @@ impl Limits {
         shutdown_grace: Duration::from_secs(10),
     };
 
-    /// What one caller may take.
+    /// Returns the limits that apply to a single client.
     pub(crate) fn of_caller(&self) -> CallerLimits {
         CallerLimits {
             connections: self.connections_per_address_max,

@@ -1,63 +1,64 @@
-//! The bytes of an HTTP/1.1 connection, looked at as they arrive: whether the lines of a head end in CRLF,
-//! and whether a request is whole.
+//! A scanner for the incoming bytes of an HTTP/1.1 connection. It detects header lines that do not end in CRLF, and
+//! tracks whether the current request is complete.
 //!
 //! ```text
 //!   Between ── Head ──┬── Body(n) ──────────────────────────┬── Between
 //!                     └── Size ── Data(n) ── Size ── Trailer ┘
-//!   Between ── "PRI * HTTP/2.0" ── Http2        anything that no parser would take ── Lost
+//!   Between ── "PRI * HTTP/2.0" ── Http2        input that cannot be parsed ── Lost
 //! ```
 //!
-//! The parser of heads takes a lone LF for the end of a line. What two parsers read differently is how a
-//! request is smuggled past one of them (RFC 9112 §2.2 and §11.2), so such a head is refused: by its
-//! number, since several may arrive at once. Whether a request is whole decides how a connection ends.
+//! hyper's header parser accepts a bare LF as a line ending. Input that two parsers interpret differently enables
+//! request smuggling (RFC 9112 §2.2 and §11.2), so such a request is rejected. It is identified by its sequence number
+//! on the connection, because several pipelined requests may arrive at once. Whether a request is complete determines
+//! how the connection is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// As much of a line is kept: what matters of a head is shorter.
+/// The number of bytes kept of each line. The header fields of interest are shorter.
 const LINE_BYTES_KEPT: usize = 256;
 
-/// Follows one connection.
+/// The scanner state of one connection.
 pub(super) struct Lines {
     state: State,
     line: Vec<u8>,
-    /// Whether the line is longer than what is kept of it.
+    /// Whether the current line was truncated to `LINE_BYTES_KEPT`.
     is_cut: bool,
     body: Body,
     heads: u64,
     told: Arc<Told>,
 }
 
-/// What was seen, for those who serve the connection.
+/// The scanner's findings, shared with the code that serves the connection.
 #[derive(Debug, Default)]
 pub(super) struct Told {
-    /// The number, from 1, of the first head with a lone LF; 0 if there was none.
+    /// The 1-based number of the first request with a bare LF in its headers, or 0 if there is none.
     bad_head: AtomicU64,
-    /// Whether a request has begun that is not whole.
+    /// Whether a request has been partially received.
     open: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// No request, or empty lines before one.
+    /// Between requests, or in the empty lines before one.
     Between,
-    /// Within a head.
+    /// In the request line or the headers.
     Head,
-    /// Within a body of so many bytes more.
+    /// In a body, with this many bytes remaining.
     Body(u64),
-    /// Within the line that gives a chunk's size.
+    /// In a chunk-size line.
     Size,
-    /// Within a chunk and the line end after it.
+    /// In a chunk's data or the line ending after it.
     Data(u64),
     /// After the last chunk.
     Trailer,
-    /// HTTP/2 has other rules.
+    /// The connection uses HTTP/2, which is not scanned.
     Http2,
-    /// Not understood; the parser refuses it too.
+    /// The input cannot be parsed. The HTTP parser rejects it too.
     Lost,
 }
 
-/// How the body after a head is delimited.
+/// How a request's body is delimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Body {
     Length(u64),
@@ -66,26 +67,26 @@ enum Body {
 }
 
 impl Told {
-    /// Whether this request, counted from 1, has a head that is to be refused.
+    /// Returns whether the request with this 1-based number must be rejected: it or an earlier one had a bare LF.
     pub(super) fn is_bad(&self, number: u64) -> bool {
         let bad = self.bad_head.load(Ordering::Acquire);
         bad != 0 && number >= bad
     }
 
-    /// Whether more of a request is to come.
+    /// Returns whether a request has been partially received.
     pub(super) fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
     }
 }
 
 impl Lines {
-    /// Follows a connection from its beginning.
+    /// Creates a scanner for a new connection.
     pub(super) fn new(told: Arc<Told>) -> Self {
         let (state, body) = (State::Between, Body::Length(0));
         Self { state, line: Vec::new(), is_cut: false, body, heads: 0, told }
     }
 
-    /// Looks at what has arrived.
+    /// Scans newly received bytes.
     pub(super) fn see(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.state {
@@ -118,7 +119,7 @@ impl Lines {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let part = bytes.get(..end.unwrap_or(bytes.len())).unwrap_or_default();
         let room = LINE_BYTES_KEPT.saturating_sub(self.line.len());
-        // Of a line that is cut the last byte is kept all the same: it tells CRLF from LF.
+        // The last byte of a truncated line is still kept, because it distinguishes CRLF from LF.
         match part.split_at_checked(room) {
             Some((kept, cut)) => {
                 self.line.extend_from_slice(kept);
@@ -170,12 +171,12 @@ impl Lines {
                 None => State::Lost,
             },
             State::Trailer => State::Trailer,
-            // These have no lines.
+            // These states do not read lines.
             State::Body(_) | State::Data(_) | State::Http2 | State::Lost => State::Lost,
         };
     }
 
-    /// A field of a head, as far as it delimits the body; `Transfer-Encoding` wins (RFC 9112 §6.3).
+    /// Updates the body framing from a header field. `Transfer-Encoding` takes precedence (RFC 9112 §6.3).
     fn field(&mut self, line: &[u8]) {
         let Some(colon) = line.iter().position(|byte| *byte == b':') else { return };
         let (name, value) = line.split_at(colon);
@@ -194,7 +195,7 @@ impl Lines {
     }
 }
 
-/// `1a;extension` is 26.
+/// Parses a chunk-size line. For example, `1a;extension` is 26.
 fn size(line: &[u8]) -> Option<u64> {
     let digits = line.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
     u64::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()

@@ -1,5 +1,5 @@
-//! Connections: accepted up to a limit, served by HTTP/1.1 or HTTP/2 as they begin, and let go in peace at
-//! shutdown.
+//! The HTTP listener. It accepts connections up to a limit, detects HTTP/1.1 or HTTP/2 from their first bytes, and
+//! closes them gracefully at shutdown.
 
 use super::connected::Connected;
 use super::guard::{BadHead, Lanes};
@@ -31,24 +31,24 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
-/// After an error of `accept` that is the system's (no file descriptors left), before the next try.
+/// The delay before retrying after `accept` fails, for example because no file descriptors are left.
 const BREATH: Duration = Duration::from_millis(50);
-/// How long connections stay open once the node is shutting down, so that who uses one hears with an answer that it ends.
-/// Closed under a request, the client would not know what became of that.
+/// How long connections stay open after shutdown begins, so that an active client receives a response that announces
+/// the close. If the connection closed during a request, the client would not know the request's outcome.
 const LAST_ANSWERS: Duration = Duration::from_millis(250);
-/// How long a handshake may take.
+/// The timeout of a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// After that time a connection beyond a quota is closed, so that its client does not try again at once.
+/// The maximum delay before closing a connection that exceeds the connection rate quota. It slows the client's retries.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
-/// What a caller hears who speaks without TLS to a port that has it.
+/// The response body for a plaintext request to a TLS-only port.
 const PLAIN_REFUSED: &str = "this port speaks https, not http\n";
-/// HTTP/2 streams a connection may open beyond those it is answered on; these get a 429.
+/// The number of HTTP/2 streams that a connection may open beyond its request limit. These streams get a 429.
 const STREAMS_BEYOND: usize = 32;
-/// How much larger than our limits hyper's own are: what lies between gets our answer, what is beyond
-/// gets hyper's, without a body.
+/// The factor by which hyper's header limits exceed ours. A request between the two limits gets our error response. A
+/// request above hyper's limit gets hyper's response, which has no body.
 const HEAD_SLACK: usize = 4;
 
-/// Serves until the node is stopping, then until all requests are answered or their grace is over.
+/// Serves until the node starts to shut down, then until all requests have completed or the grace period ends.
 pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router) -> io::Result<()> {
     let graceful = GracefulShutdown::new();
     let places = Arc::new(Semaphore::new(state.limits.connections_max));
@@ -75,7 +75,7 @@ pub(super) async fn listen(listener: Endpoint, state: HttpState, router: Router)
     }
     drop(listener);
     let ended = async { while connections.join_next().await.is_some() {} };
-    // Those that are left are idle, or in use for long.
+    // The remaining connections are idle or have long-running requests.
     drop(tokio::time::timeout(LAST_ANSWERS, ended).await);
     let left = connections.len();
     if tokio::time::timeout(state.limits.shutdown_grace, graceful.shutdown()).await.is_err() {
@@ -109,13 +109,13 @@ async fn serve_one(
     let Some(caller) = state.callers.enter(from.ip()) else {
         let most = limits.connections_per_address_max;
         if state.callers.may_tell() {
-            tracing::warn!(%from, most, "refused a connection: its address has too many");
+            tracing::warn!(%from, most, "refused a connection: the client address has too many connections");
         }
         return;
     };
     if let Err(owed) = state.broker.access().count_connection(from.ip()) {
         if state.callers.may_tell() {
-            tracing::warn!(%from, "refused a connection: its address connects more often than its quota allows");
+            tracing::warn!(%from, "refused a connection: the client address exceeded its connection rate quota");
         }
         tokio::time::sleep(owed.min(REFUSAL_DELAY_MAX)).await;
         return;
@@ -135,7 +135,7 @@ async fn serve_one(
             return;
         }
         Some(Ok(Err(error))) => {
-            tracing::debug!(%from, %error, "a connection was not begun");
+            tracing::debug!(%from, %error, "connection setup failed");
             return;
         }
         Some(Err(_)) | None => return,
@@ -144,12 +144,12 @@ async fn serve_one(
     tokio::select! {
         biased;
         why = invalid => tracing::info!(%from, "closed a connection: {why}"),
-        () = evicted.cancelled() => tracing::debug!(%from, "closed a connection without a login"),
+        () = evicted.cancelled() => tracing::debug!(%from, "evicted an unauthenticated connection"),
         () = serve_requests((wire, stream), (from, caller), &state, router, watcher) => {}
     }
 }
 
-/// Answers the requests of a connection until it ends.
+/// Serves the requests of a connection until it closes.
 async fn serve_requests(
     (wire, stream): (Wire, Secured<Watched>),
     (from, caller): (SocketAddr, Caller),
@@ -197,7 +197,7 @@ async fn serve_requests(
     }
 }
 
-/// HTTP/1.1 and HTTP/2, within the limits.
+/// Returns a connection builder for HTTP/1.1 and HTTP/2 that enforces `limits`.
 fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     let head_bytes = limits.header_bytes_max.saturating_mul(HEAD_SLACK);
@@ -206,8 +206,8 @@ fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .header_read_timeout(limits.head_time_max)
         .max_headers(limits.headers_max.saturating_mul(HEAD_SLACK))
-        // Also how much of an answer it takes before the last of it is written. (`pipeline_flush` would
-        // take away that bound: a stream that nobody reads would grow until memory ends.)
+        // This also bounds how much of a response hyper buffers. (`pipeline_flush` would remove that bound, so a stream
+        // that the client does not read would grow until memory runs out.)
         .max_buf_size(head_bytes.max(64 * 1024));
     let streams = limits.requests_per_connection_max.saturating_add(STREAMS_BEYOND);
     builder
@@ -220,7 +220,7 @@ fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// The connection with TLS, if the node has it and the caller begins so.
+/// Performs the TLS handshake if the node has TLS configured and the client starts one.
 async fn secured(
     mut stream: Connection,
     state: &HttpState,
@@ -242,7 +242,7 @@ async fn secured(
                  connection: close\r\n\r\n{PLAIN_REFUSED}"
             );
             stream.write_all(answer.as_bytes()).await?;
-            Err(io::Error::new(io::ErrorKind::PermissionDenied, "it does not use TLS"))
+            Err(io::Error::new(io::ErrorKind::PermissionDenied, "the client does not use TLS"))
         }
         Some(_) | None => {
             let (wire, stream) = Wire::of(stream);
@@ -251,7 +251,7 @@ async fn secured(
     }
 }
 
-/// Clients of the REST Proxy end paths with a slash as they like.
+/// Removes a trailing slash from a REST Proxy path, because some REST Proxy clients add one.
 fn without_last_slash(uri: &mut Uri) {
     let path = uri.path();
     let of_proxy = ["/topics/", "/consumers/", "/brokers/", "/v3/"]

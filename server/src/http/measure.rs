@@ -1,4 +1,4 @@
-//! A request from its head to the last byte of its answer, for those who want to know where its time went.
+//! Per-stage timing of a request, from its headers to the last byte of its response.
 
 use super::connected::Connected;
 use super::media::goes_on;
@@ -18,10 +18,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-/// An answer up to this size goes into the buffers of the connection at once, whoever reads it.
+/// A response up to this size fits into the connection's buffers immediately, however slowly the client reads.
 const SHORT_BYTES: u64 = 64 * 1024;
 
-/// A request that is being answered. It is over when this is dropped: also if its caller is gone before there is an answer.
+/// The measurement of a request in flight. It ends on drop, including when the client disconnects before the response.
 pub(super) struct Measured {
     state: HttpState,
     stages: Stages,
@@ -34,12 +34,12 @@ pub(super) struct Measured {
     wire: Option<Wire>,
     user: Option<UserName>,
     status: Option<StatusCode>,
-    /// Since when the answer is given to the connection, if it is long.
+    /// When a large response was handed to the connection. `None` for small responses.
     answered: Option<Instant>,
 }
 
 impl Measured {
-    /// Begins with the head of a request.
+    /// Starts measuring a request whose headers have been received.
     pub(super) fn begin(state: &HttpState, request: &Request, asked: &Asked) -> Self {
         let extensions = request.extensions();
         let trace = request.headers().get(TRACE_PARENT).and_then(|value| value.to_str().ok());
@@ -59,13 +59,13 @@ impl Measured {
         }
     }
 
-    /// The parts of the request.
+    /// Returns the stage timings of the request.
     pub(super) fn stages(&self) -> &Stages {
         &self.stages
     }
 
-    /// Follows the answer until it is written, if that may take a while. A stream that goes on for as long as somebody reads
-    /// it is answered with its head.
+    /// Ends the measurement, or extends it until a large response has been written. For an unbounded stream, the
+    /// measurement ends with the response headers.
     pub(super) fn end(mut self, user: Option<UserName>, response: Response) -> Response {
         self.user = user;
         self.status = Some(response.status());
@@ -101,7 +101,7 @@ impl Drop for Measured {
     }
 }
 
-/// The body of an answer that is followed to its end. What is done while it is made are parts of its request as well.
+/// A response body that is measured to its end. Work done while producing it is attributed to the request.
 struct Followed {
     body: Body,
     request: Option<Measured>,
@@ -135,7 +135,7 @@ impl Drop for Followed {
     fn drop(&mut self) {
         let Some(mut request) = self.request.take() else { return };
         if let Some(wire) = request.wire.take() {
-            // The connection has the whole answer, and lets the request go once that is written.
+            // The connection has buffered the whole response, and ends the measurement once it is written.
             wire.keep_until_written(request);
         }
     }

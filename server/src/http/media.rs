@@ -1,35 +1,35 @@
-//! Media types: what a body is, and which of the types we have a caller likes best (RFC 9110 §12.5.1).
+//! Media types: the `Content-Type` of a request, and content negotiation by `Accept` (RFC 9110 §12.5.1).
 
 use crate::error::{Error, ErrorKind};
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use std::fmt;
 
-/// The types that records travel as.
+/// The media types in which records are sent and received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Media {
     /// A JSON document.
     Json,
-    /// One JSON document a line.
+    /// One JSON document per line.
     Ndjson,
-    /// Server-sent events, which do not end.
+    /// An unbounded stream of server-sent events.
     EventStream,
-    /// One record: the body is its value.
+    /// A single record whose value is the whole body.
     Octets,
-    /// Record batches as they are stored.
+    /// Record batches in their stored format.
     Batches,
     /// REST Proxy v2, keys and values as JSON.
     V2Json,
     /// REST Proxy v2, keys and values as base64.
     V2Binary,
-    /// The Strimzi bridge's, keys and values as text.
+    /// The Strimzi bridge's format, with keys and values as text.
     V2Text,
-    /// REST Proxy v2, answers without records.
+    /// REST Proxy v2, for responses without records.
     V2,
 }
 
 impl Media {
-    /// The name in `Accept` and `Content-Type`.
+    /// Returns the name used in `Accept` and `Content-Type`.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -44,23 +44,24 @@ impl Media {
         }
     }
 
-    /// The type a request's body has, of those taken here. Parameters (`charset`) are passed over.
+    /// Returns the media type of a request's body, which must be one of `taken`. Parameters such as `charset` are
+    /// ignored.
     pub(super) fn of_body(headers: &HeaderMap, taken: &[Self]) -> Result<Self, Error> {
         let names = || list(taken);
         let Some(value) = headers.get(header::CONTENT_TYPE) else {
-            let message = format!("no Content-Type; taken here: {}", names());
+            let message = format!("no Content-Type; supported: {}", names());
             return Err(Error::new(ErrorKind::UnsupportedType, message));
         };
         let text = value.to_str().unwrap_or("");
         let name = plain_name(text);
         taken.iter().copied().find(|media| media.is(name)).ok_or_else(|| {
-            let message = format!("Content-Type {text:?} is not taken here; taken: {}", names());
+            let message = format!("Content-Type {text:?} is not supported here; supported: {}", names());
             Error::new(ErrorKind::UnsupportedType, message)
         })
     }
 
-    /// The type a caller likes best of those offered, the first of equals; the first of all without a
-    /// wish.
+    /// Returns the type in `offered` that the `Accept` header ranks highest. On a tie, or without the header, the first
+    /// one wins.
     pub(super) fn accepted(headers: &HeaderMap, offered: &[Self]) -> Result<Self, Error> {
         let wishes: Vec<Wish<'_>> = headers
             .get_all(header::ACCEPT)
@@ -78,7 +79,7 @@ impl Media {
         }
         best.map(|(media, _)| media).ok_or_else(|| {
             let message =
-                format!("none of the types accepted is there; there are: {}", list(offered));
+                format!("no type in the Accept header is available; available: {}", list(offered));
             Error::new(ErrorKind::NotAcceptable, message)
         })
     }
@@ -95,7 +96,7 @@ impl fmt::Display for Media {
     }
 }
 
-/// Whether a caller names this very type among those it accepts.
+/// Returns whether the `Accept` header lists exactly this type. Wildcards do not count.
 pub(super) fn asks_for(headers: &HeaderMap, name: &str) -> bool {
     headers
         .get_all(header::ACCEPT)
@@ -106,9 +107,9 @@ pub(super) fn asks_for(headers: &HeaderMap, name: &str) -> bool {
         .any(|wish| wish.weight > 0 && wish.range.eq_ignore_ascii_case(name))
 }
 
-/// Refuses a document that is called neither JSON nor by a name that the REST Proxy has for it:
-/// `application/vnd.kafka.v2+json`, `application/vnd.kafka.json.v2+json`, `application/vnd.kafka+json` and
-/// their like. Clients send that of their records with everything.
+/// Rejects a document whose content type is neither JSON nor a REST Proxy type such as `application/vnd.kafka.v2+json`,
+/// `application/vnd.kafka.json.v2+json` or `application/vnd.kafka+json`. Clients send the content type of their records
+/// with every request.
 pub(super) fn check_document(headers: &HeaderMap) -> Result<(), Error> {
     let text = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let name = plain_name(text.unwrap_or("")).to_ascii_lowercase();
@@ -116,14 +117,14 @@ pub(super) fn check_document(headers: &HeaderMap) -> Result<(), Error> {
         return Ok(());
     }
     let message = format!(
-        "Content-Type {:?} is not taken here; taken: {}",
+        "Content-Type {:?} is not supported here; supported: {}",
         text.unwrap_or("none"),
         list(&[Media::Json, Media::V2])
     );
     Err(Error::new(ErrorKind::UnsupportedType, message))
 }
 
-/// Whether it is `application/vnd.kafka[.FORMAT][.vN]+json`.
+/// Returns whether `name` matches `application/vnd.kafka[.FORMAT][.vN]+json`.
 fn is_of_proxy(name: &str) -> bool {
     const FORMATS: [&str; 6] = ["json", "binary", "text", "avro", "jsonschema", "protobuf"];
     let inner = name.strip_prefix("application/vnd.kafka").and_then(|n| n.strip_suffix("+json"));
@@ -136,7 +137,7 @@ fn is_of_proxy(name: &str) -> bool {
     })
 }
 
-/// `application/json; charset=utf-8` without what is beside the name.
+/// Strips the parameters from a content type such as `application/json; charset=utf-8`.
 fn plain_name(text: &str) -> &str {
     text.split([';', ',']).next().unwrap_or("").trim()
 }
@@ -145,7 +146,7 @@ fn list(types: &[Media]) -> String {
     types.iter().map(|media| media.name()).collect::<Vec<_>>().join(", ")
 }
 
-/// The elements of a list; a comma within quotes is part of one.
+/// Splits a header value at commas, except at those inside quotes.
 fn elements(value: &str) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     value.split(move |c| {
@@ -176,14 +177,15 @@ impl<'a> Wish<'a> {
         Some(Self { range, weight })
     }
 
-    /// How closely the range names the type: not at all, anything, its family, its syntax, itself.
+    /// Returns how specifically the range matches `name`: 0 for no match, 1 for any type, 2 for the top-level type, 3
+    /// for the syntax suffix or a legacy alias, and 4 for an exact match.
     fn closeness(&self, name: &str) -> u8 {
         if self.range.eq_ignore_ascii_case(name) {
             return 4;
         }
         let ours = name.split_once('/').unwrap_or((name, ""));
         match self.range.split_once('/') {
-            // Java's HttpURLConnection says `*` alone.
+            // Java's HttpURLConnection sends a bare `*`.
             None if self.range == "*" => 1,
             Some(("*", "*")) => 1,
             Some((family, _)) if !family.eq_ignore_ascii_case(ours.0) => 0,
@@ -195,7 +197,7 @@ impl<'a> Wish<'a> {
                     let tail = tail.and_then(|at| ours.1.get(at..));
                     tail.is_some_and(|tail| tail.eq_ignore_ascii_case(suffix))
                 });
-                // What v2 was called before it had a number.
+                // Legacy names of the v2 media type.
                 let old = name == Media::V2.name()
                     && ["vnd.kafka+json", "vnd.kafka.v1+json"]
                         .iter()
@@ -207,7 +209,7 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// The weight of the closest wish; 1000 without any wish at all.
+/// Returns the weight of the most specific matching range, or 1000 if there are no ranges.
 fn weight_of(wishes: &[Wish<'_>], name: &str) -> u16 {
     if wishes.is_empty() {
         return 1000;
@@ -220,8 +222,8 @@ fn weight_of(wishes: &[Wish<'_>], name: &str) -> u16 {
         .map_or(0, |(_, weight)| weight)
 }
 
-/// `0.85` as 850, also as `.85`; beyond 1 it is 1, below 0 it is 0. What is no number at all is as if it
-/// were not said: a caller who cannot spell its weight wants the type all the same.
+/// Parses a `q` value into thousandths: `0.85` and `.85` are 850. The value is clamped to between 0 and 1. A
+/// non-numeric value counts as 1, because a client that sends a malformed weight still accepts the type.
 fn thousandths(text: &str) -> u16 {
     if text.starts_with('-') {
         return 0;
@@ -237,7 +239,7 @@ fn thousandths(text: &str) -> u16 {
     part.bytes().chain([b'0'; 3]).take(3).fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
 }
 
-/// Whether an answer is a stream of what is still to come.
+/// Returns whether a response has a streaming content type (server-sent events or NDJSON).
 pub(super) fn goes_on(response: &Response) -> bool {
     let media = response.headers().get(header::CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or_default();

@@ -1,32 +1,33 @@
-//! The HTTP interface: bytes to calls of [`Broker`] and back. It decides nothing about records.
+//! The HTTP interface. It translates requests into calls to [`Broker`] and results into responses, and leaves all
+//! decisions about records to the broker.
 //!
 //! ```text
 //!   listener ── connections (socket, wire, lines, caller), HTTP/1.1 and HTTP/2, shutdown
-//!     └── guard ── around every request: id, Host (access), browsers (pages), limits, rendered errors,
-//!           │      metrics, panics
-//!           ├── native   /v1/…            ours
+//!     └── guard ── middleware: request id, Host check (access), CORS (pages), limits, error rendering,
+//!           │      metrics, panic recovery
+//!           ├── native   /v1/…            the native API
 //!           ├── rest2    /topics…, …      REST Proxy v2, and Redpanda's stateless fetch
-//!           ├── rest3    /v3/…            REST Proxy v3, the part worth having
+//!           ├── rest3    /v3/…            a subset of REST Proxy v3
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
-//!           └── console  /                pages for a browser
+//!           └── console  /                the web console
 //!   who, need                              the caller's identity, and the permission a route needs
 //!   connected                              the address, certificate and scheme of a connection
-//!   permit                                 admission of a request, and its end when access is revoked
-//!   event_source                           temporary failures, as an `EventSource` needs them
-//!   charged                                bodies that count in a caller's quota
-//!   media, offset, extract, body, document, idempotence   what a request says
-//!   records                                produce, fetch and poll, as the dialects share them
-//!   record, objects                        JSON to records and back
-//!   inflate                                what is compressed, within the budget of its caller
-//!   metrics                                what `/metrics` shows
-//!   measure                                where the time of a request went
-//!   response, openapi                      errors, and the API's description
-//!   boxed                                  handlers, all of one type
-//!   bare                                   a server without a broker, to compare with
+//!   permit                                 admission of a request, and cancellation when access is revoked
+//!   event_source                           temporary failures, in the form that an `EventSource` retries
+//!   charged                                bodies that are charged to a user's quota
+//!   media, offset, extract, body, document, idempotence   request parsing
+//!   records                                produce, fetch and poll, shared by the three APIs
+//!   record, objects                        conversion between JSON and records
+//!   inflate                                decompression within the client's memory budget
+//!   metrics                                the contents of `/metrics`
+//!   measure                                per-stage timing of requests
+//!   response, openapi                      error responses, and the OpenAPI description
+//!   boxed                                  type erasure for handlers
+//!   bare                                   a server without a broker, as a benchmark baseline
 //! ```
 //!
-//! Any node answers: what lives elsewhere is the broker's business. A route is registered by
-//! `routes!`, so that none is missing from the description.
+//! Any node can serve any request, because the broker forwards to other nodes as needed. Routes are registered with
+//! `routes!`, so that each one appears in the OpenAPI description.
 
 #![expect(unused_qualifications, reason = "utoipa's macros qualify the names they are given")]
 
@@ -89,10 +90,10 @@ pub use console::Console;
 pub use limits::Limits;
 pub use options::{HttpOptions, OtherMetrics};
 
-/// How long what goes on beside the requests may take to end.
+/// How long shutdown waits for background tasks to finish.
 const TASKS_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Serves until `shutdown` is cancelled, then until the requests in flight are answered or their grace is over.
+/// Serves HTTP until `shutdown` is cancelled, then until the requests in flight complete or the grace period ends.
 pub async fn serve(
     listener: impl Into<Endpoint>,
     broker: Broker,
@@ -113,7 +114,7 @@ pub async fn serve(
     served
 }
 
-/// The API's description, as `/openapi.json` gives it.
+/// Returns the OpenAPI description that `/openapi.json` serves.
 pub fn description() -> utoipa::openapi::OpenApi {
     all_routes().1
 }

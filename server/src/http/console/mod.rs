@@ -1,12 +1,12 @@
-//! The console: pages for a browser, at `/` of every node. They use the interface that everybody uses, as whoever has logged in.
+//! The web console, served at `/` on every node. It calls the public HTTP API as the logged-in user.
 //!
-//! Their sources are served as they stand in `page/`: there is nothing to build. `index.html` names the rest.
+//! The sources in `page/` are served unchanged, without a build step. `index.html` references the other files.
 //!
-//! | `--console` | `/` in a browser | what its pages may change |
+//! | `--console` | `/` in a browser | changes allowed from the console |
 //! |---|---|---|
-//! | `on` | the console | what the user may |
-//! | `read-only` | the console | nothing |
-//! | `off` | an empty object, as clients of REST Proxy v2 get it | |
+//! | `on` | the console | those that the user has permission for |
+//! | `read-only` | the console | none |
+//! | `off` | an empty object, as for REST Proxy v2 clients | |
 
 use super::media;
 use super::pages::{CONSOLE, has_effects};
@@ -27,11 +27,11 @@ use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::sync::LazyLock;
 
-/// What the requests of the console's pages carry.
+/// The header that marks requests sent by the console.
 pub(super) const MARK: HeaderName = HeaderName::from_static("x-ottla-console");
 
 const HTML: &str = "text/html; charset=utf-8";
-/// What the first page needs, so that the browser asks for all of it at once.
+/// The modules that the start page needs. They are preloaded so that the browser requests them in parallel.
 const FIRST: &[&str] = &[
     "main.js",
     "html.js",
@@ -95,7 +95,7 @@ impl Default for Console {
 }
 
 impl Console {
-    /// As a node is configured.
+    /// Builds the console from a node's configuration.
     pub fn of(config: &Config) -> Self {
         let preload =
             |name: &&str| format!("<link rel=\"modulepreload\" href=\"console/{name}\">\n");
@@ -122,21 +122,21 @@ impl Console {
         Self { access: config.console, index: Page::new(HTML, index.into()) }
     }
 
-    /// The first page for a browser that asks for `/`; other callers get what they always got there.
+    /// Returns the start page if the console is enabled and the request for `/` accepts HTML, otherwise `None`.
     pub(super) fn index(&self, headers: &HeaderMap) -> Option<Response> {
         let is_wanted = self.access != ConsoleAccess::Off && media::asks_for(headers, "text/html");
         is_wanted.then(|| self.index.answer(headers))
     }
 
-    /// Refuses what a page of a read-only console would change.
+    /// Rejects requests for the files of a disabled console, and modifying requests from a read-only console.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
         if self.access == ConsoleAccess::Off && request.uri().path().starts_with(CONSOLE) {
-            return Err(Error::new(ErrorKind::NotFound, "this node has no console (--console)"));
+            return Err(Error::new(ErrorKind::NotFound, "the console is disabled on this node (--console)"));
         }
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
         let only_reads = self.access != ConsoleAccess::On && request.headers().contains_key(MARK);
         if only_reads && has_effects(request.method(), route) {
-            let message = "the console of this node changes nothing (--console)";
+            let message = "the console is read-only on this node (--console)";
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         Ok(())
@@ -147,9 +147,9 @@ impl Page {
     fn new(media: &'static str, plain: Bytes) -> Self {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         let written = encoder.write_all(&plain).and_then(|()| encoder.finish());
-        let gzip = written.expect("memory takes all bytes").into();
+        let gzip = written.expect("writing to a Vec cannot fail").into();
         let tag = BASE64.encode(Sha256::digest(&plain));
-        let tag = HeaderValue::try_from(format!("\"{tag}\"")).expect("letters and quotes");
+        let tag = HeaderValue::try_from(format!("\"{tag}\"")).expect("quoted base64 is a valid header value");
         Self { media, plain, gzip, tag }
     }
 
@@ -171,14 +171,14 @@ impl Page {
         };
         let to = response.headers_mut();
         to.insert(header::ETAG, self.tag.clone());
-        // Another version of the node has other pages.
+        // The browser must revalidate, because the files change when the node is upgraded.
         to.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         to.append(header::VARY, HeaderValue::from_static("accept-encoding"));
         response
     }
 }
 
-/// The routes of its files, and where the reference of the interface was before there was a console.
+/// Returns the routes for the console's files, and redirects from `/docs` to the API reference.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let reference = || async { Redirect::to("/#/api") };
     Router::new()
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use std::path::Path as FilePath;
 
-    /// The files of a folder of `page/` and of those in it, as their addresses name them.
+    /// Collects the files under a folder of `page/` recursively, by the paths that their URLs use.
     fn names(folder: &FilePath, to: &mut Vec<String>) {
         let root = FilePath::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console/page");
         for entry in std::fs::read_dir(root.join(folder)).unwrap() {

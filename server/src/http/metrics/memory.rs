@@ -1,4 +1,4 @@
-//! The metrics that explain the node's memory: what each cache and each bounded queue takes, and its limit.
+//! Memory metrics of the node: the usage and limit of each cache and bounded queue.
 
 use crate::broker::Broker;
 use crate::callers::Budget;
@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 use storage::MemoryPart;
 
-/// Reads the memory of the node's parts at each scrape.
+/// A collector that reads the memory usage of the node's components at each scrape.
 pub(in crate::http) struct NodeMemory {
     broker: Broker,
     bodies: Budget,
@@ -19,7 +19,7 @@ pub(in crate::http) struct NodeMemory {
 }
 
 impl NodeMemory {
-    /// The parts of a broker, of the requests and answers that these budgets count, and more.
+    /// Creates a collector for the broker, the request and response budgets, and the components that `others` reports.
     pub(in crate::http) fn new(
         broker: Broker,
         (bodies, answers): (Budget, Budget),
@@ -45,10 +45,10 @@ impl fmt::Debug for NodeMemory {
 impl Collector for NodeMemory {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let parts = self.parts();
-        let help = "Bytes that a cache or a queue of this node takes, counted or estimated";
+        let help = "Bytes used by a cache or queue of this node, measured or estimated";
         let taken = parts.iter().map(|part| (part.name, part.bytes));
         family(&mut to, "memory_bytes", help, taken)?;
-        let help = "The most bytes that it may take, where it has a limit of its own";
+        let help = "Maximum bytes that a cache or queue may use, if it has its own limit";
         let limits = parts.iter().filter_map(|part| Some((part.name, part.limit?)));
         family(&mut to, "memory_limit_bytes", help, limits)
     }

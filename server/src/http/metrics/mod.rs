@@ -1,4 +1,4 @@
-//! What `/metrics` tells of the HTTP interface and of what its broker knows, in the text format of `OpenMetrics`.
+//! The HTTP and broker metrics that `/metrics` exposes in the `OpenMetrics` text format.
 
 mod memory;
 mod mirrors;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use topics::TopicMetrics;
 
-/// Seconds; the slowest answers are long polls.
+/// Latency histogram buckets, in seconds. The slowest responses are long polls.
 const BUCKETS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0];
 
@@ -46,18 +46,18 @@ pub(in crate::http) struct HttpMetrics {
     fetched_bytes: Counter,
 }
 
-/// Which requests are counted together.
+/// The labels of the request duration histogram.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Answered {
-    /// The template of the path, never the path.
+    /// The route template, never the actual path.
     route: String,
-    /// One that there is, or `other`: what callers make up must not become series that stay.
+    /// A known method, or `other`, so that clients cannot create permanent series with arbitrary method names.
     method: &'static str,
-    /// The class of the status, as `2xx`.
+    /// The status class, such as `2xx`.
     status: String,
 }
 
-/// One more of something, for as long as it lives.
+/// A guard that increments a gauge until it is dropped.
 pub(in crate::http) struct Counted(Gauge);
 
 impl Counted {
@@ -74,7 +74,7 @@ impl Drop for Counted {
 }
 
 impl HttpMetrics {
-    /// All zero; what the broker counts is read from it, and the memory of bodies and answers from their budgets.
+    /// Creates the registry with all counters at zero. Broker metrics and budget usage are read at each scrape.
     pub(in crate::http) fn new(
         broker: &Broker,
         bodies: &Budget,
@@ -93,30 +93,30 @@ impl HttpMetrics {
         let (fetched_records, fetched_bytes) = (Counter::default(), Counter::default());
         registry.register_with_unit(
             "http_request_duration",
-            "How long requests took, by route, method and class of status",
+            "Request duration by route, method and status class",
             Unit::Seconds,
             requests.clone(),
         );
-        registry.register("http_requests_in_flight", "Requests being answered", in_flight.clone());
+        registry.register("http_requests_in_flight", "HTTP requests in flight", in_flight.clone());
         registry.register("http_connections", "Open connections", connections.clone());
         registry.register(
             "http_produced_records",
-            "Records that came in over HTTP",
+            "Records produced over HTTP",
             produced_records.clone(),
         );
         registry.register(
             "http_produced_batch_bytes",
-            "Bytes of the batches made of them",
+            "Bytes of the record batches produced over HTTP",
             produced_bytes.clone(),
         );
         registry.register(
             "http_fetched_records",
-            "Records that went out over HTTP",
+            "Records fetched over HTTP",
             fetched_records.clone(),
         );
         registry.register(
             "http_fetched_batch_bytes",
-            "Bytes of the batches that they were read from",
+            "Bytes of the record batches read for HTTP fetches",
             fetched_bytes.clone(),
         );
         registry.register_collector(Box::new(NodeMetrics { broker: broker.clone(), tls }));
@@ -141,7 +141,7 @@ impl HttpMetrics {
         }
     }
 
-    /// A request was answered.
+    /// Records the duration of a completed request.
     pub(in crate::http) fn answered(
         &self,
         route: &str,
@@ -157,29 +157,29 @@ impl HttpMetrics {
         self.requests.get_or_create(&answered).observe(took.as_secs_f64());
     }
 
-    /// A request is being answered.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(in crate::http) fn request(&self) -> Counted {
         Counted::new(&self.in_flight)
     }
 
-    /// A connection is open.
+    /// Counts a connection as open until the returned guard is dropped.
     pub(in crate::http) fn connection(&self) -> Counted {
         Counted::new(&self.connections)
     }
 
-    /// Records were appended.
+    /// Counts produced records and their batch bytes.
     pub(in crate::http) fn produced(&self, records: usize, bytes: usize) {
         self.produced_records.inc_by(u64::try_from(records).unwrap_or(u64::MAX));
         self.produced_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
-    /// Records were read.
+    /// Counts fetched records and their batch bytes.
     pub(in crate::http) fn fetched(&self, records: u64, bytes: usize) {
         self.fetched_records.inc_by(records);
         self.fetched_bytes.inc_by(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
-    /// All of it as text.
+    /// Encodes all metrics as text.
     pub(in crate::http) fn text(&self) -> Result<String, fmt::Error> {
         let mut to = String::new();
         text::encode(&mut to, &self.registry)?;
@@ -187,7 +187,7 @@ impl HttpMetrics {
     }
 }
 
-/// The method's name, if it is one that routes may have.
+/// Returns the method's name if a route can use it, otherwise `other`.
 fn known(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",

@@ -1,4 +1,4 @@
-//! What the broker and the floors below it count, as metrics: read at each scrape, kept nowhere.
+//! Metrics of the broker and the layers below it. They are read at each scrape and not stored here.
 
 use crate::broker::{Broker, Metrics, Monitor};
 use crate::security::Tls;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::{DURATION_BOUNDS_US, DiskSpace, DiskState, DurationCounts, Fault};
 
-/// The figures of one node.
+/// A collector for the metrics of one node.
 #[derive(Debug)]
 pub(in crate::http) struct NodeMetrics {
     pub(in crate::http) broker: Broker,
@@ -29,7 +29,7 @@ impl Collector for NodeMetrics {
         cluster(&mut to, &self.broker, &figures)?;
         health(&mut to, self.broker.monitor())?;
         slow_requests(&mut to, self.broker.monitor())?;
-        let help = "How late timers of this process were: it lacks processor time then";
+        let help = "Delay of this process's timers; high values indicate CPU starvation";
         durations(&mut to, "runtime_delay", help, &self.broker.monitor().delays())?;
         groups(&mut to, &figures)?;
         elections(&mut to, &figures.elections)?;
@@ -39,20 +39,20 @@ impl Collector for NodeMetrics {
     }
 }
 
-/// What runs here, and until when its certificate is good.
+/// Encodes the node's version and the expiry time of its certificate.
 fn identity(to: &mut DescriptorEncoder<'_>, tls: Option<&Tls>) -> Result<(), fmt::Error> {
-    let help = "1, with the version of this node";
+    let help = "Always 1; the label holds the version of this node";
     let mut at = to.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
     let version = env!("CARGO_PKG_VERSION");
     ConstGauge::new(1_i64).encode(at.encode_family(&[("version", version)])?)?;
     let Some(tls) = tls else { return Ok(()) };
-    let help = "The last second in which the node's certificate is valid, since 1970";
+    let help = "Expiry time of the node's certificate, in seconds since the Unix epoch";
     let gauge = ConstGauge::new(tls.expires());
     let name = "certificate_expires_seconds";
     gauge.encode(to.encode_descriptor(name, help, None, gauge.metric_type())?)
 }
 
-/// The cluster as this node knows it.
+/// Encodes this node's view of the cluster.
 fn cluster(
     to: &mut DescriptorEncoder<'_>,
     broker: &Broker,
@@ -62,86 +62,86 @@ fn cluster(
     let alive = cluster.brokers.iter().filter(|broker| broker.alive).count();
     let ready = u64::from(broker.cluster().ready().is_ok());
     let controller = u64::from(cluster.controller.is_some());
-    gauge(to, "ready", "Whether this node can serve", ready)?;
+    gauge(to, "ready", "Whether this node is ready to serve requests", ready)?;
     gauge(
         to,
         "controller_known",
         "Whether the metadata group has a leader with a quorum",
         controller,
     )?;
-    gauge(to, "brokers", "Brokers of the cluster", wide(cluster.brokers.len()))?;
-    gauge(to, "brokers_alive", "Those that this node can reach", wide(alive))?;
-    gauge(to, "topics", "Topics of the cluster", wide(figures.topics))?;
+    gauge(to, "brokers", "Brokers in the cluster", wide(cluster.brokers.len()))?;
+    gauge(to, "brokers_alive", "Brokers that this node can reach", wide(alive))?;
+    gauge(to, "topics", "Topics in the cluster", wide(figures.topics))?;
     gauge(to, "partitions", "Partitions of all topics", wide(figures.partitions))?;
     let help = "Partitions and coordinators whose replicas are being moved to other brokers";
     gauge(to, "moves", help, wide(figures.moves))?;
-    let help = "Fetches that are being answered, or wait for records";
+    let help = "Fetches in flight, including those waiting for records";
     gauge(to, "fetches", help, wide(figures.fetches))
 }
 
-/// What is amiss in the cluster: told by the leader of its metadata, so that over all nodes it is told once;
-/// by each that is left, while there is none.
+/// Encodes the cluster's health. Only the controller reports it, so that it appears once across all nodes. While there
+/// is no controller, every remaining node reports it.
 fn health(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
     let Some(health) = monitor.health() else { return Ok(()) };
-    let help = "Whether nothing is amiss in the cluster";
+    let help = "Whether the cluster is healthy";
     gauge(to, "cluster_healthy", help, u64::from(health.healthy))?;
     for (name, help, amiss) in [
         ("partitions_leaderless", "Partitions without a leader", &health.leaderless),
-        ("partitions_without_quorum", "Partitions without a majority", &health.without_quorum),
+        ("partitions_without_quorum", "Partitions without a quorum", &health.without_quorum),
         (
             "partitions_under_replicated",
-            "Partitions with replicas out of sync",
+            "Partitions with out-of-sync replicas",
             &health.under_replicated,
         ),
         ("replicas_stopped", "Replicas that stopped or are damaged", &health.broken),
     ] {
         gauge(to, name, help, wide(amiss.len()))?;
     }
-    gauge(to, "brokers_down", "Brokers that do not answer", wide(health.nodes_down.len()))
+    gauge(to, "brokers_down", "Brokers that do not respond", wide(health.nodes_down.len()))
 }
 
-/// Requests that the log tells of as slow, and those that were traced.
+/// Encodes the counts of requests that were logged as slow and of requests that were traced.
 fn slow_requests(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<(), fmt::Error> {
-    let help = "Requests that took longer than slow-request-ms, by what they waited for most";
+    let help = "Requests that took longer than slow-request-ms, by their slowest stage";
     let mut at = to.encode_descriptor("slow_requests", help, None, MetricType::Counter)?;
     for (stage, count) in monitor.slow_requests() {
         ConstCounter::new(count).encode(at.encode_family(&[("stage", stage)])?)?;
     }
     let (sent, dropped) = monitor.traces();
     counter(to, "traces_sent", "Requests whose traces were sent", sent)?;
-    let help = "Requests whose traces were dropped, because their receiver is slow or gone";
+    let help = "Requests whose traces were dropped because the trace collector is slow or unreachable";
     counter(to, "traces_dropped", help, dropped)
 }
 
-/// The replica groups on this node, by what they are doing.
+/// Encodes the number of Raft groups on this node in each state.
 fn groups(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Error> {
     let Metrics { leading, following, electing, broken, without_quorum, lost, .. } = figures;
-    gauge(to, "raft_groups_leading", "Replicas here that lead their group", wide(*leading))?;
-    gauge(to, "raft_groups_following", "Replicas here that follow a leader", wide(*following))?;
-    gauge(to, "raft_groups_electing", "Replicas here that know of no leader", wide(*electing))?;
-    gauge(to, "raft_groups_broken", "Replicas here that stopped", wide(*broken))?;
-    let help = "Replicas here that lead although no majority answers";
+    gauge(to, "raft_groups_leading", "Local replicas that are leaders", wide(*leading))?;
+    gauge(to, "raft_groups_following", "Local replicas that follow a leader", wide(*following))?;
+    gauge(to, "raft_groups_electing", "Local replicas with no known leader", wide(*electing))?;
+    gauge(to, "raft_groups_broken", "Local replicas that have stopped", wide(*broken))?;
+    let help = "Local leaders that cannot reach a quorum";
     gauge(to, "raft_groups_without_quorum", help, wide(*without_quorum))?;
-    let help = "Replicas here whose log lost committed entries";
+    let help = "Local replicas whose log lost committed entries";
     gauge(to, "raft_groups_with_lost_entries", help, wide(*lost))
 }
 
-/// What keeps the groups' leaders, and what changed them.
+/// Encodes the Raft heartbeat, election and leadership transfer counters.
 fn elections(
     to: &mut DescriptorEncoder<'_>,
     counters: &raft::GroupCounters,
 ) -> Result<(), fmt::Error> {
     let raft::GroupCounters { heartbeats, heartbeats_dropped, elections, transfers } = *counters;
-    counter(to, "raft_heartbeats", "Rounds of heartbeats that leaders here sent", heartbeats)?;
-    let help = "Rounds that were not sent, because a group's queue was full";
+    counter(to, "raft_heartbeats", "Heartbeat rounds sent by local leaders", heartbeats)?;
+    let help = "Heartbeat rounds dropped because a Raft group's queue was full";
     counter(to, "raft_heartbeats_dropped", help, heartbeats_dropped)?;
-    let help = "Elections that replicas here stood in because a leader was silent";
+    let help = "Elections started by local replicas because the leader did not respond";
     counter(to, "raft_elections", help, elections)?;
-    let help = "Elections that replicas here stood in because their leader handed over";
+    let help = "Elections started by local replicas because of a leadership transfer";
     counter(to, "raft_transfers", help, transfers)
 }
 
-/// Writes the counters of the logs.
+/// Encodes the storage counters.
 fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Result<(), fmt::Error> {
     let storage::Counters {
         barriers,
@@ -158,26 +158,26 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
         open_segments,
         faults,
     } = *counters;
-    counter(to, "storage_flushes", "Times that logs were flushed to disk", barriers)?;
-    counter(to, "storage_group_commits", "Rounds of the commit thread with work", group_commits)?;
+    counter(to, "storage_flushes", "Log flushes to disk", barriers)?;
+    counter(to, "storage_group_commits", "Group commits by the commit thread", group_commits)?;
     counter(to, "storage_entries_written", "Log entries written", entries)?;
     counter(to, "storage_payload_written_bytes", "Payload bytes written to logs", bytes)?;
-    counter(to, "storage_votes", "Votes stored", votes)?;
-    counter(to, "storage_scrubbed_bytes", "Payload bytes read to find damage", scrubbed_bytes)?;
-    let help = "How long flushes to disk took";
+    counter(to, "storage_votes", "Raft votes persisted", votes)?;
+    counter(to, "storage_scrubbed_bytes", "Payload bytes scrubbed for corruption", scrubbed_bytes)?;
+    let help = "Duration of flushes to disk";
     durations(to, "storage_fsync", help, &flushes)?;
     let (unit, seconds) = (Some(&Unit::Seconds), |ns| Duration::from_nanos(ns).as_secs_f64());
     let (total, help) =
         (ConstCounter::new(seconds(flushes.sum_ns)), "Time spent in flushes to disk");
     total.encode(to.encode_descriptor("storage_flush_time", help, unit, total.metric_type())?)?;
     let (max, help) =
-        (ConstGauge::new(seconds(barrier_ns_max)), "The longest flush since the start");
+        (ConstGauge::new(seconds(barrier_ns_max)), "Duration of the longest flush since the node started");
     max.encode(to.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
-    gauge(to, "storage_queue_operations", "Writes that wait for the commit thread", queue_depth)?;
-    gauge(to, "storage_queue_bytes", "Payload bytes that wait for it", queue_bytes)?;
+    gauge(to, "storage_queue_operations", "Writes queued for the commit thread", queue_depth)?;
+    gauge(to, "storage_queue_bytes", "Payload bytes queued for the commit thread", queue_bytes)?;
     gauge(to, "storage_cache_bytes", "Payload bytes of recent entries in memory", cache_bytes)?;
-    gauge(to, "storage_open_segments", "Segment files that are open", open_segments)?;
-    let help = "Times that the disk refused or failed";
+    gauge(to, "storage_open_segments", "Open segment files", open_segments)?;
+    let help = "Failed disk operations, by kind";
     let at = to.encode_descriptor("storage_errors", help, None, MetricType::Counter)?;
     let mut at = at;
     for (fault, count) in Fault::ALL.iter().zip(faults) {
@@ -186,7 +186,7 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
     Ok(())
 }
 
-/// The disk and the files of this process.
+/// Encodes the disk space metrics and the number of damaged logs.
 fn disk(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Error> {
     let DiskSpace { total, free, reserve, least, state } = figures.disk;
     let state = match state {
@@ -194,15 +194,15 @@ fn disk(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Er
         DiskState::Low => 1,
         DiskState::Full => 2,
     };
-    gauge(to, "storage_disk_total_bytes", "Bytes of the disk with the data directory", total)?;
-    gauge(to, "storage_disk_free_bytes", "Bytes of it that are free", free)?;
-    gauge(to, "storage_disk_reserve_bytes", "Bytes held in reserve on it", reserve)?;
-    gauge(to, "storage_disk_full_below_bytes", "It takes no records with less free", least)?;
-    gauge(to, "storage_disk_state", "0: it has room, 1: it is low, 2: it is full", state)?;
-    gauge(to, "storage_damaged_logs", "Logs that cannot be read in part", wide(figures.damaged))
+    gauge(to, "storage_disk_total_bytes", "Size of the disk that holds the data directory", total)?;
+    gauge(to, "storage_disk_free_bytes", "Free bytes on the data disk", free)?;
+    gauge(to, "storage_disk_reserve_bytes", "Bytes held in reserve on the data disk", reserve)?;
+    gauge(to, "storage_disk_full_below_bytes", "Free bytes below which the node rejects new records", least)?;
+    gauge(to, "storage_disk_state", "State of the data disk: 0 is ample free space, 1 is low, 2 is full", state)?;
+    gauge(to, "storage_damaged_logs", "Logs that are partly unreadable", wide(figures.damaged))
 }
 
-/// The wires to peers.
+/// Encodes the counters of the peer transport.
 fn transport(
     to: &mut DescriptorEncoder<'_>,
     counters: &raft::transport::Counters,
@@ -216,10 +216,10 @@ fn transport(
         bytes_received,
     } = *counters;
     counter(to, "transport_frames_sent", "Frames sent to peers", frames_sent)?;
-    counter(to, "transport_messages_sent", "Messages in them", messages_sent)?;
+    counter(to, "transport_messages_sent", "Messages sent to peers", messages_sent)?;
     counter(to, "transport_sent_bytes", "Bytes sent to peers", bytes_sent)?;
     counter(to, "transport_frames_received", "Frames received from peers", frames_received)?;
-    counter(to, "transport_messages_received", "Messages in them", messages_received)?;
+    counter(to, "transport_messages_received", "Messages received from peers", messages_received)?;
     counter(to, "transport_received_bytes", "Bytes received from peers", bytes_received)
 }
 
@@ -247,7 +247,7 @@ fn wide(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-/// A histogram of what was counted in buckets.
+/// Encodes bucketed duration counts as a histogram.
 fn durations(
     to: &mut DescriptorEncoder<'_>,
     name: &str,

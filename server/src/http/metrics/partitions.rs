@@ -1,4 +1,4 @@
-//! What `/metrics/partitions` tells: a series for each partition, so that whoever scrapes `/metrics` need not take them.
+//! The per-partition series of `/metrics/partitions`. They have their own endpoint to keep scrapes of `/metrics` small.
 
 use crate::broker::LedPartition;
 use prometheus_client::collector::Collector;
@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// A figure of a partition: name, what it is, and how it is read.
+/// A partition metric: name, help text and accessor.
 type Figure = (&'static str, &'static str, fn(&LedPartition) -> u64);
 
 const FIGURES: [Figure; 5] = [
@@ -16,15 +16,15 @@ const FIGURES: [Figure; 5] = [
     ("partition_high_watermark", "The offset after the last committed record", |it| {
         it.high_watermark
     }),
-    ("partition_leader_epoch", "The term in which this node leads it", |it| it.leader_epoch),
-    ("partition_replicas", "Replicas", |it| it.replicas),
-    ("partition_in_sync_replicas", "Replicas that are in sync", |it| it.in_sync),
+    ("partition_leader_epoch", "The leader epoch (Raft term) of the partition", |it| it.leader_epoch),
+    ("partition_replicas", "Replicas of the partition", |it| it.replicas),
+    ("partition_in_sync_replicas", "In-sync replicas of the partition", |it| it.in_sync),
 ];
 
 #[derive(Debug)]
 struct Partitions(Vec<LedPartition>);
 
-/// The partitions that this node leads, in the text format of `OpenMetrics`.
+/// Encodes the metrics of the partitions that this node leads in the `OpenMetrics` text format.
 pub(in crate::http) fn partitions(led: Vec<LedPartition>) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("ottla");
     registry.register_collector(Box::new(Partitions(led)));

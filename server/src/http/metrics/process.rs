@@ -1,4 +1,4 @@
-//! The metrics of the node's process, under the names that Prometheus clients give them everywhere.
+//! Process metrics, under the standard names that Prometheus client libraries use.
 
 use crate::broker::descriptors;
 use crate::process;
@@ -9,10 +9,10 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 use std::fmt;
 
-/// Reads what the kernel counts of this process at each scrape.
+/// A collector that reads the kernel's statistics for this process at each scrape.
 #[derive(Debug)]
 pub(in crate::http) struct ProcessMetrics {
-    /// When it began, in seconds from 1970 on.
+    /// The start time of the process, in seconds since the Unix epoch.
     pub(in crate::http) started: i64,
 }
 
@@ -20,7 +20,7 @@ impl Collector for ProcessMetrics {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let id = std::process::id();
         let cpu = ConstCounter::new(process::cpu(id).as_secs_f64());
-        let help = "Processor time of this process, user and system";
+        let help = "User and system CPU time of this process";
         cpu.encode(to.encode_descriptor(
             "process_cpu",
             help,
@@ -32,10 +32,10 @@ impl Collector for ProcessMetrics {
         let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         for (name, help, value) in [
-            ("process_start_time_seconds", "When this process began, since 1970", self.started),
-            ("process_open_fds", "Files and connections that are open", count(open)),
-            ("process_max_fds", "The most that may be open", count(descriptors())),
-            ("process_resident_memory_bytes", "Memory of this process in RAM", resident),
+            ("process_start_time_seconds", "Start time of this process, in seconds since the Unix epoch", self.started),
+            ("process_open_fds", "Open file descriptors", count(open)),
+            ("process_max_fds", "Maximum number of open file descriptors", count(descriptors())),
+            ("process_resident_memory_bytes", "Resident memory of this process", resident),
             ("process_threads", "Threads of this process", threads),
         ] {
             let gauge = ConstGauge::new(value);

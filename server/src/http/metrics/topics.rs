@@ -1,5 +1,5 @@
-//! What is told of each topic and each consumer group. Their number has a bound, so that a scrape stays small: of more topics
-//! those with the most traffic are told, and the rest as one.
+//! Per-topic and per-consumer-group metrics. The number of series is bounded to keep scrapes small: above the limit,
+//! the topics with the most traffic keep their own series and the rest are aggregated into one.
 
 use crate::broker::{Broker, LAG_SERIES_MAX};
 use prometheus_client::collector::Collector;
@@ -10,12 +10,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use protocol::api::{GroupLagView, TopicActivity};
 use std::fmt;
 
-/// Topics that have series of their own.
+/// The maximum number of topics that have their own series.
 const TOPIC_SERIES_MAX: usize = 1000;
-/// What all others are called: no topic has this name, since it has a space.
+/// The label of the aggregated series. It contains a space, so it cannot collide with a topic name.
 const OTHERS: &str = "all others";
 
-/// A figure of a topic: name, what it is, its kind, and how it is read.
+/// A topic metric: name, help text, type and accessor.
 type Figure = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
 
 const FIGURES: [Figure; 7] = [
@@ -25,7 +25,7 @@ const FIGURES: [Figure; 7] = [
         MetricType::Counter,
         |topic| topic.produced_records,
     ),
-    ("topic_produced_bytes", "Bytes of their batches", MetricType::Counter, |topic| {
+    ("topic_produced_bytes", "Bytes of the batches appended to partitions that this node leads", MetricType::Counter, |topic| {
         topic.produced_bytes
     }),
     (
@@ -34,7 +34,7 @@ const FIGURES: [Figure; 7] = [
         MetricType::Counter,
         |topic| topic.fetched_records,
     ),
-    ("topic_fetched_bytes", "Bytes of these batches", MetricType::Counter, |topic| {
+    ("topic_fetched_bytes", "Bytes of the batches that were read from this node", MetricType::Counter, |topic| {
         topic.fetched_bytes
     }),
     ("topic_log_bytes", "Bytes of the topic's replicas on this node", MetricType::Gauge, |topic| {
@@ -44,11 +44,11 @@ const FIGURES: [Figure; 7] = [
     ("topic_leaders", "Partitions that this node leads", MetricType::Gauge, |topic| topic.leading),
 ];
 
-/// Reads the topics and groups of a node at each scrape.
+/// A collector that reads the node's topic and consumer group metrics at each scrape.
 #[derive(Debug)]
 pub(in crate::http) struct TopicMetrics(pub(in crate::http) Broker);
 
-/// The busiest topics, and the others as one.
+/// Returns the busiest topics, plus one entry that aggregates the rest.
 fn bounded(mut topics: Vec<TopicActivity>) -> Vec<TopicActivity> {
     if topics.len() <= TOPIC_SERIES_MAX {
         return topics;
@@ -86,16 +86,16 @@ impl Collector for TopicMetrics {
         }
         let lags = self.0.monitor().lags();
         let told = || lags.iter().take(LAG_SERIES_MAX);
-        let help = "Records that a consumer group has yet to read; of the groups coordinated here";
+        let help = "Records that a consumer group has yet to read, for the groups that this node coordinates";
         lag(&mut to, "group_lag_records", help, told(), |lag| lag.lag_records)?;
-        let help = "Seconds for which the oldest of them has waited";
+        let help = "Age in seconds of the oldest record that a consumer group has yet to read";
         lag(&mut to, "group_lag_seconds", help, told(), |lag| lag.lag_seconds)?;
-        let help = "Members of the group";
+        let help = "Members of the consumer group";
         lag(&mut to, "group_members", help, told(), |lag| lag.members)?;
         let untold =
             topics.iter().any(|topic| topic.topic == OTHERS) || lags.len() > LAG_SERIES_MAX;
         let gauge = ConstGauge::new(i64::from(untold));
-        let help = "Whether there are more topics or groups than have figures of their own";
+        let help = "Whether some topics or groups have no series of their own because of the series limit";
         gauge.encode(to.encode_descriptor("series_left_out", help, None, MetricType::Gauge)?)
     }
 }

@@ -1,4 +1,4 @@
-//! `GET /v1/events` and `/v1/activity`: what happened in the cluster, and what goes on.
+//! `GET /v1/events` and `/v1/activity`: the cluster's event history and current activity.
 
 use super::framing::Framing;
 use crate::error::{Error, ErrorKind};
@@ -21,26 +21,26 @@ use std::time::Duration;
 use tokio::time::sleep;
 use utoipa::{IntoParams, ToSchema};
 
-/// What the events can be had as; the first is for who says nothing.
+/// The available media types for events. The first is the default.
 const OFFERED: &[Media] = &[Media::Json, Media::EventStream, Media::Ndjson];
-/// Events of an answer, if nobody says how many.
+/// The default number of events in a response.
 const EVENTS: usize = 1000;
-/// Between two looks of a stream.
+/// The interval at which a stream polls for new events.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Looks without an event after which a stream gives a sign of life.
+/// The number of polls without an event after which a stream sends a heartbeat.
 const QUIET_LOOKS: u32 = 10;
-/// How far the clocks of two nodes may differ before an event is missed in a stream.
+/// The maximum clock skew between two nodes that a stream tolerates without missing an event.
 const SKEW_MS: i64 = 10_000;
 
-/// Which events are wanted.
+/// The query parameters that select events.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct EventsParams {
-    /// From this time on, in milliseconds since 1970; all that the nodes remember if missing, and of a stream those that
-    /// come.
+    /// Return events from this time on, in milliseconds since the Unix epoch. By default, a JSON response has all
+    /// retained events and a stream has only new events.
     since_ms: Option<i64>,
-    /// The newest so many; 1000 if missing.
+    /// Maximum number of events; the newest are returned. Defaults to 1000.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
 }
@@ -48,21 +48,21 @@ pub(super) struct EventsParams {
 /// A list of events in the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Events {
-    /// The events of all nodes that answer, the oldest first.
+    /// The events of all nodes that responded, oldest first.
     events: Vec<EventView>,
 }
 
-/// What goes on.
+/// The current activity of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Activity {
-    /// Every node that answers, by id.
+    /// The activity of each node that responded, ordered by node id.
     nodes: Vec<NodeActivity>,
 }
 
-/// Lists what happened: changes of leaders, brokers, topics, moves and disks.
+/// Lists cluster events: changes to leaders, brokers, topics, replica moves and disks.
 ///
-/// Each node remembers its last 10,000 events since its start. As `text/event-stream` or `application/x-ndjson` the answer does
-/// not end, and gives events as they come; `Last-Event-ID` resumes it.
+/// Each node keeps its last 10,000 events since it started. With `text/event-stream` or `application/x-ndjson`, the
+/// response is an unbounded stream that delivers events as they occur. Send `Last-Event-ID` to resume it.
 #[utoipa::path(
     get, path = "/v1/events", tag = "cluster", params(EventsParams),
     responses((status = 200, description = "The events",
@@ -76,7 +76,7 @@ pub(super) async fn events(
 ) -> Result<Response, Error> {
     let limit = asks.limit.unwrap_or(EVENTS);
     if limit == 0 {
-        let message = "limit 0: at least 1 is taken";
+        let message = "limit 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let Some(framing) = Framing::of(Media::accepted(&headers, OFFERED)?) else {
@@ -100,10 +100,11 @@ pub(super) async fn events(
     Ok(framing.answer(stream::iter(begin.map(Ok)).chain(following)))
 }
 
-/// What a stream has told already.
+/// The position of an event stream: the events that it has already sent.
 struct Told {
     since_ms: i64,
-    /// The last event of each node, by its time and number: after a restart numbers begin anew.
+    /// The time and number of the last event sent for each node. The time is needed because numbers restart with the
+    /// node.
     last: BTreeMap<u64, (i64, u64)>,
 }
 
@@ -127,7 +128,7 @@ impl Told {
         Some(Self { since_ms, last: last.collect::<Option<_>>()? })
     }
 
-    /// Continues after a position, or after the event with the id `NODE:NUMBER` if a node still remembers it.
+    /// Resumes after a position, or after the event with the id `NODE:NUMBER` if a node still retains it.
     async fn resume(&mut self, state: &HttpState, id: &str) {
         if let Some(position) = Self::parse(id) {
             *self = position;
@@ -156,7 +157,7 @@ impl Told {
             for event in events {
                 let id = format_args!("{}:{}", event.node, event.number);
                 framing.record(&mut to, id, |to| {
-                    serde_json::to_writer(to.writer(), &event).expect("plain data");
+                    serde_json::to_writer(to.writer(), &event).expect("events serialize to JSON");
                 });
                 self.last.insert(event.node, (event.at_ms, event.number));
             }
@@ -170,10 +171,10 @@ impl Told {
     }
 }
 
-/// Says what goes on at each node: totals of the last ten minutes, traffic by topic, lag of consumer groups.
+/// Returns each node's activity: totals for the last ten minutes, traffic by topic, and consumer group lag.
 #[utoipa::path(
     get, path = "/v1/activity", tag = "cluster",
-    responses((status = 200, description = "The activity", body = Activity))
+    responses((status = 200, description = "The activity of each node", body = Activity))
 )]
 pub(super) async fn activity(State(state): State<HttpState>) -> Json<Activity> {
     Json(Activity { nodes: state.broker.monitor().activity().await })

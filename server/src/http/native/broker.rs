@@ -1,4 +1,4 @@
-//! `PATCH` and `DELETE /v1/brokers/{broker}`: brokers that are drained, emptied or removed.
+//! `PATCH` and `DELETE /v1/brokers/{broker}`: draining, decommissioning and removing brokers.
 
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
@@ -15,22 +15,24 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What to change of a broker.
+/// A change to a broker's state.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BrokerChange {
-    /// `active`; `draining`: it leads nothing if others can, and gets no replicas; or `leaving`: its replicas go to other
-    /// brokers, and then it leaves the cluster for good.
+    /// The new state: `active`, `draining` or `leaving`. A draining broker hands over leadership where possible and
+    /// receives no new replicas. A leaving broker's replicas move to other brokers, and it then leaves the cluster
+    /// permanently.
     #[schema(value_type = String, example = "draining")]
     state: BrokerState,
-    /// The broker that gets the replicas of one that is `leaving`, where it can; without it they go to all others.
+    /// The broker that receives the replicas of a `leaving` broker, where possible. By default they are spread over all
+    /// other brokers.
     #[serde(default)]
     successor: Option<u64>,
 }
 
-/// Says what a broker is to do.
+/// Changes a broker's state.
 ///
-/// `leaving` is refused with 409 if some replica of the broker has no other place.
+/// `leaving` is rejected with 409 if one of the broker's replicas cannot be placed on any other broker.
 #[utoipa::path(
     patch, path = "/v1/brokers/{broker}", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
@@ -46,7 +48,7 @@ pub(super) async fn alter(
     let (cluster, broker) = (state.broker.cluster(), id(&named)?);
     let deadline = state.deadline(asks.timeout_ms)?;
     if change.successor.is_some() && change.state != BrokerState::Leaving {
-        let message = "only a broker that is leaving has a successor";
+        let message = "a successor is allowed only with the state leaving";
         return Err(in_body(Error::new(ErrorKind::InvalidRequest, message)));
     }
     let state = (change.state, change.successor.map(NodeId));
@@ -55,11 +57,11 @@ pub(super) async fn alter(
     view.map(Json).ok_or_else(|| unknown(broker))
 }
 
-/// Removes a broker that does not answer and has no replicas, for good: its id is never used again.
+/// Permanently removes an unreachable broker that has no replicas. Its id is never reused.
 #[utoipa::path(
     delete, path = "/v1/brokers/{broker}", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker"), TimeParams),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The broker was removed"))
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
@@ -71,14 +73,14 @@ pub(super) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Says whether a broker can be stopped while everything goes on.
+/// Checks whether a broker can be stopped without loss of availability.
 ///
-/// It can, if each of its partitions keeps a majority of replicas that are in sync. Only replicas that respond during this request
-/// count. A rolling restart waits for that before each node.
+/// A broker is safe to stop if each of its partitions keeps a majority of in-sync replicas. Only replicas that respond
+/// during this request count. A rolling restart waits for this check before it stops each node.
 #[utoipa::path(
     get, path = "/v1/brokers/{broker}/safe-to-stop", tag = "cluster",
     params(("broker" = u64, Path, description = "The id of the broker")),
-    responses((status = 200, description = "What is in the way, if something is", body = StopView))
+    responses((status = 200, description = "Whether the broker can be stopped, and any obstacles", body = StopView))
 )]
 pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
@@ -87,11 +89,11 @@ pub(super) async fn safe_to_stop(
     state.broker.cluster().safe_to_stop(id(&named)?).await.map(Json)
 }
 
-/// The broker that the path names.
+/// Returns the broker id in the request path.
 fn id(named: &Named) -> Result<NodeId, Error> {
     let text = named.get("broker")?;
     text.parse().map(NodeId).map_err(|_not_a_number| {
-        let message = format!("broker {text:?} of the path is not a number from 1");
+        let message = format!("broker {text:?} in the path is not a positive integer");
         Error::new(ErrorKind::InvalidRequest, message)
     })
 }

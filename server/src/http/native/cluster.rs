@@ -13,11 +13,11 @@ use utoipa::ToSchema;
 /// All brokers of the cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Brokers {
-    /// The brokers, by id.
+    /// The brokers, ordered by id.
     brokers: Vec<BrokerView>,
 }
 
-/// The cluster, as this node knows it.
+/// Returns this node's view of the cluster.
 #[utoipa::path(
     get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "The cluster", body = ClusterView))
@@ -26,13 +26,13 @@ pub(super) async fn cluster(State(state): State<HttpState>) -> Json<ClusterView>
     Json(state.broker.cluster().view())
 }
 
-/// Ends an upgrade.
+/// Finalizes an upgrade.
 ///
-/// Raises the feature level of the cluster to the highest that all its brokers support. From then on older versions are
-/// refused. 409 while a broker runs an older version than others.
+/// Raises the cluster's feature level to the highest level that all brokers support. After that, brokers that run older
+/// versions are rejected. Fails with 409 while a broker runs an older version than the others.
 #[utoipa::path(
     post, path = "/v1/cluster/finalize", tag = "cluster", params(TimeParams),
-    responses((status = 200, description = "The cluster with its level", body = ClusterView))
+    responses((status = 200, description = "The cluster with its new feature level", body = ClusterView))
 )]
 pub(super) async fn finalize(
     State(state): State<HttpState>,
@@ -50,10 +50,12 @@ pub(super) async fn brokers(State(state): State<HttpState>) -> Json<Brokers> {
     Json(Brokers { brokers: state.broker.cluster().view().brokers })
 }
 
-/// How the cluster is: asks every broker. The status is 200 also when it is not well.
+/// Returns the cluster's health.
+///
+/// Queries every broker. The status is 200 even if the cluster is unhealthy.
 #[utoipa::path(
     get, path = "/v1/cluster/health", tag = "cluster",
-    responses((status = 200, description = "How it is", body = HealthView))
+    responses((status = 200, description = "The health report", body = HealthView))
 )]
 pub(super) async fn health(State(state): State<HttpState>) -> Json<HealthView> {
     Json(state.broker.cluster().health().await)

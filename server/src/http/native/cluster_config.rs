@@ -1,4 +1,4 @@
-//! `GET` and `PATCH /v1/cluster/config`: settings of all brokers that can change while they run.
+//! `GET` and `PATCH /v1/cluster/config`: cluster-wide broker settings that can be changed at runtime.
 
 use super::config::Settings;
 use super::topic::{TimeParams, plain};
@@ -12,22 +12,22 @@ use axum::Json;
 use axum::extract::State;
 use std::collections::BTreeMap;
 
-/// Tells the settings of all brokers that can change while they run.
+/// Returns the cluster-wide settings that can be changed at runtime.
 ///
-/// The default of each is what this node's own flags, environment or file say.
+/// The default of each setting comes from this node's flags, environment or configuration file.
 #[utoipa::path(
     get, path = "/v1/cluster/config", tag = "cluster",
-    responses((status = 200, description = "All such settings", body = Settings))
+    responses((status = 200, description = "All dynamic settings", body = Settings))
 )]
 pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
     Json(Settings { config: state.broker.cluster().live_settings() })
 }
 
-/// Changes such settings on all brokers; `null` has each broker take its own value again.
+/// Changes dynamic settings on all brokers; `null` reverts a setting to each broker's own value.
 #[utoipa::path(
     patch, path = "/v1/cluster/config", tag = "cluster", params(TimeParams),
     request_body = BTreeMap<String, Option<String>>,
-    responses((status = 200, description = "All such settings as they are now", body = Settings))
+    responses((status = 200, description = "All dynamic settings after the change", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,

@@ -14,14 +14,14 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// All settings of something.
+/// The settings of a topic or of the cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Settings {
-    /// Set or default.
+    /// All settings, including those at their default value.
     pub(super) config: Vec<SettingView>,
 }
 
-/// Tells a topic's settings.
+/// Returns a topic's settings.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/config", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$")),
@@ -39,7 +39,7 @@ pub(super) async fn show(
     patch, path = "/v1/topics/{topic}/config", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = BTreeMap<String, Option<String>>,
-    responses((status = 200, description = "All settings as they are now", body = Settings))
+    responses((status = 200, description = "All settings after the change", body = Settings))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,

@@ -13,24 +13,25 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
 
-/// The parameters of a copy.
+/// The query parameters of a copy request.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CopyParams {
-    /// The session that has claimed the topic. The request is refused (409) if it no longer holds the claim.
+    /// The session that has claimed the topic. The request is rejected (409) if the session no longer holds the claim.
     session: Option<Uuid>,
-    /// How long the request may take, at most 120000; 30000 if missing.
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
 }
 
-/// Appends batches of another log at the offsets that they have there.
+/// Appends batches from another log, preserving their offsets.
 ///
-/// For backups and mirrors: the batches are those that a fetch of `application/vnd.kafka.recordbatch.v2` gives, with
-/// their offsets, times and codecs. Batches that the partition has are left out, so that a request can be sent again;
-/// offsets that are missing between two of them stay empty. One that begins before the end of the partition and ends
-/// behind it is refused (412). Claim the topic first, so that nobody else writes to it meanwhile.
+/// Intended for backups and mirrors. The body holds batches as a fetch with `application/vnd.kafka.recordbatch.v2`
+/// returns them; their offsets, timestamps and compression are preserved. Batches that the partition already has are
+/// skipped, so the request can be retried. Offset gaps between batches are preserved. A batch that starts before the
+/// end of the partition and ends after it is rejected (412). Claim the topic first, so that no other client writes to
+/// it during the copy.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/copy", tag = "records",
     params(
@@ -42,7 +43,7 @@ pub(super) struct CopyParams {
         (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
         (Vec<u8> = "application/octet-stream"),
     )),
-    responses((status = 200, description = "The ends as they are now", body = Ends))
+    responses((status = 200, description = "The partition's start and end offsets after the copy", body = Ends))
 )]
 pub(super) async fn copy(
     State(state): State<HttpState>,
@@ -52,7 +53,8 @@ pub(super) async fn copy(
 ) -> Result<Json<Ends>, Error> {
     let (head, body) = request.into_parts();
     Media::of_body(&head.headers, &[Media::Batches, Media::Octets])?;
-    // The body has a time limit of its own. On a slow link it would use up the time of the append.
+    // Only validates the timeout. The deadline starts after the body, which has its own time limit and could otherwise
+    // use up the time for the append on a slow link.
     state.deadline(asks.timeout_ms)?;
     let received = body::receive(&state, &head, body).await?;
     let deadline = state.deadline(asks.timeout_ms)?;

@@ -36,7 +36,7 @@ const BYTES_DEFAULT: usize = 1024 * 1024;
 const REVALIDATE: HeaderValue = HeaderValue::from_static("private, no-cache");
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
-/// What a partition's records come as.
+/// The media types in which a partition's records are available.
 const OFFERED: &[Media] = &[
     Media::Json,
     Media::Ndjson,
@@ -48,39 +48,39 @@ const OFFERED: &[Media] = &[
     Media::Octets,
 ];
 
-/// Which records are wanted, and when.
+/// The query parameters of a partition fetch.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct FetchParams {
-    /// `N`, `earliest` (default), `latest`, `-N` (the last N), `@RFC3339` or `@milliseconds`.
+    /// Where to start: `N`, `earliest` (default), `latest`, `-N` (the last N), `@RFC3339` or `@milliseconds`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     pub(super) offset: Option<String>,
-    /// Bytes of batches as they are stored; at least one batch comes. 1048576 if missing.
+    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     pub(super) max_bytes: Option<usize>,
-    /// Records at most.
+    /// Maximum number of records to return.
     #[param(minimum = 1)]
     pub(super) max_records: Option<u64>,
-    /// How long to wait for records if there are none; 0 if missing.
+    /// How long to wait for records if none are available, in milliseconds. Defaults to 0.
     #[param(minimum = 0, maximum = 30000)]
     pub(super) wait_ms: Option<u64>,
-    /// Bytes to wait for; 1 if missing.
+    /// Minimum number of bytes to wait for. Defaults to 1.
     #[param(minimum = 0)]
     pub(super) min_bytes: Option<usize>,
-    /// `leader` (default): what the leader knows to be committed. `linearizable`: everything that was
-    /// acknowledged before.
+    /// Read consistency. `leader` (default) returns the records that the leader knows to be committed. `linearizable`
+    /// includes every record that was acknowledged before the request.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     pub(super) read: Option<String>,
-    /// With NDJSON: never end, and give records as they come. `text/event-stream` always does.
+    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
     pub(super) follow: Option<bool>,
-    /// For who cannot send `Last-Event-ID`: a stream goes on after this event. The header wins.
+    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41")]
     pub(super) last_event_id: Option<String>,
 }
 
 impl FetchParams {
-    /// The fetch of a partition that is asked for.
+    /// Validates the parameters and builds the fetch for a partition.
     pub(super) fn fetch(
         &self,
         state: &HttpState,
@@ -92,15 +92,15 @@ impl FetchParams {
         let bytes_max = self.max_bytes.unwrap_or(BYTES_DEFAULT);
         if bytes_max == 0 || bytes_max > state.limits.fetch_bytes_max {
             let most = state.limits.fetch_bytes_max;
-            return refuse(format!("max_bytes {bytes_max}: 1 to {most} is taken"));
+            return refuse(format!("max_bytes {bytes_max}: must be from 1 to {most}"));
         }
         if self.max_records == Some(0) {
-            return refuse("max_records 0: at least 1 is taken".to_owned());
+            return refuse("max_records 0: must be at least 1".to_owned());
         }
         let wait = Duration::from_millis(self.wait_ms.unwrap_or(0));
         if wait > state.limits.wait_max {
             let most = state.limits.wait_max.as_millis();
-            return refuse(format!("wait_ms {}: at most {most} is taken", wait.as_millis()));
+            return refuse(format!("wait_ms {}: must be at most {most}", wait.as_millis()));
         }
         let bytes_min = self.min_bytes.unwrap_or(1);
         if bytes_min > bytes_max {
@@ -112,13 +112,13 @@ impl FetchParams {
             }
             (None | Some("leader"), _) => Freshness::Leader,
             (Some(other), _) => {
-                return refuse(format!("read {other:?}: leader or linearizable is taken"));
+                return refuse(format!("read {other:?}: expected leader or linearizable"));
             }
         };
         Ok(Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness })
     }
 
-    /// Where the page ends.
+    /// Returns the limits at which the page ends.
     pub(super) fn bounds(&self, state: &HttpState) -> Bounds {
         Bounds {
             records_max: self.max_records.unwrap_or(u64::MAX),
@@ -128,19 +128,19 @@ impl FetchParams {
     }
 }
 
-/// Reads a partition.
+/// Reads records from a partition.
 ///
-/// Answers as soon as there is something, or after `wait_ms` with an empty page. Follow `Next-Offset`.
+/// Responds as soon as records are available, or with an empty page after `wait_ms`. Continue from `Next-Offset`.
 ///
-/// As `text/event-stream` it does not end: an event for each record (`id: partition:offset`, `data:` its
-/// JSON), a comment when there is nothing, `event: error` or `event: end` if it ends after all. Who says
-/// the last id in `Last-Event-ID` gets what comes after it, from any node.
+/// With `text/event-stream`, the response is an unbounded stream. It has one event per record (`id: partition:offset`,
+/// with the record's JSON in `data:`), a comment as a heartbeat while idle, and a final `event: error` or `event: end`
+/// if it terminates. To resume on any node, send the last received id in `Last-Event-ID`.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
-        ("Last-Event-ID" = Option<String>, Header, description = "A stream goes on after this event"),
+        ("Last-Event-ID" = Option<String>, Header, description = "Resume a stream after this event"),
         FetchParams
     ),
     responses(
@@ -156,15 +156,15 @@ impl FetchParams {
                 (Vec<u8> = "application/octet-stream"),
             ),
             headers(
-                ("Next-Offset" = u64, description = "Where the next fetch begins"),
+                ("Next-Offset" = u64, description = "The offset at which to start the next fetch"),
                 ("High-Watermark" = u64, description = "The offset after the last committed record"),
                 ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
-                ("Leader-Epoch" = u64, description = "The leader's term"),
+                ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
             )
         ),
-        (status = 204, description = "No record there, where one raw value was asked for"),
-        (status = 304, description = "The page is the one named by If-None-Match"),
-        (status = 307, description = "The leader is elsewhere (with Prefer: redirect)"),
+        (status = 204, description = "A single raw value was requested, but no record is available"),
+        (status = 304, description = "The page matches If-None-Match"),
+        (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
     )
 )]
 pub(super) async fn fetch(
@@ -196,7 +196,7 @@ pub(super) async fn fetch(
     to.insert(NEXT_OFFSET, end.next.into());
     state.name_tail(to, &fetched.tail);
     to.insert(header::VARY, HeaderValue::from_static("accept"));
-    // What compaction leaves of a page is another page.
+    // Pages of a compacted topic are not cacheable, because compaction changes them.
     if end.records == 0 || topic_now.settings.cleaning().is_some() {
         to.insert(header::CACHE_CONTROL, NO_STORE);
         return Ok(response);
@@ -219,7 +219,7 @@ pub(super) async fn fetch(
 }
 
 impl FetchParams {
-    /// How many records a stream gives before it ends after all.
+    /// Returns the number of records after which a stream ends.
     pub(super) fn bounds_of_stream(&self) -> u64 {
         self.max_records.unwrap_or(u64::MAX)
     }
@@ -265,7 +265,7 @@ fn render(
                 fetched.tail.high_watermark,
                 fetched.tail.log_start
             )
-            .expect("a buffer takes all bytes");
+            .expect("writing to a buffer cannot fail");
             end
         }
         Media::Ndjson | Media::EventStream => fill(&mut to, fetched, bounds, |to, record, _| {
@@ -279,7 +279,7 @@ fn render(
     Ok((end, typed(media.name(), to.finish())))
 }
 
-/// The batches as they are stored; the first may begin before the offset asked for.
+/// Returns the batches in their stored format. The first may start before the requested offset.
 fn batches(fetched: &Fetched, budget: &Budget) -> Result<(End, Response), Error> {
     let mut end = End { next: fetched.from, records: 0 };
     let mut whole: Vec<Bytes> = Vec::with_capacity(fetched.batches.len());
