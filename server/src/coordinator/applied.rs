@@ -1,21 +1,21 @@
-//! The answers to commands.
+//! The results of applying commands.
 
 use super::member::MemberAssignment;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 
-/// What a command did.
+/// The outcome of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Applied {
-    /// It is so now, or was before.
+    /// The command took effect, or its effect was already in place.
     Done,
-    /// The member is in, or was before by the same attempt.
+    /// The member joined, or had already joined with the same join attempt.
     Joined(MemberAssignment),
-    /// What the member has after its acknowledgement.
+    /// The member's assignment after its acknowledgement.
     Acknowledged(MemberAssignment),
-    /// The state moved on since the leader decided: decide again.
+    /// The state changed after the leader planned the command, so the leader must plan again.
     Stale,
 }
 
-/// The answer to a command.
+/// The result of applying a command.
 pub type Answer = Result<Applied, Error>;

@@ -1,8 +1,8 @@
 //! The clock on which sessions and rebalance timeouts run. It stops while the coordinator cannot serve its members.
 //!
-//! A member must not be expelled for a silence that the coordinator caused: its process was paused, or it had no quorum.
-//! The leader therefore confirms every [`CONFIRM_EVERY`] that a majority still follows it, and the clock runs for at most
-//! `RUNS_AHEAD_MAX` after the last confirmation. However long an outage lasts, it takes no more than that from a session.
+//! A member must not be removed for missed heartbeats that the coordinator caused by being paused or losing its quorum.
+//! The leader therefore confirms its quorum every [`CONFIRM_EVERY`], and the clock runs for at most `RUNS_AHEAD_MAX`
+//! after the last confirmation. An outage of any length thus uses up at most that much of a session timeout.
 
 use std::time::{Duration, Instant};
 

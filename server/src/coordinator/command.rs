@@ -1,5 +1,5 @@
-//! What is replicated in a coordinator's group. Times, ids and targets were chosen by the proposer and
-//! stand in the command, so that every replica folds to the same state.
+//! The commands replicated in a coordinator's Raft log. The proposer chooses all timestamps, ids and target assignments
+//! and includes them in the command, so every replica applies it deterministically.
 
 use super::classic::ClassicGroup;
 use super::member::MemberSpec;
@@ -12,37 +12,37 @@ use protocol::TopicPartition;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A change of a coordinator's state. New kinds are appended: commands lie in logs.
+/// A change to a coordinator's state. Commands are persisted in logs, so new variants must be added at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A member comes; its group is made if there is none.
+    /// Adds a member, creating the group if it does not exist.
     Join {
         /// The group to join.
         group: GroupName,
         /// The description of the joining member.
         spec: MemberSpec,
-        /// The coordinator's time.
+        /// The coordinator's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// A member goes.
+    /// Removes a member at its own request.
     Leave {
         /// The group to leave.
         group: GroupName,
         /// The member that leaves.
         member: MemberId,
-        /// The coordinator's time.
+        /// The coordinator's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// A member wants other topics.
+    /// Changes a member's subscription.
     Subscribe {
         /// The group that the member belongs to.
         group: GroupName,
         /// The member whose subscription changes.
         member: MemberId,
-        /// What it wants now.
+        /// The member's new subscription.
         subscription: Subscription,
     },
-    /// A member knows `generation` and has stopped reading what is not its own in it.
+    /// Records that a member has seen `generation` and stopped consuming the partitions revoked in it.
     Acknowledge {
         /// The group that the member belongs to.
         group: GroupName,
@@ -51,48 +51,49 @@ pub enum Command {
         /// The generation that is acknowledged.
         generation: u32,
     },
-    /// The leader computed who is to have what.
+    /// Installs a target assignment computed by the leader.
     Assign {
         /// The group that gets a new target assignment.
         group: GroupName,
-        /// Who is to have what, and what that was computed from.
+        /// The target assignment and the inputs that it was computed from.
         target: Target,
     },
-    /// The leader takes from a member what it has to release in `generation`; for [`super::Delivery::Server`].
+    /// Forcibly revokes the partitions that a member has to release in `generation`. Used for
+    /// [`super::Delivery::Server`].
     Revoke {
         /// The group that the member belongs to.
         group: GroupName,
         /// The member whose partitions are revoked.
         member: MemberId,
-        /// The generation that it was to acknowledge.
+        /// The generation that the member failed to acknowledge.
         generation: u32,
     },
-    /// The leader expels a member that was silent for too long, or did not release in time.
+    /// Expels a member whose session expired or that did not release its partitions within the rebalance timeout.
     Expire {
         /// The group that the member belongs to.
         group: GroupName,
         /// The member to expel.
         member: MemberId,
-        /// The join that is meant.
+        /// The join attempt that identifies this incarnation of the member.
         attempt: Uuid,
-        /// The generation that it had acknowledged: if it acknowledged another meanwhile, it lives.
+        /// The member's last acknowledged generation. The member stays if it has acknowledged another one since.
         epoch: u32,
-        /// The leader's time.
+        /// The leader's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// Stores offsets, all or none.
+    /// Stores offsets atomically.
     Commit {
-        /// The group; made if there is none and nobody in particular commits.
+        /// The group, which is created if it does not exist and the committer is not a member.
         group: GroupName,
-        /// The member, or a client without one.
+        /// The member or non-member client that commits.
         by: Committer,
-        /// What is stored.
+        /// The offsets to store.
         offsets: Vec<OffsetCommit>,
-        /// Whether a smaller offset than the stored one counts.
+        /// Whether the commit may move an offset backwards.
         rule: CommitRule,
         /// The revision of the metadata in which the topics were looked up.
         metadata_revision: u64,
-        /// The coordinator's time.
+        /// The coordinator's wall-clock time in milliseconds.
         at_ms: i64,
     },
     /// Removes stored offsets of partitions that no member owns.
@@ -103,7 +104,7 @@ pub enum Command {
         #[serde(with = "by_topic")]
         partitions: Partitions,
     },
-    /// The leader removes offsets of topics that are gone.
+    /// Removes the offsets of deleted topics. Proposed by the leader.
     DropOffsets {
         /// The offsets that are dropped.
         orphans: Vec<Orphan>,
@@ -113,25 +114,26 @@ pub enum Command {
         /// The group to delete.
         group: GroupName,
     },
-    /// The leader removes a group that nobody used for long.
+    /// Removes a group that has been idle for its retention time. Proposed by the leader.
     Abandon {
         /// The unused group to remove.
         group: GroupName,
-        /// Since when it had not been used: if it was used meanwhile, it stays.
+        /// The time since which the group has been idle. The group stays if it has been used since.
         idle_since_ms: i64,
     },
-    /// The leader found where a group begins that wants only what comes. Stored where nothing is.
+    /// Stores the start offsets that the leader resolved for a group that consumes only new records. Existing offsets
+    /// are kept.
     Begin {
         /// The group whose start offsets are stored.
         group: GroupName,
-        /// Where it begins.
+        /// The start offset of each partition.
         starts: Vec<OffsetCommit>,
         /// The revision of the metadata in which the topics were looked up.
         metadata_revision: u64,
-        /// The leader's time.
+        /// The leader's wall-clock time in milliseconds.
         at_ms: i64,
     },
-    /// A classic group is stable, or empty, as its leader has it.
+    /// Stores the stable or empty state of a classic group.
     StoreClassic {
         /// The group whose state is stored.
         group: GroupName,
@@ -158,19 +160,19 @@ pub enum Command {
     },
 }
 
-/// A stored offset of a topic that is gone.
+/// A committed offset of a deleted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphan {
     /// The group whose offset is dropped.
     pub group: GroupName,
     /// The partition of the deleted topic.
     pub partition: TopicPartition,
-    /// The identity of the topic: one made anew under the name is not meant.
+    /// The id of the deleted topic, so that a topic recreated under the same name is not affected.
     pub topic_id: Uuid,
 }
 
 impl Command {
-    /// The group it is about, if it is one.
+    /// Returns the group that the command applies to, or `None` if it can span several groups.
     pub fn group(&self) -> Option<&GroupName> {
         match self {
             Self::Join { group, .. }
@@ -192,7 +194,7 @@ impl Command {
         }
     }
 
-    /// Whether it is about who is in a group and who owns what, not about offsets alone.
+    /// Returns whether the command affects membership or partition ownership rather than only offsets.
     pub(super) fn is_membership(&self) -> bool {
         match self {
             Self::Join { .. }
@@ -225,7 +227,7 @@ mod tests {
     use std::collections::BTreeMap;
     use storage::{Offset, Term};
 
-    /// Golden bytes: commands lie in logs that a later version must still read.
+    /// Compares a command's encoding with golden bytes. Commands are persisted in logs that later versions must read.
     #[track_caller]
     fn check(command: &Command, golden: &[u8]) {
         let bytes = storage::codec::encode(command);

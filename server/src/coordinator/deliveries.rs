@@ -1,26 +1,27 @@
-//! Deliveries to a member with `delivery=server`, for which the server fetches: volatile, at the coordinator's leader. When
-//! that one dies reading goes on at the committed offsets, so a record is delivered at least once.
+//! Tracks the records delivered to a member with `delivery=server`, for which the server fetches. This state exists
+//! only in the memory of the coordinator's leader. After a failover, consumption resumes at the committed offsets, so
+//! delivery is at least once.
 //!
 //! ```text
-//!   received ≤ given (the last delivery's begin) ≤ position     per partition
+//!   received ≤ given (start of last delivery) ≤ position     per partition
 //!   ────────┬──────────────────┬─────────────────┬────────►
-//!   commit what is here        may be lost       comes next
+//!   safe to commit             unconfirmed       next to deliver
 //! ```
 //!
-//! | what is told of the last delivery | |
+//! | event after a delivery | outcome |
 //! |---|---|
-//! | the member names it | it was received |
-//! | the member names another | it was lost on the way: its records are given again |
-//! | the node that answered says that the answer arrived | it was received |
-//! | the node that answered says that it did not | it was lost on the way |
-//! | a poll names none, though the poll before it named one | the process was restarted: its records are given again |
-//! | the member's id is used to join again | the process was restarted: its records are given again |
-//! | nothing, or something of another delivery | that node is to be asked first |
+//! | the member confirms the delivery's number | received |
+//! | the member passes a different number | lost: the records are redelivered |
+//! | the responding node reports that the response arrived | received |
+//! | the responding node reports that the response did not arrive | lost: the records are redelivered |
+//! | a poll passes no number, although the previous poll did | the process restarted: the records are redelivered |
+//! | a client joins again with the member's id | the process restarted: the records are redelivered |
+//! | no report, or a report about another delivery | the responding node must be queried first |
 //!
-//! So nothing counts as received because it was sent, and nothing is committed that nobody has.
+//! Sending a delivery therefore never marks it as received, and only received records are committed.
 //!
-//! Only the newest poll of a member gives something: each has a ticket, and a delivery for an older one
-//! is refused. Numbers hold the term of the leader that gave them, so those of two leaders never meet.
+//! Only a member's latest poll can deliver records. Each poll has a ticket, and a delivery for an older ticket is
+//! rejected. Tickets and delivery numbers include the leader's term, so those of different leaders never collide.
 
 use super::partitions::Partitions;
 use protocol::{PartitionId, TopicName, TopicPartition};
@@ -29,88 +30,88 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// How many deliveries a leader numbers before it would reach the next term's: one a microsecond for
-/// an hour. JavaScript's numbers are exact up to 2^53, which leaves two million terms.
+/// The number of delivery numbers reserved for each term: enough for one per microsecond for an hour. JavaScript
+/// numbers are exact up to 2^53, which allows two million terms.
 const PER_TERM: u64 = 1 << 32;
 
-/// One member's deliveries.
+/// The delivery state of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deliveries {
-    /// The next offset to give; absent where it is not known yet where to begin.
+    /// The next offset to deliver for each partition whose start position is known.
     positions: BTreeMap<TopicPartition, u64>,
     /// The number of the last delivery.
     number: u64,
-    /// Where the last delivery began in each partition that it moved; empty once it was received.
+    /// The first offset of the last delivery in each partition that it advanced. Empty once the delivery is settled.
     given: BTreeMap<TopicPartition, u64>,
-    /// What was received, and may be committed for the member.
+    /// The offsets up to which the member has received records, which may be committed on its behalf.
     received: BTreeMap<TopicPartition, u64>,
-    /// The newest poll.
+    /// The ticket of the latest poll.
     ticket: u64,
-    /// The ticket that the last delivery was for.
+    /// The ticket of the poll that made the last delivery.
     delivered: u64,
-    /// The node that answers the poll of the last delivery.
+    /// The node that sent the last delivery to the member.
     by: NodeId,
-    /// Whether the member says which deliveries it has received.
+    /// Whether the member confirms deliveries by number.
     says: bool,
-    /// The identities of the topics that the positions belong to.
+    /// The ids of the topics that the positions belong to.
     topics: BTreeMap<TopicName, Uuid>,
 }
 
-/// What is told of the last delivery, with the next poll or when the member goes.
+/// A report on the last delivery, which accompanies the member's next poll or leave request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Received {
-    /// The member names the last one that it has.
+    /// The member confirms the number of the last delivery that it received.
     Named(u64),
-    /// The node that answered with this one says whether the answer reached its caller.
+    /// The node that sent a delivery reports whether the response reached the client.
     Answer {
-        /// The delivery that it gave.
+        /// The number of the delivery.
         number: u64,
-        /// Whether the caller has all of it.
+        /// Whether the client received the complete response.
         arrived: bool,
     },
-    /// Nothing is known of it.
+    /// No report is available.
     Untold,
 }
 
-/// It is not known whether the last delivery arrived: the node that answered knows.
+/// A delivery whose outcome is unknown and must be queried from the node that sent it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unsettled {
     /// The number of the delivery.
     pub number: u64,
-    /// The node that answered the poll.
+    /// The node that responded to the poll.
     pub by: NodeId,
 }
 
-/// What one poll may read.
+/// The ticket and read positions of one poll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PollStart {
-    /// Names the poll.
+    /// The ticket that identifies the poll.
     pub ticket: u64,
-    /// The number of the delivery before.
+    /// The number of the previous delivery.
     pub number: u64,
-    /// Where to read each partition; `None` where it is not known where to begin.
+    /// The offset to read from in each partition, or `None` if the start position is not known yet.
     pub positions: Vec<(TopicPartition, Option<u64>)>,
 }
 
-/// How far one partition is moved by a delivery.
+/// The change that a delivery makes to the position of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
     /// The partition whose position advances.
     pub at: TopicPartition,
-    /// Where the draw said it was.
+    /// The partition's position at the start of the poll.
     pub before: Option<u64>,
-    /// Where reading began: `before`, or what was found where that could not be read.
+    /// The offset at which reading began: `before`, or the reset offset if `before` was unknown or not readable.
     pub from: u64,
-    /// Up to where its records are in the delivery.
+    /// The offset after the last delivered record.
     pub next: u64,
 }
 
-/// Why nothing was given.
+/// The reason why a delivery was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denied {
-    /// The member polled again meanwhile, or went elsewhere.
+    /// The member started another poll or performed a seek in the meantime.
     Overtaken,
-    /// What was read is not the member's own any more.
+    /// The member no longer owns a partition that was read, or its position has changed.
     Revoked,
 }
 
@@ -120,14 +121,14 @@ impl Received {
 }
 
 impl PollStart {
-    /// The term of the leader that it is of.
+    /// Returns the term of the leader that started this poll.
     pub const fn term(&self) -> u64 {
         self.ticket / PER_TERM
     }
 }
 
 impl Deliveries {
-    /// A member that was given nothing by the leader of `term`.
+    /// Creates the state of a member that has had no deliveries from the leader of `term`.
     pub fn new(term: u64) -> Self {
         let first = term.saturating_mul(PER_TERM);
         Self {
@@ -143,7 +144,7 @@ impl Deliveries {
         }
     }
 
-    /// Settles the last delivery by what is told of it; whether there was one to settle.
+    /// Marks the last delivery as received or lost according to the report. Returns whether a delivery was outstanding.
     pub fn settle(&mut self, received: Received) -> Result<bool, Unsettled> {
         self.says = matches!(received, Received::Named(_));
         if self.given.is_empty() {
@@ -169,7 +170,7 @@ impl Deliveries {
 
     /// Settles the last delivery at the start of a poll, and returns whether there was one to settle.
     ///
-    /// A client that has been naming its deliveries and names none now has lost its state, and the records with it.
+    /// A client that used to confirm deliveries by number and now omits it has lost its state, including the records.
     pub fn settle_for_poll(&mut self, received: Received) -> Result<bool, Unsettled> {
         if self.says && !matches!(received, Received::Named(_)) {
             self.take_back();
@@ -177,13 +178,13 @@ impl Deliveries {
         self.settle(received)
     }
 
-    /// Handles a restart of the member's process: the last delivery is given again, and open polls deliver nothing.
+    /// Handles a restart of the member's process: the last delivery is redelivered, and open polls deliver nothing.
     pub fn restart(&mut self) {
         self.ticket += 1;
         self.take_back();
     }
 
-    /// Handles a restart of a member that commits by itself: reading continues at the committed offsets.
+    /// Handles a restart of a member that commits manually: reading continues at the committed offsets.
     pub fn restart_at_committed(&mut self) {
         self.restart();
         self.positions.clear();
@@ -195,8 +196,8 @@ impl Deliveries {
         self.positions.append(&mut self.given);
     }
 
-    /// The member goes: the last delivery counts if its answer arrived, unless the member would have said
-    /// that it has it.
+    /// Settles the last delivery when the member leaves. It counts as received if the response arrived, unless the
+    /// member confirms deliveries by number.
     pub fn part(&mut self, received: Received) -> Result<(), Unsettled> {
         if self.says {
             return Ok(());
@@ -204,17 +205,17 @@ impl Deliveries {
         self.settle(received).map(drop)
     }
 
-    /// What may be committed for the member: it has received everything before these offsets.
+    /// Returns the offsets that may be committed for the member, which has received all records before them.
     pub fn received(&self) -> &BTreeMap<TopicPartition, u64> {
         &self.received
     }
 
-    /// These are committed.
+    /// Records that these offsets have been committed.
     pub fn committed(&mut self, offsets: &BTreeMap<TopicPartition, u64>) {
         self.received.retain(|at, next| offsets.get(at) != Some(next));
     }
 
-    /// Forgets what is not the member's own.
+    /// Drops the state of partitions that the member no longer owns.
     pub fn keep(&mut self, owned: &Partitions) {
         self.positions.retain(|at, _| owned.contains(at));
         self.given.retain(|at, _| owned.contains(at));
@@ -225,7 +226,7 @@ impl Deliveries {
         });
     }
 
-    /// Forgets what was given of topics that were made anew since: their offsets mean other records.
+    /// Drops the state of topics that were recreated, because their offsets now refer to different records.
     pub fn renew(&mut self, topics: BTreeMap<TopicName, Uuid>) {
         for (name, id) in topics {
             if self.topics.insert(name.clone(), id).is_some_and(|known| known != id) {
@@ -236,7 +237,7 @@ impl Deliveries {
         }
     }
 
-    /// Begins a poll of everything that is `owned`; older polls give nothing from now on.
+    /// Starts a poll of the `owned` partitions and invalidates all earlier polls.
     pub fn begin_poll(
         &mut self,
         owned: &Partitions,
@@ -254,12 +255,13 @@ impl Deliveries {
         PollStart { ticket: self.ticket, number: self.number, positions }
     }
 
-    /// Where the member is.
+    /// Returns the next offset to deliver from a partition, if it is known.
     pub fn position(&self, at: &TopicPartition) -> Option<u64> {
         self.positions.get(at).copied()
     }
 
-    /// Goes elsewhere: what is on its way counts no more.
+    /// Moves the positions of the given partitions, invalidating open polls and unconfirmed deliveries from those
+    /// partitions.
     pub fn seek(&mut self, to: impl IntoIterator<Item = (TopicPartition, u64)>) {
         self.ticket += 1;
         for (at, offset) in to {
@@ -268,8 +270,8 @@ impl Deliveries {
         }
     }
 
-    /// Gives what a poll has read, all or nothing, to be answered by the node `by`; the delivery's number.
-    /// One that is repeated, because the coordinator's word was lost, is one delivery.
+    /// Atomically records what a poll has read as a delivery that node `by` will send, and returns the delivery's
+    /// number. A retry after a lost coordinator response returns the same number.
     pub fn deliver(
         &mut self,
         ticket: u64,

@@ -1,4 +1,4 @@
-//! What members were given, poll by poll: what counts as received, what is given again.
+//! Tests of which deliveries count as received and which are redelivered.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn position(draw: &PollStart) -> Option<u64> {
     draw.positions[0].1
 }
 
-/// Polls 10..20 and gives it.
+/// Polls and delivers offsets 10..20.
 fn delivered() -> (Deliveries, u64) {
     let mut deliveries = Deliveries::new(3);
     let ticket = draw(&mut deliveries).ticket;
@@ -36,7 +36,7 @@ fn delivered() -> (Deliveries, u64) {
 fn a_received_delivery_is_followed_by_the_next_and_may_be_committed() {
     for said in [true, false] {
         let (mut deliveries, number) = delivered();
-        assert!(deliveries.received().is_empty(), "nobody has said that it came");
+        assert!(deliveries.received().is_empty(), "the delivery is not confirmed yet");
         let told =
             if said { Received::Named(number) } else { Received::Answer { number, arrived: true } };
         assert_eq!(deliveries.settle(told), Ok(true));
@@ -94,7 +94,7 @@ fn nothing_counts_as_received_that_nobody_has_told_of() {
         assert!(deliveries.received().is_empty());
     }
     assert_eq!(deliveries.settle(Received::Answer { number, arrived: true }), Ok(true));
-    assert_eq!(deliveries.settle(Received::Untold), Ok(false), "there is nothing left to tell of");
+    assert_eq!(deliveries.settle(Received::Untold), Ok(false), "no delivery is outstanding");
 }
 
 #[test]
@@ -106,12 +106,12 @@ fn offsets_of_a_topic_that_was_made_anew_mean_nothing() {
     deliveries.settle(Received::Named(number)).unwrap();
     deliveries.renew(id(1));
     assert_eq!(deliveries.received().len(), 1);
-    // It was deleted a while before it was made again.
+    // The topic is absent for a while between its deletion and its recreation.
     deliveries.renew(BTreeMap::new());
     deliveries.renew(id(2));
     assert!(deliveries.received().is_empty());
     let draw = deliveries.begin_poll(&owned(&[0]), |_| None);
-    assert_eq!(position(&draw), None, "it begins where the group begins");
+    assert_eq!(position(&draw), None, "reading restarts at the group's start position");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_place_that_was_found_is_kept_though_nothing_was_there() {
     let number = first.number;
     let found = Advance { at: at(0), before: None, from: 42, next: 42 };
     let delivered = deliveries.deliver(first.ticket, &[found], &owned(&[0]), BY);
-    assert_eq!(delivered, Ok(number), "nothing was given");
+    assert_eq!(delivered, Ok(number), "no records were delivered");
     assert_eq!(position(&draw(&mut deliveries)), Some(42));
 }
 
@@ -184,7 +184,7 @@ fn a_seek_goes_before_what_is_on_its_way() {
     let (mut deliveries, number) = delivered();
     deliveries.seek([(at(0), 3)]);
     deliveries.settle(Received::Named(number - 1)).unwrap();
-    assert_eq!(position(&draw(&mut deliveries)), Some(3), "not where a lost one began");
+    assert_eq!(position(&draw(&mut deliveries)), Some(3), "the seek overrides the redelivery");
 }
 
 #[test]

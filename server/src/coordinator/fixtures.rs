@@ -1,4 +1,4 @@
-//! Names, members and commands for the unit tests of this floor.
+//! Names, members and commands for the coordinator's unit tests.
 
 use super::limits::{REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 use super::target::{TopicShape, Topics};
@@ -32,7 +32,7 @@ pub(super) fn topics_wanted(topics: &[&str]) -> Subscription {
     Subscription::Topics(topics.iter().map(|name| topic(name)).collect())
 }
 
-/// A member that fetches by itself; its first attempt.
+/// Returns a member with client-side delivery on its first join attempt.
 pub(super) fn spec(id: &str, topics: &[&str]) -> MemberSpec {
     MemberSpec {
         id: member(id),
@@ -52,7 +52,7 @@ pub(super) fn join(name: &str, spec: MemberSpec) -> Command {
     Command::Join { group: group(name), spec, at_ms: 1000 }
 }
 
-/// Topics with their partition counts, at a revision; a topic's identity follows from its name.
+/// Returns topics with these partition counts at a metadata revision. Topic ids are derived from the names.
 pub(super) fn topics(revision: u64, counts: &[(&str, u32)]) -> Topics {
     let shape = |(name, partitions): &(&str, u32)| {
         let id = name.bytes().fold(1, |id, byte| id << 8 | u128::from(byte));

@@ -1,24 +1,24 @@
-//! The membership of one group: who is in it, who owns what, and who is to own what.
+//! The membership of one group: its members, their current partitions, and their target assignment.
 //!
 //! ```text
-//!             join                    assign                 all acknowledged, all taken
+//!             join                    assign                 all acknowledged and acquired
 //!   Empty ───────────► Assigning ───────────► Reconciling ───────────────────────────► Stable
 //!     ▲                    ▲                       │                                     │
 //!     │                    └───────────────────────┴── join, leave, expire, subscribe ───┤
-//!     └────────────────────────── the last one leaves ───────────────────────────────────┘
+//!     └───────────────────────── the last member leaves ─────────────────────────────────┘
 //! ```
 //!
 //! Invariants:
 //!
-//! - `revision` grows with whatever a target depends on in here: who is a member, and what each wants;
-//! - `generation` grows with each target that differs from the one before;
-//! - a partition has at most one owner: `Group::take` is the only way to one, and refuses an owned one;
-//! - a target gives a partition to at most one member;
-//! - `epoch <= generation` for each member; a member that acknowledged the newest generation owns only
-//!   what it gives to it.
+//! - `revision` increases whenever the members or their subscriptions change.
+//! - `generation` increases with each target assignment that differs from the previous one.
+//! - A partition has at most one owner: only `Group::take` grants ownership, and it skips owned partitions.
+//! - A target assigns each partition to at most one member.
+//! - `epoch <= generation` for each member. A member that has acknowledged the latest generation owns only partitions
+//!   in its target.
 //!
-//! So a partition is released before its next owner takes it, and only partitions that move are paused (cooperative
-//! rebalancing: KIP-429; computed by the server and reconciled member by member: KIP-848).
+//! A partition is therefore released before its next owner acquires it, and only partitions that move are paused
+//! (cooperative rebalancing, KIP-429). The server computes the assignment and reconciles it member by member (KIP-848).
 
 use super::applied::Applied;
 use super::limits::MEMBERS_MAX;
@@ -37,40 +37,40 @@ use std::io;
 use storage::planted;
 use uuid::Uuid;
 
-/// How far a group is; follows from its members.
+/// The rebalance state of a group, derived from its members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupState {
-    /// No members; it may have offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
     /// Members or subscriptions changed, and the leader has not computed a target since.
     Assigning,
-    /// Some member has not acknowledged the target, or not taken all of it.
+    /// Some member has not acknowledged the target or has not acquired all of its partitions.
     Reconciling,
-    /// Everybody has what it is to have.
+    /// Every member owns exactly its target partitions.
     Stable,
 }
 
-/// What a heartbeat leads to.
+/// The outcome of a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Beat {
-    /// Nothing changes: this is the answer.
+    /// The state does not change, and this assignment is the response.
     Steady(MemberAssignment),
-    /// [`super::Command::Acknowledge`] is to be proposed: it changes what the member has.
+    /// The heartbeat changes the member's state, so [`super::Command::Acknowledge`] must be proposed.
     Acknowledge,
 }
 
-/// What the present target was computed from.
+/// The inputs from which the current target assignment was computed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
     /// The group's revision.
     pub revision: u64,
-    /// How it was computed.
+    /// The assignor that computed the target.
     pub assignor: Assignor,
-    /// The topics that some member wanted.
+    /// The topics that any member subscribed to or claimed.
     pub topics: Topics,
 }
 
-/// What a group takes beside its members and topics.
+/// An upper bound on the encoded size of a group, excluding its members and topics.
 const GROUP_BYTES_MAX: usize = 96;
 
 /// The membership of one group.
@@ -80,20 +80,20 @@ pub struct Group {
     generation: u32,
     basis: Option<Basis>,
     members: BTreeMap<MemberId, Member>,
-    /// When the last member went.
+    /// The time at which the last member left.
     emptied_at_ms: Option<i64>,
-    /// Partition to owner; follows from `members`.
+    /// The owner of each partition, derived from `members`.
     #[serde(skip)]
     owners: BTreeMap<TopicPartition, MemberId>,
 }
 
 impl Group {
-    /// Grows with whatever a target depends on in here.
+    /// Returns the revision, which increases whenever the members or their subscriptions change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Grows with each new target.
+    /// Returns the generation, which increases with each new target assignment.
     pub fn generation(&self) -> u32 {
         self.generation
     }
@@ -103,32 +103,32 @@ impl Group {
         self.revision > 0
     }
 
-    /// What the present target was computed from; `None` before the first.
+    /// Returns the inputs of the current target assignment, or `None` if no target has been computed yet.
     pub fn basis(&self) -> Option<&Basis> {
         self.basis.as_ref()
     }
 
-    /// The members, by id.
+    /// Returns the members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }
 
-    /// Owned partitions with their owners.
+    /// Returns each owned partition with its owner.
     pub fn owners(&self) -> impl ExactSizeIterator<Item = (&TopicPartition, &MemberId)> {
         self.owners.iter()
     }
 
-    /// Who owns a partition.
+    /// Returns the owner of a partition, if it has one.
     pub fn owner(&self, partition: &TopicPartition) -> Option<&MemberId> {
         self.owners.get(partition)
     }
 
-    /// When the last member went, in milliseconds since 1970.
+    /// Returns the time at which the last member left, in milliseconds since the Unix epoch.
     pub fn emptied_at_ms(&self) -> Option<i64> {
         self.emptied_at_ms
     }
 
-    /// How far it is.
+    /// Returns the group's rebalance state.
     pub fn state(&self) -> GroupState {
         let has_all =
             |member: &Member| member.epoch == self.generation && member.owned == member.target;
@@ -143,7 +143,7 @@ impl Group {
         }
     }
 
-    /// A member, or the error that says whether it was fenced or is unknown.
+    /// Returns a member, or an error that indicates whether it was fenced or is unknown.
     pub fn member(&self, id: &MemberId) -> Result<&Member, Error> {
         self.members.get(id).ok_or_else(|| {
             let successor = self
@@ -152,7 +152,7 @@ impl Group {
                 .find(|member| member.fenced.as_ref().is_some_and(|(fenced, _)| fenced == id));
             match successor.and_then(|member| member.spec.instance.as_ref()) {
                 Some(instance) => {
-                    let message = format!("member {id}: another took its place as {instance}");
+                    let message = format!("member {id} was fenced by a newer member with instance id {instance}");
                     Error::new(ErrorKind::FencedInstance, message)
                 }
                 None => Error::new(ErrorKind::UnknownMember, format!("no member {id}")),
@@ -160,22 +160,22 @@ impl Group {
         })
     }
 
-    /// What a member has now.
+    /// Returns a member's current assignment.
     pub fn assignment(&self, id: &MemberId) -> Result<MemberAssignment, Error> {
         Ok(self.member(id)?.assignment(self.generation))
     }
 
-    /// Decides on a heartbeat. For a member whose records the server delivers its broker says the
-    /// newest generation, since it stops delivering with it.
+    /// Determines the outcome of a heartbeat. For a member with server-side delivery, the broker passes the latest
+    /// generation, because the broker itself stops delivering the revoked partitions.
     ///
-    /// | the generation it says | |
+    /// | generation in the heartbeat | outcome |
     /// |---|---|
     /// | none | steady |
-    /// | below what it acknowledged, or above the newest | `StaleGeneration` |
-    /// | below the newest | steady: the answer tells it of the newest |
-    /// | the newest, not acknowledged | acknowledge |
-    /// | the newest, and nobody owns something that is meant for it | acknowledge: it takes that |
-    /// | the newest, else | steady |
+    /// | older than the acknowledged one, or newer than the latest | `StaleGeneration` |
+    /// | older than the latest | steady; the response reports the latest generation |
+    /// | the latest, not yet acknowledged | acknowledge |
+    /// | the latest, and a target partition is unowned | acknowledge, which acquires the partition |
+    /// | the latest, otherwise | steady |
     pub fn beat(&self, id: &MemberId, generation: Option<u32>) -> Result<Beat, Error> {
         let member = self.member(id)?;
         let steady = || Beat::Steady(member.assignment(self.generation));
@@ -189,19 +189,19 @@ impl Group {
         Ok(steady())
     }
 
-    /// A member may say any generation from the one it acknowledged to the newest.
+    /// Checks that `said` lies between the member's acknowledged generation and the latest one, inclusive.
     fn check_generation(&self, member: &Member, said: u32) -> Result<(), Error> {
         if (member.epoch..=self.generation).contains(&said) {
             return Ok(());
         }
         let (id, epoch, newest) = (&member.spec.id, member.epoch, self.generation);
         let message = format!(
-            "member {id} says generation {said}; it acknowledged {epoch}, the newest is {newest}"
+            "member {id} sent generation {said}; it acknowledged {epoch} and the latest is {newest}"
         );
         Err(Error::new(ErrorKind::StaleGeneration, message))
     }
 
-    /// Whether who commits may write offsets of these partitions; the table is in
+    /// Checks that the committer may write offsets for these partitions. The rules are listed in
     /// [`offsets`](super::offsets).
     pub fn check_commit<'a>(
         &self,
@@ -225,7 +225,7 @@ impl Group {
         for partition in partitions {
             let owner = self.owners.get(partition);
             if owner != id {
-                let whose = owner.map_or_else(|| "nobody".to_owned(), |id| format!("member {id}"));
+                let whose = owner.map_or_else(|| "no member".to_owned(), |id| format!("member {id}"));
                 let message = format!("{partition} belongs to {whose}");
                 return Err(Error::new(ErrorKind::NotOwner, message));
             }
@@ -244,17 +244,17 @@ impl Group {
     }
 }
 
-/// The changes. Each is deterministic, and changes nothing if it is refused.
+/// State transitions. Each is deterministic and leaves the state unchanged if it is rejected.
 impl Group {
-    /// A member comes.
+    /// Adds a member to the group.
     ///
-    /// | there is | |
+    /// | condition | result |
     /// |---|---|
-    /// | the member, by the same attempt | its answer again |
-    /// | a member of the same instance | it takes that one's place |
-    /// | another member of the id | `MemberExists` |
-    /// | no room | `GroupFull` |
-    /// | none of these | it is in, without partitions until a target is computed |
+    /// | the member already joined with the same attempt | its current assignment is returned |
+    /// | a member has the same instance id | the new member replaces it |
+    /// | another member has the same id | `MemberExists` |
+    /// | the group has reached its member limit | `GroupFull` |
+    /// | otherwise | the member joins, without partitions until a target is computed |
     pub(super) fn join(&mut self, spec: MemberSpec, at_ms: i64) -> Result<MemberAssignment, Error> {
         let id = spec.id.clone();
         let there = self.members.get(&id);
@@ -264,7 +264,7 @@ impl Group {
         let predecessor = spec.instance.as_ref().and_then(|instance| self.instance(instance));
         if let Some(member) = there.filter(|_| predecessor != Some(&id)) {
             let joined = member.joined_at_ms;
-            let message = format!("the group has a member {id}, which joined at {joined} ms");
+            let message = format!("the group already has a member {id}, which joined at {joined} ms");
             return Err(Error::new(ErrorKind::MemberExists, message));
         }
         if let Some(predecessor) = predecessor.cloned() {
@@ -275,7 +275,7 @@ impl Group {
                 let message = format!("the group has {count} members; the limit is {MEMBERS_MAX}");
                 return Err(Error::new(ErrorKind::GroupFull, message));
             }
-            // It has nothing, so there is nothing in the newest generation that it has not done.
+            // A new member has nothing to release, so it starts in the latest generation.
             let mut member = Member {
                 spec,
                 epoch: self.generation,
@@ -292,18 +292,18 @@ impl Group {
         self.assignment(&id)
     }
 
-    /// The member of an instance.
+    /// Returns the id of the member with this instance id.
     fn instance(&self, instance: &InstanceId) -> Option<&MemberId> {
         let mut members = self.members.iter();
         members.find(|(_, member)| member.spec.instance.as_ref() == Some(instance)).map(|it| it.0)
     }
 
-    /// A static member's new process takes its place. It reads nothing yet, so it has released what its
-    /// predecessor had to.
+    /// Replaces a static member with its restarted process. The new process is not consuming yet, so the partitions
+    /// that its predecessor had to release are released immediately.
     fn succeed(&mut self, predecessor: &MemberId, spec: MemberSpec, at_ms: i64) {
         let Some(mut member) = self.members.remove(predecessor) else { return };
-        // A target under way names the predecessor, so it is stale; the present one stays good if the
-        // successor wants the same.
+        // A proposed target still refers to the predecessor, so it becomes stale. The current target stays valid if the
+        // successor has the same subscription and assignor.
         let wants_the_same =
             member.spec.subscription == spec.subscription && member.spec.assignor == spec.assignor;
         let revision = self.revision;
@@ -331,7 +331,7 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// Expels a member, unless it is another by now or has shown that it lives.
+    /// Expels a member, unless it has rejoined or acknowledged another generation since the leader decided.
     pub(super) fn expire(
         &mut self,
         id: &MemberId,
@@ -377,7 +377,7 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// Takes a target over, unless it was computed from what is no longer so.
+    /// Installs a target assignment, unless it was computed from an outdated group revision or outdated metadata.
     pub(super) fn assign(&mut self, target: Target) -> Result<Applied, Error> {
         let newest = self.basis.as_ref().map_or(0, |basis| basis.topics.revision);
         if target.based_on != self.revision || target.topics.revision < newest {
@@ -386,7 +386,7 @@ impl Group {
         self.check_target(&target)?;
         let Target { based_on, assignor, topics, members: mut shares } = target;
         let mut is_news = self.basis.as_ref().is_some_and(|basis| {
-            // A topic made anew under its name has other records, whoever owns its partitions.
+            // A recreated topic has different records, so it needs a new generation even if no partition moves.
             let id = |topics: &Topics, name| topics.shapes.get(name).map(|shape| shape.id);
             let both = basis
                 .topics
@@ -415,29 +415,30 @@ impl Group {
         Ok(Applied::Done)
     }
 
-    /// What no leader may get wrong, whatever its version.
+    /// Checks the invariants that a target must satisfy, regardless of the software version of the leader that computed
+    /// it.
     fn check_target(&self, target: &Target) -> Result<(), Error> {
         let mut given = BTreeSet::new();
         for (id, share) in &target.members {
             if !self.members.contains_key(id) {
-                let message = format!("a target names {id}, which is no member");
+                let message = format!("the target assignment refers to {id}, which is not a member");
                 return Err(Error::new(ErrorKind::Internal, message));
             }
             if let Some(twice) = share.0.iter().find(|partition| !given.insert(*partition)) {
-                let message = format!("a target gives {twice} to two members");
+                let message = format!("the target assignment gives {twice} to two members");
                 return Err(Error::new(ErrorKind::Internal, message));
             }
         }
         Ok(())
     }
 
-    /// The member has stopped reading what is not its own in `generation`.
+    /// Records that the member has stopped consuming the partitions revoked in `generation`.
     ///
-    /// | the generation | |
+    /// | generation | result |
     /// |---|---|
-    /// | below what it acknowledged, or above the newest | `StaleGeneration` |
-    /// | below the newest: a target came in between | nothing changes, the answer tells it |
-    /// | the newest | it gives up what it is to, and takes what nobody owns |
+    /// | older than the acknowledged one, or newer than the latest | `StaleGeneration` |
+    /// | older than the latest, because a new target was installed | no change; the response reports the latest generation |
+    /// | the latest | the member releases its revoked partitions and acquires its unowned target partitions |
     pub(super) fn acknowledge(
         &mut self,
         id: &MemberId,
@@ -450,7 +451,7 @@ impl Group {
         self.assignment(id)
     }
 
-    /// Takes from a member what it is to give up; it can still commit the rest with its old generation.
+    /// Forcibly releases a member's revoked partitions. It can still commit the others with its old generation.
     pub(super) fn revoke(&mut self, id: &MemberId, generation: u32) -> Applied {
         if generation != self.generation || !self.members.contains_key(id) {
             return Applied::Stale;
@@ -459,7 +460,8 @@ impl Group {
         Applied::Done
     }
 
-    /// Gives up what `id` is to, takes what it can, and notes that it did so in this generation.
+    /// Releases the member's revoked partitions, acquires its unowned target partitions, and advances its epoch to the
+    /// current generation.
     fn settle(&mut self, id: &MemberId) {
         self.release(id);
         self.take(id);
@@ -488,14 +490,14 @@ impl Group {
         member.weigh();
     }
 
-    /// The most bytes it takes encoded; no acknowledgement and no revocation makes it more.
+    /// Returns an upper bound on the encoded size. Acknowledgements and revocations never increase it.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let members: usize = self.members.values().map(|member| member.bytes).sum();
         let basis = self.basis.as_ref().map_or(0, |basis| basis.topics.encoded_bytes_max());
         members + basis + GROUP_BYTES_MAX
     }
 
-    /// The most bytes it takes encoded with that target.
+    /// Returns an upper bound on the encoded size after `target` is installed.
     pub(super) fn bytes_with(&self, target: &Target) -> usize {
         let nothing = Share::default();
         let member = |(id, member): (&MemberId, &Member)| {
@@ -505,7 +507,7 @@ impl Group {
         members + target.topics.encoded_bytes_max() + GROUP_BYTES_MAX
     }
 
-    /// Rebuilds what follows from the rest, after decoding.
+    /// Rebuilds the derived fields after decoding.
     pub(super) fn restored(&mut self) -> io::Result<()> {
         self.owners.clear();
         for (id, member) in &mut self.members {
@@ -522,7 +524,7 @@ impl Group {
 }
 
 impl GroupState {
-    /// Its name, as it is shown.
+    /// Returns the state's display name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "empty",

@@ -1,4 +1,4 @@
-//! One test a row of each of a group's decisions, and what a rebalance looks like from the outside.
+//! One test for each row of the decision tables in `group`, and tests of complete rebalances.
 
 use super::*;
 use crate::coordinator::fixtures::{member, partitions, spec, topics, topics_wanted, tp};
@@ -15,23 +15,23 @@ fn again(spec: MemberSpec) -> MemberSpec {
     MemberSpec { attempt: Uuid::from_u128(spec.attempt.as_u128() + 1), ..spec }
 }
 
-/// Four partitions, revision 1.
+/// Returns one topic with four partitions at metadata revision 1.
 fn four() -> Topics {
     topics(1, &[("t", 4)])
 }
 
-/// Computes and takes over the target that is due.
+/// Computes and installs the next target assignment.
 fn rebalance(group: &mut Group, topics: &Topics) {
     let target = planner::due(group, topics).expect("a target is due");
     assert_eq!(group.assign(target), Ok(Applied::Done));
 }
 
-/// The member says the newest generation.
+/// Acknowledges the latest generation for the member.
 fn acknowledge(group: &mut Group, id: &str) -> MemberAssignment {
     group.acknowledge(&member(id), group.generation()).unwrap()
 }
 
-/// `a` alone with all four partitions, in generation 1.
+/// Returns a group in generation 1 whose only member `a` owns all four partitions.
 fn alone() -> Group {
     let mut group = Group::default();
     group.join(spec("a", &["t"]), AT).unwrap();
@@ -40,7 +40,7 @@ fn alone() -> Group {
     group
 }
 
-/// `a` owns all four, and the target of generation 2 gives two of them to `b`.
+/// Returns a group in which `a` owns all four partitions and generation 2 assigns two of them to `b`.
 fn moving() -> Group {
     let mut group = alone();
     group.join(spec("b", &["t"]), AT).unwrap();
@@ -48,7 +48,7 @@ fn moving() -> Group {
     group
 }
 
-/// `a` and `b` own two each, in generation 2.
+/// Returns a group in generation 2 in which `a` and `b` own two partitions each.
 fn two() -> Group {
     let mut group = moving();
     acknowledge(&mut group, "a");
@@ -57,7 +57,7 @@ fn two() -> Group {
 }
 
 fn kind<T: fmt::Debug>(result: Result<T, Error>) -> ErrorKind {
-    result.expect_err("it is refused").kind
+    result.expect_err("the operation is rejected").kind
 }
 
 fn owned(group: &Group, id: &str) -> Partitions {
@@ -95,7 +95,7 @@ mod states {
     fn a_group_is_stable_once_all_acknowledged_and_took_what_is_theirs() {
         let mut group = moving();
         assert_eq!(group.state(), GroupState::Reconciling);
-        // `b` comes first and finds nothing free.
+        // `b` acknowledges first, before `a` has released any partition.
         acknowledge(&mut group, "b");
         acknowledge(&mut group, "a");
         assert_eq!(group.state(), GroupState::Reconciling);
@@ -137,7 +137,7 @@ mod a_rebalance {
         let mut group = moving();
         group.leave(&member("b"), AT).unwrap();
         rebalance(&mut group, &four());
-        // `a` never acknowledged generation 2, and keeps what it was to give up in it.
+        // `a` never acknowledged generation 2, so it keeps the partitions that were revoked in it.
         let Ok(Beat::Steady(assignment)) = group.beat(&member("a"), Some(1)) else { panic!() };
         assert_eq!((assignment.generation, assignment.assigned.len()), (3, 4));
         assert!(assignment.revoke.is_empty());
@@ -267,10 +267,10 @@ mod a_join {
         assert_eq!((group.state(), group.generation()), (GroupState::Stable, 1));
         assert_eq!(planner::due(&group, &four()), None);
         assert!(group.owners().all(|(_, owner)| *owner == member("a2")));
-        // The predecessor is told why.
+        // The predecessor's error gives the reason.
         let error = group.beat(&member("a"), Some(1)).unwrap_err();
         assert_eq!(error.kind, ErrorKind::FencedInstance);
-        assert_eq!(error.message, "member a: another took its place as i");
+        assert_eq!(error.message, "member a was fenced by a newer member with instance id i");
     }
 
     #[test]
@@ -324,7 +324,7 @@ mod a_heartbeat {
     fn with_a_generation_before_the_acknowledged_or_after_the_newest_is_stale() {
         let error = two().beat(&member("a"), Some(1)).unwrap_err();
         assert_eq!(error.kind, ErrorKind::StaleGeneration);
-        assert_eq!(error.message, "member a says generation 1; it acknowledged 2, the newest is 2");
+        assert_eq!(error.message, "member a sent generation 1; it acknowledged 2 and the latest is 2");
         assert_eq!(kind(two().beat(&member("a"), Some(3))), ErrorKind::StaleGeneration);
     }
 
@@ -343,7 +343,7 @@ mod a_heartbeat {
     fn with_the_newest_generation_takes_what_became_free() {
         let mut group = moving();
         acknowledge(&mut group, "b");
-        // All is still with `a`.
+        // `a` still owns all partitions.
         assert!(matches!(group.beat(&member("b"), Some(2)), Ok(Beat::Steady(_))));
         acknowledge(&mut group, "a");
         assert_eq!(group.beat(&member("b"), Some(2)), Ok(Beat::Acknowledge));
@@ -384,7 +384,7 @@ mod a_revocation {
         assert_eq!(group.revoke(&member("a"), 2), Applied::Done);
         let a = group.member(&member("a")).unwrap();
         assert_eq!((a.epoch(), a.owned()), (1, a.target()));
-        // What it keeps it can still commit with what it knows.
+        // The member can still commit its remaining partitions with its old generation.
         let by = Committer::Member { id: member("a"), generation: Some(1) };
         assert_eq!(group.check_commit(&by, a.owned().iter()), Ok(()));
         assert_eq!(acknowledge(&mut group, "b").assigned.len(), 2);
@@ -440,7 +440,7 @@ mod a_commit {
         assert_eq!(error.kind, ErrorKind::NotOwner);
         assert!(error.message.ends_with("belongs to member b"), "{error}");
         let error = group.check_commit(&by("a", Some(2)), [tp("u", 0)].iter()).unwrap_err();
-        assert_eq!(error.message, "u-0 belongs to nobody");
+        assert_eq!(error.message, "u-0 belongs to no member");
     }
 
     #[test]

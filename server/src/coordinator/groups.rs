@@ -1,9 +1,9 @@
-//! All groups of one coordinator: the fold over its commands, and the bounds of what it holds.
+//! The state of all groups of one coordinator: applies commands and enforces the size limits.
 //!
-//! A command that is refused changes nothing, and one that is not leaves at most `STATE_BYTES_MAX` to be
-//! written as a checkpoint: each group carries the most bytes it takes, counted so that acknowledgements
-//! and revocations never raise it (see `Group::encoded_bytes_max`). So only joins, subscriptions,
-//! targets and commits can be refused for want of room, never what makes room.
+//! A rejected command changes nothing, and after an accepted command the checkpoint is at most `STATE_BYTES_MAX` bytes.
+//! Each group tracks an upper bound on its encoded size that acknowledgements and revocations never increase (see
+//! `Group::encoded_bytes_max`). The size limit can therefore reject only joins, subscriptions, targets and commits, and
+//! never a command that frees space.
 
 use super::applied::{Answer, Applied};
 use super::classic::ClassicGroup;
@@ -22,11 +22,12 @@ use std::io;
 use std::sync::Arc;
 use storage::planted;
 
-/// How many times larger groups are in memory than their bound as the codec writes them. An estimate.
+/// The estimated ratio of the groups' size in memory to the upper bound on their encoded size.
 const IN_MEMORY: usize = 4;
-/// The most memory that the groups of one coordinator take.
+/// The maximum memory that the groups of one coordinator use, in bytes.
 pub const MEMORY_BYTES_MAX: usize = STATE_BYTES_MAX * IN_MEMORY;
-/// What a member that joins takes beside what it says: its id as the key, and whom it fenced.
+/// The encoded size of a new member in addition to its `MemberSpec`: its id as a map key, and the member that it
+/// fenced.
 const JOIN_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * LENGTH_BYTES_MAX;
 
 /// A group with its offsets.
@@ -34,17 +35,17 @@ const JOIN_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * LENGTH_BYTES_MAX;
 struct Entry {
     group: Arc<Group>,
     offsets: Offsets,
-    /// The group as its classic members have it. Where there are some, `group` has none.
+    /// The state of the classic protocol. While it has members, `group` has none.
     classic: Arc<ClassicGroup>,
-    /// The most bytes it takes encoded; follows from the rest.
+    /// An upper bound on the encoded size, derived from the other fields.
     #[serde(skip)]
     bytes: usize,
 }
 
-/// The form of the groups that have classic members. Before it there was [`First`].
+/// The checkpoint format version that includes classic groups. Version 1 is [`First`].
 const FORM: u8 = 2;
 
-/// The first form of the groups.
+/// Version 1 of the checkpoint format, which has no classic groups.
 #[derive(Deserialize)]
 struct First {
     entries: BTreeMap<GroupName, (Arc<Group>, Offsets)>,
@@ -61,43 +62,41 @@ impl From<First> for Groups {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups {
     entries: BTreeMap<GroupName, Entry>,
-    /// The bytes of all entries; follows from them.
+    /// The sum of the size bounds of all entries.
     #[serde(skip)]
     bytes: usize,
-    /// The offsets of all entries; follows from them.
+    /// The number of committed offsets in all entries.
     #[serde(skip)]
     offsets: usize,
 }
 
 impl Groups {
-    /// Every group, by name.
+    /// Returns all groups, ordered by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&GroupName, &Arc<Group>, &Offsets)> {
         self.entries.iter().map(|(name, entry)| (name, &entry.group, &entry.offsets))
     }
 
-    /// A group's membership, or the error that says it is unknown.
+    /// Returns a group's membership, or an `UnknownGroup` error.
     pub fn group(&self, name: &GroupName) -> Result<&Arc<Group>, Error> {
         self.entries.get(name).map(|entry| &entry.group).ok_or_else(|| unknown(name))
     }
 
-    /// A group as its classic members have it, or the error that says it is unknown.
+    /// Returns a group's classic protocol state, or an `UnknownGroup` error.
     pub fn classic(&self, name: &GroupName) -> Result<&Arc<ClassicGroup>, Error> {
         self.entries.get(name).map(|entry| &entry.classic).ok_or_else(|| unknown(name))
     }
 
-    /// A group's offsets, or the error that says it is unknown.
+    /// Returns a group's committed offsets, or an `UnknownGroup` error.
     pub fn offsets(&self, name: &GroupName) -> Result<&Offsets, Error> {
         self.entries.get(name).map(|entry| &entry.offsets).ok_or_else(|| unknown(name))
     }
 
-    /// Since when nobody has used a group: nobody is in it, nothing was committed since. `None` while it
-    /// has members.
+    /// Returns the time since which a group has had no members and no commits, or `None` if it has members.
     pub fn idle_since_ms(&self, name: &GroupName) -> Option<i64> {
         self.entries.get(name).and_then(Entry::idle_since_ms)
     }
 
-    /// The groups that were idle for `retention_ms` and longer: each with since when it was, which
-    /// [`Command::Abandon`] repeats.
+    /// Returns a [`Command::Abandon`] for each group that has been idle for at least `retention_ms`.
     pub fn abandoned(&self, now_ms: i64, retention_ms: i64) -> Vec<Command> {
         let is_old = |since: &i64| now_ms.saturating_sub(*since) >= retention_ms;
         let idle = self.entries.iter().filter_map(|(name, entry)| {
@@ -106,8 +105,8 @@ impl Groups {
         idle.map(|(group, idle_since_ms)| Command::Abandon { group, idle_since_ms }).collect()
     }
 
-    /// The stored offsets whose topic is gone, or was made anew. One that was stored by somebody who knew
-    /// newer metadata than `topics` is not judged: we may not have heard of its topic yet.
+    /// Returns the committed offsets whose topic was deleted or recreated. Offsets committed at a newer metadata
+    /// revision than `topics` are skipped, because this node may not know their topic yet.
     pub fn orphans(&self, topics: &Topics) -> Vec<Orphan> {
         let mut orphans = Vec::new();
         for (group, _, offsets) in self.iter() {
@@ -125,12 +124,12 @@ impl Groups {
         orphans
     }
 
-    /// The memory that they take.
+    /// Returns the estimated memory use of the groups in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.encoded_bytes_max() * IN_MEMORY
     }
 
-    /// The most bytes they take encoded.
+    /// Returns an upper bound on the encoded size of the groups.
     pub fn encoded_bytes_max(&self) -> usize {
         self.bytes + 2 * LENGTH_BYTES_MAX
     }
@@ -149,7 +148,8 @@ impl Groups {
         }
     }
 
-    /// Returns the groups that have neither members nor offsets, each with the time since when, the oldest first.
+    /// Returns the groups that have neither members nor offsets, each with the time at which it became idle, oldest
+    /// first.
     pub fn vacant(&self) -> Vec<(i64, &GroupName)> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.offsets.is_empty());
         let vacant = entries.filter_map(|(name, entry)| Some((entry.idle_since_ms()?, name)));
@@ -158,7 +158,7 @@ impl Groups {
         vacant
     }
 
-    /// Folds one command in.
+    /// Applies one command to the state.
     pub fn apply(&mut self, command: Command) -> Answer {
         match command {
             Command::Join { group, spec, at_ms } => self.join(&group, spec, at_ms),
@@ -226,18 +226,18 @@ impl Groups {
         }
     }
 
-    /// The groups as they stand in checkpoints.
+    /// Encodes the groups for a checkpoint.
     pub fn encode(&self) -> Vec<u8> {
         storage::codec::encode_versioned(FORM, self)
     }
 
-    /// Reads groups of this form or of the one before.
+    /// Decodes a checkpoint in the current or the previous format version.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut groups: Self = match storage::codec::version_of(bytes) {
             1 => storage::codec::decode::<First>(bytes)?.into(),
             FORM => storage::codec::decode(bytes)?,
             form => {
-                let why = format!("groups of form {form}; this version knows forms up to {FORM}");
+                let why = format!("the groups checkpoint has format {form}; this version supports formats up to {FORM}");
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
         };
@@ -262,13 +262,13 @@ impl Groups {
             spec.encoded_bytes_max() + JOIN_BYTES_MAX + Entry::default().encoded_bytes_max(name),
         )?;
         if !self.entries.contains_key(name) {
-            // Nothing refuses the first member.
+            // The first member of a group is never rejected, so this leaves no empty entry behind.
             self.change_offsets(name, |_| ());
         }
         self.change(name, |group| group.join(spec, at_ms).map(Applied::Joined))
     }
 
-    /// Whether all of a commit can be stored.
+    /// Checks that every offset of a commit can be stored.
     fn check_commit(
         &self,
         name: &GroupName,
@@ -355,7 +355,7 @@ impl Groups {
         self.delete_offsets(name, &partitions)
     }
 
-    /// Where a group can begin: where nothing is stored of the topics that there are.
+    /// Returns the start offsets to store: those of partitions without a committed offset for the current topic id.
     fn check_starts(
         &self,
         name: &GroupName,
@@ -420,20 +420,20 @@ impl Groups {
             return Ok(());
         }
         let why =
-            format!("a coordinator's groups make {bytes} bytes; the limit is {STATE_BYTES_MAX}");
+            format!("the coordinator's groups would use {bytes} bytes; the limit is {STATE_BYTES_MAX}");
         Err(Error::new(ErrorKind::GroupFull, why))
     }
 
     /// Changes the membership of a group that exists.
     fn change(&mut self, name: &GroupName, change: impl FnOnce(&mut Group) -> Answer) -> Answer {
         let entry = self.entries.get_mut(name).ok_or_else(|| unknown(name))?;
-        // Copied only while a reader holds it.
+        // The group is cloned only if a reader still holds a reference.
         let answer = change(Arc::make_mut(&mut entry.group));
         self.weigh(name);
         answer
     }
 
-    /// Changes the offsets of a group, which is made if there is none.
+    /// Changes the offsets of a group, creating the group if it does not exist.
     fn change_offsets(&mut self, name: &GroupName, change: impl FnOnce(&mut Offsets)) {
         let entry = self.entries.entry(name.clone()).or_default();
         self.offsets -= entry.offsets.len();
@@ -467,13 +467,13 @@ impl Entry {
             + self.classic.encoded_bytes_max()
     }
 
-    /// Refuses the commit of a classic member that is of another generation.
+    /// Rejects a classic member's commit if its generation is not the current one.
     fn check_generation(&self, said: i32) -> Result<(), Error> {
         let newest = self.classic.generation;
         if (said == newest && !self.classic.members.is_empty()) || planted!(NoGenerationCheck) {
             return Ok(());
         }
-        let message = format!("a classic member says generation {said}; the newest is {newest}");
+        let message = format!("a classic member sent generation {said}; the latest is {newest}");
         Err(Error::new(ErrorKind::StaleGeneration, message))
     }
 
@@ -488,7 +488,7 @@ fn check_no_classic(classic: &ClassicGroup) -> Result<(), Error> {
     match classic.members.len() {
         0 => Ok(()),
         count => {
-            let message = format!("the group has members of Kafka's classic protocol: {count}");
+            let message = format!("the group has members that use the classic Kafka protocol: {count}");
             Err(Error::new(ErrorKind::GroupNotEmpty, message))
         }
     }

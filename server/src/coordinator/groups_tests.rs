@@ -1,4 +1,4 @@
-//! What the fold over all groups adds to a single group: offsets, removal, and the bounds.
+//! Tests of the state that spans groups: offsets, group removal and size limits.
 
 use super::super::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
 use super::super::offsets::{self, CommitRule};
@@ -41,7 +41,7 @@ fn stored(groups: &Groups, name: &str, partition: &TopicPartition) -> Option<u64
     groups.offsets(&group(name)).unwrap().get(partition).map(|stored| stored.offset.get())
 }
 
-/// `m` owns both partitions of `t`.
+/// Returns a state in which member `m` owns both partitions of `t`.
 fn consuming() -> Groups {
     let mut groups = Groups::default();
     groups.apply(join("g", spec("m", &["t"]))).unwrap();
@@ -72,7 +72,7 @@ fn a_checkpoint_from_before_there_were_classic_groups_is_still_read() {
 fn refused(groups: &mut Groups, command: Command) -> Error {
     let before = groups.clone();
     let error = groups.apply(command).unwrap_err();
-    assert_eq!(*groups, before, "what is refused changes nothing");
+    assert_eq!(*groups, before, "a rejected command changes nothing");
     error
 }
 
@@ -202,7 +202,7 @@ mod offsets_are {
 mod offsets_of_a_topic {
     use super::*;
 
-    /// Offset 5 of `t-0`, stored at revision 1 of the metadata.
+    /// Returns a state with offset 5 of `t-0`, committed at metadata revision 1.
     fn one() -> Groups {
         let mut groups = Groups::default();
         groups.apply(explicit("g", vec![row(tp("t", 0), 5)])).unwrap();
@@ -275,7 +275,7 @@ mod a_group {
         assert_eq!(groups.abandoned(149, 100), []);
         let decided = groups.abandoned(150, 100);
         assert_eq!(decided, [Command::Abandon { group: name.clone(), idle_since_ms: 50 }]);
-        // A commit at 70 shows that it is used.
+        // A commit at time 70 marks the group as used.
         let mut used = groups.clone();
         used.apply(explicit("g", vec![])).unwrap();
         assert_eq!(used.apply(decided[0].clone()), Ok(Applied::Stale));
@@ -336,7 +336,7 @@ mod beyond_the_limit {
 
     #[test]
     fn of_bytes_a_state_of_many_small_things_is_still_read_back() {
-        // The codec's limit counts more than the bytes there are where numbers are small.
+        // The codec's limit counts small integers at their full width, not at their encoded size.
         let mut groups = Groups::default();
         let member = |number: usize| {
             let name = format!("g{}", number / MEMBERS_MAX);

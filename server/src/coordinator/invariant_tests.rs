@@ -1,4 +1,4 @@
-//! Random walks over everything that can happen to a group, against what must hold at every step.
+//! Applies random sequences of operations to a group and checks the invariants after every step.
 
 use super::fixtures::{group, join, member, spec, topics, topics_wanted, tp};
 use super::planner;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 const MEMBERS: usize = 5;
 const NAMES: &[&str] = &["t", "u"];
 
-/// What happens; members are numbered, and so are the names' first letters.
+/// One operation. Members and topics are identified by index.
 #[derive(Debug, Clone)]
 enum Step {
     Join {
@@ -36,11 +36,11 @@ enum Step {
         member: usize,
         wants: usize,
     },
-    /// The leader computes what is due.
+    /// The leader computes the next target assignment, if one is needed.
     Compute,
-    /// What was computed is applied, however old it is.
+    /// The last computed target is applied, even if it is outdated.
     Assign,
-    /// A heartbeat with a generation that is so much behind the newest.
+    /// A heartbeat whose generation lags the latest one by `behind`.
     Beat {
         member: usize,
         behind: u32,
@@ -94,7 +94,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The groups, a replica that sees the encoded commands only, and what is outside.
+/// The groups, a replica that receives only the encoded commands, and the simulated environment.
 struct Walk {
     groups: Groups,
     replica: Groups,
@@ -102,7 +102,7 @@ struct Walk {
     revision: u64,
     attempts: u128,
     computed: Option<Target>,
-    /// What a correct coordinator has stored.
+    /// The expected committed offsets.
     offsets: BTreeMap<TopicPartition, u64>,
 }
 
@@ -128,7 +128,7 @@ impl Walk {
         self.groups.group(&group("g")).map(Arc::clone).unwrap_or_default()
     }
 
-    /// Applies a command on both replicas; a refused one changes nothing.
+    /// Applies a command on both replicas and checks that a rejected command changes nothing.
     fn apply(&mut self, command: &Command) -> Result<Applied, Error> {
         let before = self.groups.clone();
         let answer = self.groups.apply(command.clone());
@@ -136,7 +136,7 @@ impl Walk {
         assert_eq!(self.replica.apply(storage::codec::decode(&bytes).unwrap()), answer);
         assert_eq!(self.replica, self.groups);
         if matches!(answer, Err(_) | Ok(Applied::Stale)) {
-            assert_eq!(self.groups, before, "{command:?} was refused with {answer:?}");
+            assert_eq!(self.groups, before, "{command:?} was rejected with {answer:?}");
         }
         answer
     }
@@ -164,7 +164,7 @@ impl Walk {
             Step::Assign => {
                 if let Some(target) = self.computed.clone() {
                     self.apply(&Command::Assign { group: group("g"), target })
-                        .expect("a computed target is taken over or stale");
+                        .expect("a computed target is either installed or stale");
                 }
             }
             Step::Beat { member, behind } => self.beat(&id(member), behind),
@@ -198,7 +198,7 @@ impl Walk {
         let mut joining = spec(id(number).as_str(), &[]);
         joining.subscription = wanted(wants);
         joining.attempt = Uuid::from_u128(self.attempts);
-        // Two members share an instance, so that one takes the other's place.
+        // Pairs of members share an instance id, so that one can replace the other.
         joining.instance = is_static.then(|| InstanceId::new(&format!("i{}", number / 2)).unwrap());
         drop(self.apply(&join("g", joining)));
     }
@@ -217,14 +217,14 @@ impl Walk {
                 let answer = self.apply(&Command::Acknowledge { group, member: id, generation });
                 let Ok(Applied::Acknowledged(assignment)) = answer else { panic!("{answer:?}") };
                 assert!(assignment.revoke.is_empty());
-                // What does not move is never let go of.
+                // A partition that does not move is never released.
                 let was = before.member(member).unwrap();
                 assert!(assignment.assigned.is_superset(&(was.owned() & was.target())));
             }
         }
     }
 
-    /// A commit is taken exactly if its rules say so, and stores exactly what they say.
+    /// Checks that a commit is accepted exactly when the rules allow it, and updates the expected offsets.
     fn commit(&mut self, step: &Step) {
         let Step::Commit { member, behind, name, number, offset, is_forward } = *step else {
             return;
@@ -262,7 +262,7 @@ impl Walk {
         }
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that must hold after every step.
     fn check(&self) {
         let group = self.group();
         let mut owned = 0;
@@ -282,10 +282,11 @@ impl Walk {
             .flat_map(super::Offsets::iter)
             .map(|(partition, stored)| (partition.clone(), stored.offset.get()))
             .collect();
-        assert_eq!(offsets, self.offsets, "offsets change by commits alone");
+        assert_eq!(offsets, self.offsets, "only commits change offsets");
     }
 
-    /// When nothing more happens and everybody beats, everybody gets its own, and nothing is left over.
+    /// Checks that the group converges: after all members send heartbeats, every subscribed partition has its target
+    /// owner.
     fn settle(&mut self) {
         for step in [Step::Compute, Step::Assign] {
             self.take(&step);

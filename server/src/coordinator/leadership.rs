@@ -1,13 +1,14 @@
-//! What the leader of a coordinator keeps beside what is replicated: the members' last heartbeats, their deliveries,
-//! since when a target is due. It is of one term; the next leader begins with nothing, so everybody has a full session,
-//! and reading goes on at the committed offsets.
+//! The unreplicated state of a coordinator's leader: the members' last heartbeats, their deliveries, and the rebalance
+//! timers. It is valid for one term. A new leader starts empty, so every member gets a full session timeout and
+//! consumption resumes at the committed offsets.
 //!
-//! | a group | is given |
+//! | condition of a group | command |
 //! |---|---|
-//! | has no target for what its members want of what there is, for `rebalance_delay` | `Assign` |
-//! | has offsets of topics that are gone | `DropOffsets` |
+//! | its target has been out of date for `rebalance_delay` | `Assign` |
+//! | it has offsets of deleted topics | `DropOffsets` |
 //!
-//! What is due for single members is in [`Sessions`], and what expires in [`retention`](super::retention).
+//! [`Sessions`] handles the timeouts of individual members, and [`retention`](super::retention) expires offsets and
+//! groups.
 
 pub use super::clock::Moment;
 use super::clock::SessionClock;
@@ -22,46 +23,46 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// Orphaned offsets in one command.
+/// The maximum number of orphaned offsets in one command.
 const ORPHANS_MAX: usize = 1000;
 
-/// What one leader knows.
+/// The unreplicated state of the coordinator's leader during one term.
 #[derive(Debug, Default)]
 pub struct Leadership {
     term: u64,
     clock: SessionClock,
     sessions: Sessions,
-    /// Members that are read for.
+    /// The members with server-side delivery.
     readers: BTreeMap<GroupName, BTreeMap<MemberId, Reader>>,
     judgements: BTreeMap<GroupName, Judgement>,
-    /// The revision of the metadata as of which no offset is an orphan.
+    /// The last metadata revision at which no orphaned offsets were found.
     orphans_at: Option<u64>,
     retention: Retention,
     retention_policy: RetentionPolicy,
 }
 
-/// A member that is read for.
+/// The leader's state for a member with server-side delivery.
 #[derive(Debug)]
 pub struct Reader {
-    /// Its join: another one under the id is another member.
+    /// The join attempt. A different attempt with the same member id is a different member.
     attempt: Uuid,
-    /// What it was given.
+    /// The member's positions and last delivery.
     pub deliveries: Deliveries,
-    /// When what it has received was committed last.
+    /// The time at which the member's received offsets were last committed.
     pub committed: Option<Instant>,
 }
 
-/// Whether a group needs a target.
+/// Tracks whether a group needs a new target assignment.
 #[derive(Debug, Default)]
 struct Judgement {
-    /// It needed none as of these revisions, of the group and of the metadata.
+    /// The group revision and metadata revision at which the target was last found to be up to date.
     fine_at: Option<(u64, u64)>,
-    /// It needs one since.
+    /// The time since which the target has been out of date.
     due_since: Option<Instant>,
     planner: Planner,
 }
 
-/// What is to be done about a group's target.
+/// Whether and when to install a new target assignment.
 enum Verdict {
     Fine,
     Later(Instant),
@@ -69,14 +70,14 @@ enum Verdict {
 }
 
 impl Leadership {
-    /// Forgets what another term's leader knew.
+    /// Resets the state if `term` is newer than the term that it belongs to.
     pub fn enter(&mut self, term: u64) {
         if self.term < term {
             *self = Self { term, ..Self::default() };
         }
     }
 
-    /// A member gave a sign of life.
+    /// Records a heartbeat or other request from a member, which renews its session.
     pub fn hear(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
         self.sessions.heard(group, member, self.clock.read(now));
     }
@@ -96,7 +97,7 @@ impl Leadership {
         self.retention_policy = policy;
     }
 
-    /// What a member was given that is read for.
+    /// Returns the state of a member with server-side delivery, creating it for a new join attempt.
     pub fn reader(&mut self, group: &GroupName, spec: &MemberSpec) -> &mut Reader {
         let (term, attempt) = (self.term, spec.attempt);
         let fresh = || Reader { attempt, deliveries: Deliveries::new(term), committed: None };
@@ -108,7 +109,7 @@ impl Leadership {
         reader
     }
 
-    /// Returns what is due in a cluster without ACLs.
+    /// Returns the commands to propose and the time of the next check, for a cluster without ACLs.
     pub fn due(
         &mut self,
         groups: &Groups,
@@ -119,7 +120,8 @@ impl Leadership {
         self.due_within(groups, Catalog::unrestricted(topics), at, rebalance_delay)
     }
 
-    /// Returns what is due when patterns match only the topics that their members may describe.
+    /// Returns the commands to propose and the time of the next check. Patterns match only topics that their members
+    /// may describe.
     pub fn due_within(
         &mut self,
         groups: &Groups,
@@ -137,7 +139,7 @@ impl Leadership {
                 Verdict::Later(time) => due.look_at(time),
                 Verdict::Now(target) => {
                     due.commands.push(Command::Assign { group: name.clone(), target });
-                    // If it is proposed in vain it is still due then.
+                    // Check again later in case the proposal fails.
                     due.look_at(at.now + rebalance_delay);
                 }
             }
@@ -151,7 +153,7 @@ impl Leadership {
         due
     }
 
-    /// Forgets groups and members that are no more.
+    /// Drops the state of groups and members that no longer exist.
     fn forget(&mut self, groups: &Groups) {
         self.judgements.retain(|name, _| groups.group(name).is_ok());
         self.readers.retain(|name, readers| {
@@ -169,7 +171,7 @@ impl Leadership {
         if orphans.is_empty() {
             self.orphans_at = Some(topics.revision);
         } else {
-            // Looked for again, until there are none.
+            // Check again until no orphans remain.
             due.look_at(now);
         }
         let commands = orphans.chunks(ORPHANS_MAX);
@@ -178,7 +180,7 @@ impl Leadership {
 }
 
 impl Judgement {
-    /// Whether a new target is due, and for how long.
+    /// Returns a new target once the current one has been out of date for `delay`.
     fn on(
         &mut self,
         group: &Group,
@@ -251,7 +253,7 @@ mod tests {
         Topics { revision, shapes: [(topic(), shape)].into() }
     }
 
-    /// What is due but members' own timeouts.
+    /// Calls `Leadership::due` with the test's rebalance delay.
     fn due(leadership: &mut Leadership, groups: &Groups, topics: &Topics, now: Instant) -> Due {
         leadership.due(groups, topics, Moment { now, ms: 0 }, DELAY)
     }

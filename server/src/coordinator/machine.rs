@@ -1,9 +1,7 @@
-//! The groups as the state machine of a coordinator's Raft group, and how the rest of the process reads
-//! them.
+//! The state machine of a coordinator's Raft group, and the handle through which other tasks read its state.
 //!
-//! Commits come by the thousand and touch one row each, so the state is not published as a copy: readers
-//! look at it under a lock, for as long as they copy out what they need. The number of changes of
-//! membership is published; commits do not move it.
+//! Offset commits are frequent and small, so the state is not published as a copy. Readers instead hold a lock while
+//! they copy what they need. A watch channel publishes a counter of membership changes, which commits do not increment.
 
 use super::applied::{Answer, Applied};
 use super::classic::ClassicGroup;
@@ -18,14 +16,14 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Folds commands in; the only writer.
+/// The state machine that applies commands. It is the only writer of the groups.
 #[derive(Debug)]
 pub struct CoordinatorMachine {
     groups: Arc<RwLock<Groups>>,
     changes: watch::Sender<u64>,
 }
 
-/// Reads what a [`CoordinatorMachine`] folded. Cheap to clone.
+/// A read handle to the state of a [`CoordinatorMachine`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct GroupsReader {
     groups: Arc<RwLock<Groups>>,
@@ -33,7 +31,7 @@ pub struct GroupsReader {
 }
 
 impl CoordinatorMachine {
-    /// A machine with nothing folded yet, and its reader.
+    /// Creates an empty state machine and its reader.
     pub fn new() -> (Self, GroupsReader) {
         let groups = Arc::new(RwLock::new(Groups::default()));
         let (sender, receiver) = watch::channel(0);
@@ -70,29 +68,29 @@ impl Machine for CoordinatorMachine {
 }
 
 impl GroupsReader {
-    /// Looks at the groups; the fold waits meanwhile, so copy out what is needed.
+    /// Calls `look` under the read lock. This blocks the state machine, so `look` should only copy what it needs.
     pub fn look<T>(&self, look: impl FnOnce(&Groups) -> T) -> T {
         look(&self.groups.read())
     }
 
-    /// A group's membership as it is now, or the error that says it is unknown.
+    /// Returns a group's current membership, or an `UnknownGroup` error.
     pub fn group(&self, name: &GroupName) -> Result<Arc<Group>, Error> {
         self.look(|groups| groups.group(name).map(Arc::clone))
     }
 
-    /// A group as its classic members had it last; one that is unknown is new.
+    /// Returns the last stored state of a classic group, or an empty state if the group is unknown.
     pub fn classic(&self, name: &GroupName) -> Arc<ClassicGroup> {
         self.look(|groups| groups.classic(name).map(Arc::clone).unwrap_or_default())
     }
 
-    /// Folds a command in that no other replica hears of: what
-    /// [`CommitInMemory`](storage::sabotage::Bug::CommitInMemory) does.
+    /// Applies a command locally without replicating it, for the planted bug
+    /// [`CommitInMemory`](storage::sabotage::Bug::CommitInMemory).
     #[cfg(feature = "sabotage")]
     pub fn fold_alone(&self, command: Command) -> Answer {
         self.groups.write().apply(command)
     }
 
-    /// Counts changes of membership, of any group.
+    /// Returns a receiver for the counter of membership changes in all groups.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }

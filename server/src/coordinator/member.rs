@@ -1,11 +1,11 @@
 //! A member of a group: the options it joined with, and its partitions.
 //!
 //! ```text
-//!   target   what the newest generation means it to have
-//!   owned    what it may read and commit now
+//!   target   the partitions assigned to the member in the latest generation
+//!   owned    the partitions that it may consume and commit now
 //!
-//!   owned \ target   to be given up: by its acknowledgement, a forced revocation, or its end
-//!   target \ owned   to be taken, each partition once nobody owns it
+//!   owned \ target   released on acknowledgement, forced revocation, or removal of the member
+//!   target \ owned   acquired one by one, as their previous owners release them
 //! ```
 
 use super::limits::{REBALANCE_TIMEOUT_MS_MAX, SETTINGS_BYTES_MAX, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
@@ -18,44 +18,45 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Who fetches a member's records.
+/// Whether the client or the server fetches a member's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delivery {
-    /// The member itself, from the partitions' leaders. Only the member can stop reading a partition, so
-    /// one that does not within its rebalance timeout is expelled.
+    /// The member fetches from the partition leaders. Only the member can stop consuming a partition, so it is expelled
+    /// if it does not release a revoked partition within its rebalance timeout.
     Client,
-    /// Records come with the answers to its polls. The server can stop giving them out, so a partition
-    /// that is not released in time is taken from it, and it stays a member.
+    /// The server returns records in poll responses. It can stop delivering them, so it forcibly revokes a partition
+    /// that is not released in time, and the member stays in the group.
     Server,
 }
 
-/// What a member says when it joins.
+/// The parameters with which a member joins a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberSpec {
     /// The id of the member.
     pub id: MemberId,
-    /// Made anew for each join, so that a join that is repeated because its answer was lost is known.
+    /// A unique id for each join attempt, which identifies a retry after a lost response.
     pub attempt: Uuid,
-    /// The name under which a restarted member gets its partitions back.
+    /// The instance id of a static member, which keeps its partitions across restarts.
     pub instance: Option<InstanceId>,
-    /// What the caller calls itself; shown, nothing more.
+    /// The client id, which is informational.
     pub client: String,
-    /// What it wants to read.
+    /// The topics or partitions to consume.
     pub subscription: Subscription,
-    /// Its vote for the group's assignor.
+    /// The member's vote for the group's assignor.
     pub assignor: Option<Assignor>,
-    /// Who fetches its records.
+    /// Whether the client or the server fetches the records.
     pub delivery: Delivery,
-    /// How long it may be silent.
+    /// The session timeout in milliseconds.
     pub session_timeout_ms: u32,
-    /// How long it may take to give up partitions.
+    /// The time allowed for releasing revoked partitions, in milliseconds.
     pub rebalance_timeout_ms: u32,
-    /// What the HTTP interface keeps with it, such as where to begin without a committed offset.
+    /// Settings that the HTTP API stores with the member, such as the start position for partitions without a committed
+    /// offset.
     pub settings: BTreeMap<String, String>,
 }
 
 impl MemberSpec {
-    /// The proposer's check.
+    /// Validates the parameters before the join is proposed.
     pub fn check(&self) -> Result<(), Error> {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
         self.subscription.check()?;
@@ -83,7 +84,7 @@ impl MemberSpec {
         Ok(())
     }
 
-    /// The most bytes it takes encoded.
+    /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let setting = |(name, value): (&String, &String)| name.len() + value.len();
         let instance = self.instance.as_ref().map_or(0, |instance| instance.as_str().len());
@@ -97,61 +98,61 @@ impl MemberSpec {
     }
 }
 
-/// What a member takes beside its names, settings and partitions: numbers, ids, lengths.
+/// An upper bound on the encoded size of a member's integers, UUIDs and length prefixes.
 const MEMBER_BYTES_MAX: usize = 192;
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub(super) spec: MemberSpec,
-    /// The generation that it acknowledged last.
+    /// The last generation that the member acknowledged.
     pub(super) epoch: u32,
     #[serde(with = "by_topic")]
     pub(super) owned: Partitions,
     #[serde(with = "by_topic")]
     pub(super) target: Partitions,
-    /// The static member whose place it took; that one is fenced.
+    /// The static member that this member replaced and fenced.
     pub(super) fenced: Option<(MemberId, Uuid)>,
-    /// When it joined, by its coordinator's clock; shown, nothing more.
+    /// The join time on the coordinator's wall clock, in milliseconds since the Unix epoch.
     pub(super) joined_at_ms: i64,
-    /// The most bytes it takes encoded, now or once it has its target; follows from the rest.
+    /// An upper bound on the encoded size, both now and after reaching the target. Derived from the other fields.
     #[serde(skip)]
     pub(super) bytes: usize,
 }
 
 impl Member {
-    /// What it said when it joined, with its newest subscription.
+    /// Returns the member's join parameters, with its latest subscription.
     pub fn spec(&self) -> &MemberSpec {
         &self.spec
     }
 
-    /// The generation that it acknowledged last.
+    /// Returns the last generation that the member acknowledged.
     pub fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// What it may read and commit.
+    /// Returns the partitions that the member may consume and commit.
     pub fn owned(&self) -> &Partitions {
         &self.owned
     }
 
-    /// What the newest generation means it to have.
+    /// Returns the partitions assigned to the member in the latest generation.
     pub fn target(&self) -> &Partitions {
         &self.target
     }
 
-    /// When it joined, in milliseconds since 1970.
+    /// Returns the join time in milliseconds since the Unix epoch.
     pub fn joined_at_ms(&self) -> i64 {
         self.joined_at_ms
     }
 
-    /// Whether it owns something that the newest generation gives to another, or to nobody.
+    /// Returns whether the member owns a partition that is not in its target.
     pub fn has_to_release(&self) -> bool {
         !self.owned.is_subset(&self.target)
     }
 
-    /// The most bytes it takes encoded with that target, before it has taken it and after. So whatever it
-    /// acknowledges or is taken from it, it takes no more.
+    /// Returns an upper bound on the encoded size with `target`, both before and after the member reaches it. No
+    /// acknowledgement or revocation can therefore exceed the bound.
     pub(super) fn bytes_with(&self, target: &Partitions) -> usize {
         let fenced = self.fenced.as_ref().map_or(0, |(id, _)| id.as_str().len());
         let (owned, target) = (encoded_bytes_max(&self.owned), encoded_bytes_max(target));
@@ -160,32 +161,32 @@ impl Member {
         id + self.spec.encoded_bytes_max() + fenced + target + owned.max(target)
     }
 
-    /// To be called after each change.
+    /// Recomputes the size bound. Must be called after each change.
     pub(super) fn weigh(&mut self) {
         self.bytes = self.bytes_with(&self.target);
     }
 }
 
-/// What a member has now, and what it is to give up.
+/// A member's current partitions and the pending changes to them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAssignment {
-    /// The group's newest generation; a heartbeat that says it acknowledges it.
+    /// The group's latest generation. The member acknowledges it by sending it in a heartbeat.
     pub generation: u32,
     /// The generation that the member acknowledged last.
     pub epoch: u32,
-    /// What it may go on reading, or begin to.
+    /// The partitions that the member may start or continue to consume.
     #[serde(with = "by_topic")]
     pub assigned: Partitions,
-    /// What it is to stop reading; until it acknowledges `generation` it can still commit it.
+    /// The partitions that the member must stop consuming. It can commit them until it acknowledges `generation`.
     #[serde(with = "by_topic")]
     pub revoke: Partitions,
-    /// What is meant for it and not its own yet: it comes as others release it.
+    /// The target partitions that the member does not own yet. It acquires them as other members release them.
     #[serde(with = "by_topic")]
     pub awaited: Partitions,
 }
 
 impl Member {
-    /// What it has in `generation`.
+    /// Returns the member's assignment, given the group's latest `generation`.
     pub(super) fn assignment(&self, generation: u32) -> MemberAssignment {
         MemberAssignment {
             generation,

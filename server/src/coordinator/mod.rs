@@ -1,21 +1,21 @@
-//! Consumer groups: who is in one, who reads which partition, how far it has come. The state machine of a
-//! coordinator's Raft group, and what its leader decides.
+//! Consumer groups: membership, partition assignment and committed offsets. This module contains the state machine of a
+//! coordinator's Raft group and the decision logic of its leader.
 //!
 //! ```text
-//!   a member's call ──► Group::beat ─┐
-//!   topics, members ──► planner::due ─┼─► Command ──(replicated)──► Groups::apply ──► GroupsReader
-//!   a clock ────► Sessions::due ───┘                                                  │
-//!        ▲                                                                              │
-//!        └─────────────────────── the leader looks again ◄──────────────────────────────┘
+//!   member request ───► Group::beat ───┐
+//!   topics, members ──► planner::due ──┼─► Command ──(replicated)──► Groups::apply ──► GroupsReader
+//!   clock ────────────► Sessions::due ─┘                                                    │
+//!     ▲                                                                                     │
+//!     └────────────────────────── the leader checks again ◄─────────────────────────────────┘
 //! ```
 //!
-//! The server assigns, so that a caller needs nothing but HTTP (KIP-848's model). Members learn of a new
-//! generation with their next heartbeat, stop what they are to give up, commit it, and acknowledge by
-//! saying the generation; partitions that do not move are read on meanwhile.
+//! The server computes the assignment, as in KIP-848, so a client needs only HTTP. A member learns of a new generation
+//! from its next heartbeat, stops consuming the revoked partitions, commits their offsets, and acknowledges by sending
+//! that generation. It keeps consuming the partitions that do not move.
 //!
-//! Members of Kafka's older clients assign by themselves: their groups are [`classic`].
+//! Older Kafka clients compute the assignment themselves; see [`classic`].
 //!
-//! Everything here is pure: no clock, no disk, no network.
+//! The module is pure: it reads no clock and performs no disk or network I/O.
 
 pub mod applied;
 pub mod assignor;

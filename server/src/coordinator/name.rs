@@ -1,29 +1,30 @@
-//! Names of groups and of their members: plain values, checked where they are made.
+//! Group names, member ids and instance ids, validated on construction.
 
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Longest name of a group, member, instance or client, in bytes.
+/// The maximum length in bytes of a group name, member id, instance id or client id.
 pub const NAME_BYTES_MAX: usize = 255;
 
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $what:literal) => {
         $(#[$doc])*
-        /// 1 to 255 bytes without control characters, neither `.` nor `..`, which no URL could name.
+        /// It has 1 to 255 bytes and no control characters. `.` and `..` are invalid because they cannot be URL path
+        /// segments.
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks a name.
+            /// Validates `name` and wraps it.
             pub fn new(name: &str) -> Result<Self, Error> {
                 check($what, name)?;
                 Ok(Self(name.into()))
             }
 
-            /// The name as a string slice.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -55,11 +56,11 @@ name! {
     GroupName, "group name"
 }
 name! {
-    /// A member's id, made by the server unless the caller gave one. Two members never share one.
+    /// A member's id, unique within its group. The server generates it unless the client supplies one.
     MemberId, "member id"
 }
 name! {
-    /// The name of a static member: it stays the same over restarts, while the member's id changes.
+    /// The instance id of a static member. Unlike the member id, it stays the same across restarts.
     InstanceId, "instance id"
 }
 
@@ -69,9 +70,9 @@ fn check(what: &str, name: &str) -> Result<(), Error> {
     } else if name.len() > NAME_BYTES_MAX {
         format!("has {} bytes; the limit is {NAME_BYTES_MAX}", name.len())
     } else if name == "." || name == ".." {
-        "is a directory's name".to_owned()
+        "is a reserved path segment".to_owned()
     } else if let Some(bad) = name.chars().find(|c| c.is_control()) {
-        format!("holds the control character {bad:?}")
+        format!("contains the control character {bad:?}")
     } else {
         return Ok(());
     };
@@ -96,8 +97,8 @@ mod tests {
         let long = "x".repeat(NAME_BYTES_MAX + 1);
         let rows = [
             ("", "group name \"\" is empty"),
-            (".", "group name \".\" is a directory's name"),
-            ("a\nb", "group name \"a\\nb\" holds the control character '\\n'"),
+            (".", "group name \".\" is a reserved path segment"),
+            ("a\nb", "group name \"a\\nb\" contains the control character '\\n'"),
             (&long, "has 256 bytes; the limit is 255"),
         ];
         for (name, why) in rows {

@@ -1,27 +1,27 @@
-//! How far a group has come: one offset for each partition, the next that it wants to read.
+//! The committed offsets of a group: for each partition, the next offset to consume.
 //!
-//! Which rows a commit may write (the first line that fits; all rows or none):
+//! A commit is atomic, and the first matching row decides whether it is accepted:
 //!
-//! | who commits | the partition is | |
+//! | committer | condition | result |
 //! |---|---|---|
-//! | a member, with a generation it may say | its own | yes |
-//! | a member | not its own | `NotOwner` |
-//! | nobody in particular | owned by a member | `NotOwner` |
-//! | nobody in particular | not owned | yes |
-//! | an operator | any, and the group has members | `GroupNotEmpty` |
-//! | an operator | any, and the group has none | yes |
-//! | a classic member | any, and the group is in another generation | `StaleGeneration` |
-//! | a classic member | any, and the group is in its generation | yes |
-//! | nobody, or another kind of member | any, and the group has classic members | `GroupNotEmpty` |
+//! | a member with a valid generation | it owns the partition | accepted |
+//! | a member | it does not own the partition | `NotOwner` |
+//! | a non-member | a member owns the partition | `NotOwner` |
+//! | a non-member | the partition has no owner | accepted |
+//! | an operator | the group has members | `GroupNotEmpty` |
+//! | an operator | the group has no members | accepted |
+//! | a classic member | its generation is not the current one | `StaleGeneration` |
+//! | a classic member | its generation is the current one | accepted |
+//! | anyone but a classic member | the group has classic members | `GroupNotEmpty` |
 //!
-//! What a row does to what is stored:
+//! The commit rule decides whether an accepted offset replaces the stored one:
 //!
-//! | rule | stored | |
+//! | rule | stored offset | result |
 //! |---|---|---|
-//! | any | nothing, or of a topic that was made anew under the name | stored |
-//! | explicit | any | stored: a caller may go back |
-//! | forward | beyond the row | the row changes nothing |
-//! | forward | at or before the row | stored |
+//! | any | none, or from an earlier topic of the same name | stored |
+//! | explicit | any | stored, so a client can rewind |
+//! | forward | greater than the new offset | ignored |
+//! | forward | less than or equal to the new offset | stored |
 
 use super::limits::{COMMIT_BYTES_MAX, METADATA_BYTES_MAX};
 use super::name::MemberId;
@@ -32,49 +32,49 @@ use std::collections::BTreeMap;
 use storage::{Offset, Term};
 use uuid::Uuid;
 
-/// In whose name offsets are committed.
+/// The party on whose behalf offsets are committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committer {
     /// A member of the group.
     Member {
         /// The id of the member.
         id: MemberId,
-        /// From the generation it acknowledged to the newest it was told of; `None`: whatever it is, for
-        /// members whose records the server delivers, which knows what it delivered.
+        /// A generation between the member's acknowledged one and the latest. `None` skips the check; it is used with
+        /// server-side delivery, where the server knows what it delivered.
         generation: Option<u32>,
     },
-    /// Somebody that balances by itself, or reads alone.
+    /// A non-member, such as a standalone consumer or one that assigns partitions itself.
     Nobody,
-    /// Somebody that moves a group at rest.
+    /// An operator who resets the offsets of a group without members.
     Operator,
-    /// A member of a classic group, which its leader has checked.
+    /// A member of a classic group, already validated by the coordinator's leader.
     Classic {
         /// The generation that the member is in.
         generation: i32,
     },
 }
 
-/// Whether a smaller offset than the stored one counts.
+/// Whether a commit may move a stored offset backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitRule {
-    /// It does: the caller said so.
+    /// The client requested the commit, which may move the offset backwards.
     Explicit,
-    /// It does not: nobody said so, it came with a poll.
+    /// The commit is an automatic one from a poll, which only moves the offset forwards.
     Forward,
 }
 
-/// One row of a commit.
+/// The offset of one partition in a commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetCommit {
     /// The partition that the offset belongs to.
     pub partition: TopicPartition,
-    /// The identity of its topic.
+    /// The id of the partition's topic.
     pub topic_id: Uuid,
     /// The next offset to read.
     pub offset: Offset,
     /// The leader epoch of the record before it, if known.
     pub leader_epoch: Option<Term>,
-    /// Whatever the caller wants to keep with it.
+    /// Arbitrary client metadata to store with the offset.
     pub metadata: String,
 }
 
@@ -85,13 +85,13 @@ pub struct Committed {
     pub offset: Offset,
     /// The leader epoch of the record before it, if known.
     pub leader_epoch: Option<Term>,
-    /// What the caller keeps with it.
+    /// The client metadata stored with the offset.
     pub metadata: String,
-    /// The identity of its topic: if the topic was made anew since, the offset means nothing.
+    /// The topic id at the time of the commit. The offset is invalid if the topic has been recreated since.
     pub topic_id: Uuid,
     /// The revision of the metadata in which the topic was looked up.
     pub metadata_revision: u64,
-    /// When it was stored, in milliseconds since 1970, by the coordinator's clock.
+    /// The commit time on the coordinator's clock, in milliseconds since the Unix epoch.
     pub committed_at_ms: i64,
 }
 
@@ -99,19 +99,19 @@ pub struct Committed {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offsets {
     rows: BTreeMap<TopicPartition, Committed>,
-    /// When a row was stored last.
+    /// The time of the latest commit.
     newest_ms: Option<i64>,
-    /// The most bytes the rows take encoded; follows from them.
+    /// An upper bound on the encoded size of `rows`, derived from them.
     #[serde(skip)]
     bytes: usize,
 }
 
-/// What a row takes beside its texts: ids, numbers, lengths.
+/// An upper bound on the encoded size of a row's ids, integers and length prefixes.
 const ROW_BYTES_MAX: usize = 96;
-/// What the offsets of a group take beside their rows.
+/// An upper bound on the encoded size of `Offsets`, excluding its rows.
 const OFFSETS_BYTES_MAX: usize = 32;
 
-/// The proposer's check of what a commit brings.
+/// Checks the size limits of a commit before it is proposed.
 pub fn check(rows: &[OffsetCommit]) -> Result<(), Error> {
     let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
     if let Some(row) = rows.iter().find(|row| row.metadata.len() > METADATA_BYTES_MAX) {
@@ -125,44 +125,44 @@ pub fn check(rows: &[OffsetCommit]) -> Result<(), Error> {
     if bytes > COMMIT_BYTES_MAX {
         let count = rows.len();
         return invalid(format!(
-            "{count} offsets make {bytes} bytes; a commit has at most {COMMIT_BYTES_MAX}"
+            "{count} offsets need {bytes} bytes; a commit has at most {COMMIT_BYTES_MAX}"
         ));
     }
     Ok(())
 }
 
-/// The most bytes a row takes encoded.
+/// Returns an upper bound on the encoded size of a row.
 fn row_bytes_max(partition: &TopicPartition, metadata: &str) -> usize {
     partition.topic.as_str().len() + metadata.len() + ROW_BYTES_MAX
 }
 
 impl Offsets {
-    /// The stored offset of a partition.
+    /// Returns the committed offset of a partition.
     pub fn get(&self, partition: &TopicPartition) -> Option<&Committed> {
         self.rows.get(partition)
     }
 
-    /// Every stored offset, by topic and partition.
+    /// Returns all committed offsets, ordered by topic and partition.
     pub fn iter(&self) -> impl Iterator<Item = (&TopicPartition, &Committed)> {
         self.rows.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of committed offsets.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the group has no committed offsets.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// When one was stored last.
+    /// Returns the time of the latest commit, in milliseconds since the Unix epoch.
     pub fn newest_ms(&self) -> Option<i64> {
         self.newest_ms
     }
 
-    /// How many rows and bytes a commit adds at most.
+    /// Returns upper bounds on the number of rows and bytes that a commit would add.
     pub(super) fn growth(&self, rows: &[OffsetCommit]) -> (usize, usize) {
         let mut count = 0;
         let mut bytes = 0;
@@ -216,19 +216,19 @@ impl Offsets {
         }
     }
 
-    /// Removes the offset of a partition of the topic with that identity.
+    /// Removes the offset of a partition if it was committed for `topic_id`.
     pub(super) fn drop_of(&mut self, partition: &TopicPartition, topic_id: Uuid) {
         if self.rows.get(partition).is_some_and(|stored| stored.topic_id == topic_id) {
             self.remove(partition);
         }
     }
 
-    /// The most bytes they take encoded.
+    /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         self.bytes + OFFSETS_BYTES_MAX
     }
 
-    /// Rebuilds what follows from the rest, after decoding.
+    /// Rebuilds the derived fields after decoding.
     pub(super) fn restored(&mut self) {
         let row = |(partition, stored): (&TopicPartition, &Committed)| {
             row_bytes_max(partition, &stored.metadata)

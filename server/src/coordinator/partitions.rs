@@ -1,12 +1,12 @@
-//! Sets of partitions as they travel: grouped by topic, each name once.
+//! Sets of partitions and their encoding, which groups them by topic so that each name appears once.
 
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::BTreeSet;
 
-/// Partitions of several topics.
+/// A set of partitions from any number of topics.
 pub type Partitions = BTreeSet<TopicPartition>;
 
-/// For `#[serde(with)]`: a set as a map from topic to partition numbers.
+/// A `#[serde(with)]` module that encodes a set as a map from topic name to partition numbers.
 pub(super) mod by_topic {
     use super::{PartitionId, Partitions, TopicName};
     use protocol::TopicPartition;
@@ -35,7 +35,7 @@ pub(super) mod by_topic {
     }
 }
 
-/// The most bytes [`by_topic`] makes of a set.
+/// Returns an upper bound on the size of a set encoded with [`by_topic`].
 pub(super) fn encoded_bytes_max(set: &Partitions) -> usize {
     let mut bytes = LENGTH_BYTES_MAX;
     let mut last: Option<&TopicName> = None;
@@ -49,10 +49,10 @@ pub(super) fn encoded_bytes_max(set: &Partitions) -> usize {
     bytes
 }
 
-/// The most bytes the codec makes of a length, and the most its limit counts for one: it counts a number
-/// by the width of its type, however few bytes it takes. All bounds here hold for both.
+/// An upper bound on the size of a length prefix. The codec's size limit counts an integer at the full width of its
+/// type, even if it encodes to fewer bytes. All bounds in the coordinator hold for both measures.
 pub(super) const LENGTH_BYTES_MAX: usize = 9;
-/// The same of a partition's number.
+/// An upper bound on the encoded size of a partition number.
 const NUMBER_BYTES_MAX: usize = 5;
 
 #[cfg(test)]

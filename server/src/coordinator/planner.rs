@@ -1,13 +1,13 @@
-//! Computes the target of a group, when one is due.
+//! Decides whether a group needs a new target assignment, and computes it.
 //!
-//! | the group | |
+//! | condition | new target |
 //! |---|---|
-//! | has no members | nothing is due |
-//! | has a target computed from newer metadata than ours | nothing is due: we are behind |
-//! | has no target yet, or members or subscriptions changed since | a target is due |
-//! | has a target, but the topics its members want changed since: made, deleted, made anew, grown | a target is due |
-//! | has a target, but ACLs changed which of its topics a member's pattern may match | a target is due |
-//! | else | nothing is due |
+//! | the group has no members | no |
+//! | the current target is based on newer metadata than this node has | no |
+//! | there is no target yet, or members or subscriptions changed | yes |
+//! | a subscribed topic was created, deleted, recreated or given more partitions | yes |
+//! | an ACL change affects which topics a member's pattern may match | yes |
+//! | otherwise | no |
 
 use super::assignor::{self, Assignment, Demand};
 use super::group::Group;
@@ -19,7 +19,7 @@ use super::visibility::{Catalog, Visibility, remove_hidden};
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the target that is due in a cluster without ACLs, if one is.
+/// Returns a new target assignment if the group needs one, for a cluster without ACLs.
 pub fn due(group: &Group, topics: &Topics) -> Option<Target> {
     Planner::default().due(group, Catalog::unrestricted(topics))
 }
@@ -38,7 +38,7 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    /// Returns the target that is due, if one is.
+    /// Returns a new target assignment if the group needs one.
     pub(super) fn due(
         &mut self,
         group: &Group,
@@ -72,10 +72,10 @@ impl Planner {
     }
 }
 
-/// What the members of a group want of what there is.
+/// The subscriptions of a group's members, resolved against the existing topics.
 struct Wanted<'a> {
     shared: BTreeMap<MemberId, BTreeSet<TopicName>>,
-    /// Partitions claimed by hand, each with who claims it.
+    /// The manually assigned partitions, each with the members that claim it.
     claimed: BTreeMap<&'a TopicPartition, Vec<&'a Member>>,
     /// Members whose patterns match topics that they may not describe, with those topics.
     hidden: Vec<(&'a Member, BTreeSet<TopicName>)>,
@@ -102,10 +102,10 @@ impl<'a> Wanted<'a> {
         wanted
     }
 
-    /// The topics that some member wants.
+    /// Returns the topics that any member subscribes to or claims.
     fn relevant(&self, topics: &Topics) -> Topics {
         let names = self.shared.values().flatten().chain(self.claimed.keys().map(|tp| &tp.topic));
-        // Mostly the same few names: a set of references first.
+        // Most names are duplicates, so deduplicate the references before cloning.
         let names: BTreeSet<&TopicName> = names.collect();
         let shape = |name: &TopicName| topics.shapes.get(name).map(|it| (name.clone(), *it));
         Topics { revision: topics.revision, shapes: names.into_iter().filter_map(shape).collect() }
@@ -142,7 +142,7 @@ impl<'a> Wanted<'a> {
         let demand = Demand { members: &self.shared, topics: &topics, prior: &prior };
         let mut assignment = assignor::assign(assignor, demand);
         for (claim, claimants) in &self.claimed {
-            // Its owner keeps it; else the first claimant gets it.
+            // The current owner keeps the partition. Otherwise it goes to the claimant that joined first.
             let has = |member: &&&Member| prior.get(*claim) == Some(&member.spec().id);
             let first = || claimants.iter().min_by_key(|it| (it.joined_at_ms(), &it.spec().id));
             if let Some(member) = claimants.iter().find(has).or_else(first) {
@@ -156,7 +156,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// The current owner of each partition, else its target owner: keeping it moves least.
+/// Returns the current owner of each partition, or else its target owner. Keeping these owners minimizes moves.
 fn prior(group: &Group) -> BTreeMap<TopicPartition, MemberId> {
     let mut prior = BTreeMap::new();
     for (id, member) in group.members() {

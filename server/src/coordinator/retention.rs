@@ -1,13 +1,13 @@
 //! Expiry of committed offsets and of unused groups, as Kafka's `offsets.retention.minutes` defines it.
 //!
-//! | what | is removed |
+//! | item | time of removal |
 //! |---|---|
 //! | a group without members | the retention time after its last member left and its last commit |
 //! | a group without members and offsets | after `VACANT_MAX`, or the retention time if that is shorter |
 //! | an offset of a group with members | the retention time after its commit and after its topic's last subscriber left |
 //!
-//! Only the leader knows since when a topic has had no subscriber. A new leader starts that period again, so an offset
-//! may be kept longer than the retention time, but never shorter.
+//! Only the leader tracks how long a topic has had no subscriber. A new leader restarts that period, so an offset may
+//! be kept longer than the retention time, but never shorter.
 
 use super::clock::Moment;
 use super::command::Command;
@@ -28,7 +28,7 @@ const VACANT_MAX: Duration = Duration::from_mins(10);
 /// The longest time between two checks.
 const CHECK_EVERY_MAX: Duration = Duration::from_mins(1);
 
-/// How long a coordinator keeps what is no longer used.
+/// The retention settings for unused offsets and groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetentionPolicy {
     /// How long unused offsets are kept.
@@ -43,7 +43,7 @@ impl Default for RetentionPolicy {
     }
 }
 
-/// What one leader remembers in order to expire offsets.
+/// The leader's unreplicated state for expiring offsets.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     checked: Option<Instant>,
@@ -191,7 +191,7 @@ mod tests {
             self.retention.due(&self.groups, &topics(1, &[("t", 1), ("u", 1)]), at, policy).commands
         }
 
-        /// Applies what is due and returns the topics that still have offsets.
+        /// Applies the pending expiry commands and returns the topics that still have offsets.
         fn kept(&mut self, at: Duration) -> Vec<String> {
             for command in self.due(at, POLICY) {
                 self.groups.apply(command).unwrap();

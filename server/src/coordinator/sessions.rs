@@ -1,14 +1,14 @@
-//! When the leader of a coordinator last heard of each member: what it forgets with its leadership. A new
-//! leader begins with an empty one, so everybody has a full session before it is expelled.
+//! Tracks member sessions on the coordinator's leader. The state is not replicated. A new leader starts empty, so every
+//! member gets a full session timeout before it can be expelled.
 //!
-//! What is done to a member at a time, by the first line that fits:
+//! The first matching row determines the action for a member:
 //!
-//! | the member | is |
+//! | condition | action |
 //! |---|---|
-//! | was not heard of for its session timeout | expelled |
-//! | has to release something, did not acknowledge the generation for its rebalance timeout, and fetches by itself | expelled |
-//! | the same, and the server delivers to it | made to release it |
-//! | any other | left alone |
+//! | no request within the session timeout | expel the member |
+//! | revoked partitions not released within the rebalance timeout, client-side delivery | expel the member |
+//! | revoked partitions not released within the rebalance timeout, server-side delivery | forcibly revoke the partitions |
+//! | otherwise | none |
 //!
 //! Both timeouts run on the leader's [`SessionClock`](super::SessionClock), whose readings are passed in.
 //!
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// When each member of each group was last heard of.
+/// The session state of the members of all groups.
 #[derive(Debug, Default)]
 pub struct Sessions {
     groups: BTreeMap<GroupName, GroupSessions>,
@@ -34,64 +34,64 @@ pub struct Sessions {
 #[derive(Debug)]
 struct GroupSessions {
     generation: u32,
-    /// When this leader first saw that generation.
+    /// The time at which this leader first saw `generation`.
     generation_seen: Instant,
     members: BTreeMap<MemberId, Heard>,
 }
 
-/// A member's last sign of life.
+/// The time of a member's last request.
 #[derive(Debug, Clone)]
 struct Heard {
-    /// The join it belongs to: a member of the same id that joined later is another.
+    /// The join attempt. A later join with the same member id starts a new session.
     attempt: Uuid,
     at: Instant,
     /// The `Expire` command that was decided for the member and has not been applied yet.
     expulsion: Option<Command>,
 }
 
-/// What is due at a time.
+/// The result of a periodic check by the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Due {
-    /// To be proposed.
+    /// The commands to propose.
     pub commands: Vec<Command>,
-    /// When to look again if nothing changes before; what is to be proposed is not waited for.
+    /// The time of the next check if nothing changes earlier. It does not account for the proposed commands.
     pub next: Option<Instant>,
 }
 
 impl Due {
-    /// Looks again at that time at the latest.
+    /// Schedules the next check for no later than `time`.
     pub fn look_at(&mut self, time: Instant) {
         self.next = Some(self.next.map_or(time, |next| next.min(time)));
     }
 }
 
-/// What the table says of a member.
+/// The action for a member, according to the table in the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionAction {
     Expel,
     Revoke,
-    /// To be looked at again then.
+    /// No action is needed before this time.
     Stay(Instant),
 }
 
 impl Sessions {
-    /// A member was heard of: it beat, polled, committed, or joined.
+    /// Renews a member's session after a heartbeat, poll, commit or join.
     pub fn heard(&mut self, group: &GroupName, member: &MemberId, now: Instant) {
         if let Some(heard) =
             self.groups.get_mut(group).and_then(|roll| roll.members.get_mut(member))
         {
             heard.at = heard.at.max(now);
         }
-        // One that is not on the roll is new: it has its session from the next look on.
+        // A member that is not tracked yet is new, and its session starts at the next check.
     }
 
-    /// Returns the `Expire` command that was decided for a member, if the member has outlived it so far.
+    /// Returns the `Expire` command that was decided for a member but has not been applied yet.
     pub fn pending_expulsion(&self, group: &GroupName, member: &MemberId) -> Option<&Command> {
         self.groups.get(group)?.members.get(member)?.expulsion.as_ref()
     }
 
-    /// Takes note of who is in which group and of new generations, and says what is due. To be called
-    /// whenever membership changed, and at `next`.
+    /// Updates the tracked members and generations, and returns the commands for elapsed timeouts. Must be called after
+    /// every membership change and at the returned `next` time.
     pub fn due(&mut self, groups: &Groups, now: Instant, now_ms: i64) -> Due {
         self.groups.retain(|name, _| groups.group(name).is_ok());
         let mut due = Due { commands: Vec::new(), next: None };

@@ -8,7 +8,7 @@ const SESSION: Duration = Duration::from_secs(10);
 const REBALANCE: Duration = Duration::from_secs(4);
 const NOW_MS: i64 = 5000;
 
-/// `a` has everything, and the newest generation gives half of it to `b`.
+/// Returns a state in which `a` owns all partitions and the latest generation assigns half of them to `b`.
 fn moving(delivery: Delivery) -> Groups {
     let mut groups = Groups::default();
     for id in ["a", "b"] {
@@ -27,7 +27,7 @@ fn moving(delivery: Delivery) -> Groups {
     groups
 }
 
-/// Both have their half.
+/// Returns a state in which `a` and `b` each own half of the partitions.
 fn stable() -> Groups {
     let mut groups = moving(Delivery::Client);
     acknowledge(&mut groups, "a");
@@ -120,7 +120,7 @@ fn a_member_that_does_not_release_what_the_server_delivers_is_made_to() {
     let revoke = Command::Revoke { group: group("g"), member: member("a"), generation: 2 };
     assert_eq!(look.commands, std::slice::from_ref(&revoke));
     groups.apply(revoke).unwrap();
-    // Then it has nothing to release, and stays.
+    // After the revocation the member has nothing to release, so it stays in the group.
     let look = due(&mut sessions, &groups, start + REBALANCE);
     assert_eq!(look, Due { commands: vec![], next: Some(start + SESSION) });
 }

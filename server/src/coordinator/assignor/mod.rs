@@ -1,20 +1,20 @@
 //! Partition assignors: pure functions of the members' subscriptions.
 //!
-//! | assignor | how | for what |
+//! | assignor | method | purpose |
 //! |---|---|---|
-//! | `range` | each topic in contiguous ranges, members by id | joining topics partition by partition |
-//! | `round_robin` | all partitions in turn, members by id | an even spread over all topics |
-//! | `sticky` | what a member has it keeps, as far as that is even | few moves; the default |
+//! | `range` | splits each topic into contiguous ranges, members ordered by id | joins of co-partitioned topics |
+//! | `round_robin` | assigns all partitions in rotation, members ordered by id | an even spread across all topics |
+//! | `sticky` | keeps the current assignment as far as balance allows | few moves; the default |
 //!
-//! Invariants, which the property tests hold all three to:
+//! The property tests check these invariants:
 //!
-//! - complete: a partition of a topic that some member wants is assigned;
-//! - exclusive: to one member, and that one wants the topic;
-//! - balanced: where all want the same topics, round-robin and sticky give any two members counts that
-//!   differ by at most 1; range does so topic by topic. Where they do not, sticky leaves no partition
-//!   that another member could have and that is with one that has two or more than that other;
-//! - sticky: where all want the same topics, sticky moves no partition more than the balance needs; in any
-//!   case, an assignment made from its own result is the same.
+//! - Complete: every partition of a subscribed topic is assigned.
+//! - Exclusive: each partition is assigned to exactly one member, which subscribes to its topic.
+//! - Balanced: with identical subscriptions, the partition counts of any two members differ by at most 1 under
+//!   round-robin and sticky, and by at most 1 per topic under range. With different subscriptions, sticky never leaves
+//!   a partition with a member that has at least two more partitions than another subscriber of that topic.
+//! - Sticky: with identical subscriptions, sticky moves only as many partitions as balance requires. With any
+//!   subscriptions, running an assignor on its own result changes nothing.
 
 mod range;
 mod round_robin;
@@ -25,32 +25,32 @@ use super::partitions::Partitions;
 use protocol::{Assignor, PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who is to have what.
+/// The partitions assigned to each member.
 pub type Assignment = BTreeMap<MemberId, Partitions>;
 
-/// What an assignor works from.
+/// The input of an assignor.
 #[derive(Debug, Clone, Copy)]
 pub struct Demand<'a> {
-    /// Each member with the topics it wants.
+    /// The subscribed topics of each member.
     pub members: &'a BTreeMap<MemberId, BTreeSet<TopicName>>,
-    /// Each topic with the partitions that are to be shared out, ascending. A wanted topic that is not
-    /// here does not exist.
+    /// The partitions to assign for each topic, in ascending order. A subscribed topic that is missing here does not
+    /// exist.
     pub topics: &'a BTreeMap<TopicName, Vec<PartitionId>>,
-    /// Who has a partition now, or was to have it.
+    /// The current or previously planned owner of each partition.
     pub prior: &'a BTreeMap<TopicPartition, MemberId>,
 }
 
-/// The assignor with the most votes; the default without one.
+/// Returns the assignor with the most votes, or the default assignor if there are no votes.
 pub fn elected(votes: impl Iterator<Item = Assignor>) -> Assignor {
     let mut counts: BTreeMap<Assignor, usize> = BTreeMap::new();
     for vote in votes {
         *counts.entry(vote).or_default() += 1;
     }
-    // `max_by_key` gives the last of equals, so the first in their order comes last.
+    // `max_by_key` returns the last maximum, so iterate in reverse to let the first assignor win a tie.
     counts.iter().rev().max_by_key(|(_, votes)| **votes).map(|(it, _)| *it).unwrap_or_default()
 }
 
-/// Shares out what is wanted. Every member has its set, an empty one if need be.
+/// Assigns the partitions of all subscribed topics. The result has an entry for every member, which may be empty.
 pub fn assign(assignor: Assignor, demand: Demand<'_>) -> Assignment {
     let mut assignment: Assignment =
         demand.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
@@ -67,11 +67,11 @@ pub fn assign(assignor: Assignor, demand: Demand<'_>) -> Assignment {
     assignment
 }
 
-/// That a partition goes to a member.
+/// The assignment of one partition to one member.
 type Share<'a> = (&'a MemberId, &'a TopicName, PartitionId);
 
 impl<'a> Demand<'a> {
-    /// Each topic that exists with the members that want it, by id; never an empty list.
+    /// Returns the subscribers of each existing topic, ordered by id. Topics without subscribers are omitted.
     fn subscribers(self) -> BTreeMap<&'a TopicName, Vec<&'a MemberId>> {
         let mut subscribers: BTreeMap<&TopicName, Vec<&MemberId>> = BTreeMap::new();
         for (member, topics) in self.members {
@@ -84,7 +84,6 @@ impl<'a> Demand<'a> {
         subscribers
     }
 
-    /// The partitions of a topic.
     fn partitions(self, topic: &TopicName) -> &'a [PartitionId] {
         self.topics.get(topic).map_or(&[], Vec::as_slice)
     }

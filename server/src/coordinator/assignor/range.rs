@@ -1,6 +1,8 @@
-//! Range: topic by topic, the partitions in contiguous ranges over the members that want it, in the order
-//! of their ids; the first ones get one more where it does not divide. Topics of the same size are cut
-//! alike, so partition 3 of both is with the same member (Kafka's `RangeAssignor`).
+//! The range assignor, equivalent to Kafka's `RangeAssignor`.
+//!
+//! It splits each topic into contiguous ranges and assigns them to the subscribers in id order. If the partitions do
+//! not divide evenly, the first members get one extra. Topics with the same partition count and subscribers are split
+//! identically, so equal partition numbers go to the same member.
 
 use super::{Demand, Share};
 

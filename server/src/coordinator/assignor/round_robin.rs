@@ -1,5 +1,7 @@
-//! Round-robin: all partitions, by topic and number, are dealt out in turn to the members in the order of
-//! their ids; a member that does not subscribe to the topic is skipped (Kafka's `RoundRobinAssignor`).
+//! The round-robin assignor, equivalent to Kafka's `RoundRobinAssignor`.
+//!
+//! It sorts all partitions by topic and number and assigns them in rotation to the members in id order, skipping
+//! members that do not subscribe to the topic.
 
 use super::{Demand, Share};
 use std::collections::BTreeMap;
@@ -7,7 +9,7 @@ use std::collections::BTreeMap;
 pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
     let places: BTreeMap<_, usize> = demand.members.keys().zip(0..).collect();
     let mut shares = Vec::new();
-    // The place of the member whose turn it is, among all members.
+    // The index, among all members, of the next member in the rotation.
     let mut turn = 0;
     for (topic, members) in demand.subscribers() {
         let members: Vec<_> =

@@ -1,24 +1,26 @@
-//! Sticky: members keep what they have; what nobody has goes to those that have least; then partitions
-//! move from those that have most, as long as that makes the counts more even and no further.
+//! The sticky assignor, which works in three steps:
 //!
-//! Topics that the same members want are one *class*: within it any member can have any partition. With one
-//! class, which is the usual case, the first two steps never give to a member that must give up later, so
-//! the moves of the third are the fewest there can be. With several, a move in one class can make room for
-//! one in another, so the classes are gone through until none moves: each move lowers the sum of the
-//! squares of the counts, so that ends.
+//! 1. Members keep their current partitions.
+//! 2. Unowned partitions go to the least loaded members.
+//! 3. Partitions move away from the most loaded members, but only while a move improves the balance.
+//!
+//! Topics with the same set of subscribers form a *class*, within which any member can own any partition. Usually there
+//! is one class. Step 2 then never assigns to a member that must give up a partition later, so step 3 makes the minimum
+//! number of moves. With several classes, a move in one class can enable a move in another, so step 3 repeats over all
+//! classes until nothing moves. It terminates because each move lowers the sum of the squared partition counts.
 
 use super::{Demand, Share};
 use crate::coordinator::name::MemberId;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition on its way.
+/// A partition being assigned.
 type Piece<'a> = (&'a TopicName, PartitionId);
 
-/// A member's place in the order of ids.
+/// A member's index in id order.
 type Place = usize;
 
-/// What a member has of one class; what it was given last moves on first.
+/// A member's partitions within one class. The most recently assigned partition is the first to move.
 #[derive(Default)]
 struct Hand<'a> {
     kept: Vec<Piece<'a>>,
@@ -35,17 +37,17 @@ impl<'a> Hand<'a> {
     }
 }
 
-/// The topics that the same members want.
+/// A set of topics with the same subscribers.
 #[derive(Default)]
 struct Class<'a> {
-    /// The members that want these topics.
+    /// The subscribers of these topics.
     members: Vec<Place>,
-    /// What nobody has.
+    /// The partitions without an owner.
     open: Vec<Piece<'a>>,
     hands: BTreeMap<Place, Hand<'a>>,
 }
 
-/// How many partitions each member has, of all classes.
+/// The number of partitions that each member has across all classes.
 struct Loads(Vec<usize>);
 
 impl Loads {
@@ -64,7 +66,7 @@ pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
     let ids: Vec<&MemberId> = demand.members.keys().collect();
     let mut loads = Loads(vec![0; ids.len()]);
     let mut classes = classes(demand, &ids, &mut loads);
-    // The fewer can have it the less choice there is, so they come first.
+    // Classes with fewer subscribers have fewer options, so they are assigned first.
     classes.sort_by_key(|class| class.members.len());
     for class in &mut classes {
         class.fill(&mut loads);
@@ -80,7 +82,7 @@ pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
     shares
 }
 
-/// The classes, with what their members have and may keep.
+/// Groups the topics into classes and records which current partitions each member may keep.
 fn classes<'a>(demand: Demand<'a>, ids: &[&'a MemberId], loads: &mut Loads) -> Vec<Class<'a>> {
     let places: BTreeMap<&MemberId, Place> = ids.iter().copied().zip(0..).collect();
     let mut by_members: BTreeMap<Vec<Place>, Class<'_>> = BTreeMap::new();
@@ -105,7 +107,7 @@ fn classes<'a>(demand: Demand<'a>, ids: &[&'a MemberId], loads: &mut Loads) -> V
 }
 
 impl Class<'_> {
-    /// Gives what nobody has to those that have least.
+    /// Assigns the unowned partitions to the least loaded members.
     fn fill(&mut self, loads: &mut Loads) {
         let mut by_load = self.by_load(loads);
         for piece in std::mem::take(&mut self.open) {
@@ -116,8 +118,8 @@ impl Class<'_> {
         }
     }
 
-    /// Moves partitions from those that have most to those that have least, as long as they differ by two
-    /// or more. Whether any moved.
+    /// Moves partitions from the most loaded to the least loaded members while their counts differ by two or more.
+    /// Returns whether any partition moved.
     fn even(&mut self, loads: &mut Loads) -> bool {
         let mut takers = self.by_load(loads);
         let mut givers: BTreeSet<(usize, Place)> = self

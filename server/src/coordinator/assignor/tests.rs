@@ -1,10 +1,10 @@
-//! What holds for every assignor, and each one's own shape.
+//! Tests of the invariants shared by all assignors, and of each assignor's specific behavior.
 
 use super::*;
 use crate::coordinator::fixtures::{member, partitions, topic, tp};
 use proptest::prelude::*;
 
-/// A demand with its parts.
+/// An owned version of `Demand`.
 #[derive(Debug, Clone, Default)]
 struct Wants {
     members: BTreeMap<MemberId, BTreeSet<TopicName>>,
@@ -28,7 +28,7 @@ impl Wants {
         assign(assignor, Demand { members, topics, prior })
     }
 
-    /// The same with an assignment as what was before.
+    /// Returns a copy that uses `assignment` as the previous assignment.
     fn after(&self, assignment: &Assignment) -> Self {
         let owners = assignment
             .iter()
@@ -36,7 +36,7 @@ impl Wants {
         Self { prior: owners.collect(), ..self.clone() }
     }
 
-    /// How many partitions stay with who had them.
+    /// Returns the number of partitions that stay with their previous owner.
     fn kept(&self, assignment: &Assignment) -> usize {
         let is_kept = |(partition, id): (&TopicPartition, &MemberId)| {
             assignment.get(id).is_some_and(|set| set.contains(partition))
@@ -45,7 +45,7 @@ impl Wants {
     }
 }
 
-/// `a: t-0 t-1, b: t-2`.
+/// Formats an assignment as `a: t-0 t-1, b: t-2`.
 fn shown(assignment: &Assignment) -> String {
     let row = |(id, set): (&MemberId, &Partitions)| {
         let set: Vec<_> = set.iter().map(ToString::to_string).collect();
@@ -154,7 +154,7 @@ fn an_assignor_is_found_by_its_name() {
     assert_eq!(error.message, "no assignor \"cyclic\"; there are sticky, roundrobin, range");
 }
 
-/// As large as a group gets: what grows faster than its size would be felt here.
+/// Uses the maximum group size, at which superlinear running time would be noticeable.
 #[test]
 fn a_thousand_members_and_ten_thousand_partitions_are_assigned() {
     let ids: Vec<String> = (0..1000).map(|number| format!("m{number:04}")).collect();
@@ -166,12 +166,12 @@ fn a_thousand_members_and_ten_thousand_partitions_are_assigned() {
     for assignor in Assignor::ALL {
         assert!(wants.assign(*assignor).values().all(|set| set.len() == 10), "{assignor}");
     }
-    // One goes: its ten partitions move, no others.
+    // When one member leaves, only its ten partitions move.
     let mut wants = wants.after(&wants.assign(Assignor::Sticky));
     wants.members.pop_first();
     assert_eq!(wants.kept(&wants.assign(Assignor::Sticky)), 9990);
 
-    // Each wants two of the topics, in a ring: ten classes that hand on to one another.
+    // Each member subscribes to two adjacent topics of a ring, which creates ten interdependent classes.
     for (place, wanted) in wants.members.values_mut().enumerate() {
         *wanted = [place % 10, (place + 1) % 10].iter().map(|at| topic(all[*at])).collect();
     }
@@ -186,7 +186,7 @@ fn wants() -> impl Strategy<Value = Wants> {
     let subscriptions =
         prop::collection::vec(prop::collection::vec(any::<bool>(), NAMES.len()), 1..8);
     let counts = prop::collection::vec(0..9_u32, NAMES.len());
-    // A prior owner may be gone (8, 9).
+    // A previous owner may have left the group: members 8 and 9 never exist.
     let prior = prop::collection::vec((0..NAMES.len(), 0..9_u32, 0..10_usize), 0..30);
     (subscriptions, counts, prior, any::<bool>()).prop_map(|(members, counts, prior, is_equal)| {
         let wanted = |flags: &Vec<bool>| {
@@ -213,7 +213,7 @@ impl Wants {
         self.members.values().all(|wanted| Some(wanted) == self.members.values().next())
     }
 
-    /// The partitions that somebody wants.
+    /// Returns the partitions of all subscribed topics.
     fn wanted(&self) -> Partitions {
         let wanted: BTreeSet<_> = self.members.values().flatten().collect();
         let of = |(name, numbers): (&TopicName, &Vec<PartitionId>)| {
@@ -225,7 +225,7 @@ impl Wants {
 }
 
 impl Wants {
-    /// A partition that would make the counts more even with another member that wants it.
+    /// Returns a partition that would improve the balance if it moved to another subscriber.
     fn uneven<'a>(&self, assignment: &'a Assignment) -> Option<&'a TopicPartition> {
         let mut least: BTreeMap<&TopicName, usize> = BTreeMap::new();
         for (id, wanted) in &self.members {

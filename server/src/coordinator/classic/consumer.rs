@@ -1,4 +1,4 @@
-//! What the coordinator reads from the otherwise opaque bytes of a classic group of consumers.
+//! Decodes the subscriptions and assignments of classic consumer groups, which are otherwise opaque to the coordinator.
 
 use super::{CONSUMER, ClassicGroup, ClassicMember};
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
 impl ClassicGroup {
-    /// Returns the topics that some member subscribes to or is assigned, or `None` if the members' bytes do not show them.
+    /// Returns the topics that any member subscribes to or is assigned, or `None` if the member metadata cannot be
+    /// decoded as consumer subscriptions.
     pub(in crate::coordinator) fn topics_in_use(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type != CONSUMER {
             return None;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A member's protocols with their metadata, in order of preference.
 pub type Protocols = Vec<(String, Vec<u8>)>;
 
-/// Why a request is refused.
+/// The reason why a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refused {
     /// The group has no such member.

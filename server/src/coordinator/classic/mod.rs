@@ -1,20 +1,21 @@
-//! Classic groups: those of Kafka's clients before KIP-848. Members agree among themselves who reads what; the
-//! coordinator only says who is in, picks the protocol that all know, and passes their bytes on.
+//! Classic groups: the group protocol that Kafka clients use before KIP-848. The members compute the assignment
+//! themselves. The coordinator only tracks membership, selects a protocol that all members support, and relays their
+//! opaque metadata and assignments.
 //!
 //! ```text
-//!              join                 all have joined, or time is up          the leader's assignments are stored
+//!              join                 all joined, or rebalance timeout        the leader's assignments are stored
 //!   Empty ─────────────► Joining ───────────────────────────────► Syncing ───────────────────────────────► Stable
 //!     ▲                     ▲                                        │                                        │
-//!     │                     └────────────────────────────────────────┴── join, leave, silence, other wishes ──┤
-//!     └───────────────────────────────── the last one leaves ─────────────────────────────────────────────────┘
+//!     │                     └────────────────────────────────────────┴── join, leave, timeout, new metadata ──┤
+//!     └──────────────────────────────── the last member leaves ───────────────────────────────────────────────┘
 //! ```
 //!
-//! What is replicated is the group as it was last stable or empty. So a coordinator's death moves no partition and loses
-//! no commit: the next one goes on with the same members in the same generation. A rebalance that was under way begins
-//! anew.
+//! Only the last stable or empty state of a group is replicated. A coordinator failover therefore moves no partitions
+//! and loses no commits: the new coordinator continues with the same members in the same generation. A rebalance that
+//! was in progress restarts.
 //!
-//! - [`ClassicGroup`]: what is replicated;
-//! - [`Rebalancer`]: the group as the coordinator's leader has it, a state machine without a clock of its own.
+//! - [`ClassicGroup`]: the replicated state.
+//! - [`Rebalancer`]: the in-memory state machine on the coordinator's leader. The caller supplies the time.
 
 mod consumer;
 mod messages;
@@ -36,49 +37,49 @@ use std::collections::BTreeMap;
 /// The protocol type of consumers, whose metadata and assignments the coordinator can read.
 pub const CONSUMER: &str = "consumer";
 
-/// What a member takes beside its texts and bytes: numbers and lengths.
+/// An upper bound on the encoded size of a member's integers and length prefixes.
 const MEMBER_BYTES_MAX: usize = 96;
-/// What a group takes beside its members.
+/// An upper bound on the encoded size of a group's integers and length prefixes.
 const GROUP_BYTES_MAX: usize = 64;
 
-/// A classic group as it is replicated.
+/// The replicated state of a classic group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassicGroup {
-    /// Grows with each rebalance.
+    /// The generation, which each rebalance increments.
     pub generation: i32,
-    /// What the members do together: `consumer`, `connect`, or any other text.
+    /// The protocol type: `consumer`, `connect`, or any other string.
     pub protocol_type: String,
-    /// How they share their work.
+    /// The selected protocol, such as the name of an assignor.
     pub protocol: String,
-    /// The member that assigns.
+    /// The id of the group leader, which computes the assignment.
     pub leader: String,
     /// The members, by id.
     pub members: BTreeMap<String, ClassicMember>,
-    /// When the last member went, in milliseconds since 1970.
+    /// The time at which the last member left, in milliseconds since the Unix epoch.
     pub emptied_at_ms: Option<i64>,
 }
 
 /// A member of a classic group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClassicMember {
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// What the client calls itself.
+    /// The client id from the member's requests.
     pub client_id: String,
-    /// Where it connected from.
+    /// The host that the member connected from.
     pub client_host: String,
-    /// How long it may be silent, in milliseconds.
+    /// The session timeout in milliseconds.
     pub session_timeout_ms: u32,
-    /// How long it may take to join anew, in milliseconds.
+    /// The time allowed for rejoining during a rebalance, in milliseconds.
     pub rebalance_timeout_ms: u32,
-    /// The protocols that it knows, the one that it likes best first, each with bytes for the leader.
+    /// The supported protocols in order of preference, each with its metadata for the group leader.
     pub protocols: Vec<(String, Vec<u8>)>,
-    /// What the leader gave it.
+    /// The member's assignment, as the group leader encoded it.
     pub assignment: Vec<u8>,
 }
 
 impl ClassicMember {
-    /// What it told the leader in the group's protocol.
+    /// Returns the member's metadata for `protocol`, or an empty slice if the member does not support it.
     pub fn metadata(&self, protocol: &str) -> &[u8] {
         self.protocols.iter().find(|(name, _)| name == protocol).map_or(&[], |(_, bytes)| bytes)
     }
@@ -96,7 +97,7 @@ impl ClassicMember {
 }
 
 impl ClassicGroup {
-    /// The most bytes it takes encoded.
+    /// Returns an upper bound on the group's encoded size in bytes.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let member =
             |(id, member): (&String, &ClassicMember)| id.len() + member.encoded_bytes_max();

@@ -1,7 +1,7 @@
-//! A classic group as the leader of its coordinator has it. Every method takes the time; what waits asks again after each
-//! change, and at the latest at [`Rebalancer::next`].
+//! The state machine of a classic group on the coordinator's leader. The caller passes in the current time. A waiting
+//! request polls again after each change, and no later than [`Rebalancer::next`].
 //!
-//! The rules are those of Kafka's `GroupCoordinator`; where a client is known to depend on one it says so.
+//! The rules follow Kafka's `GroupCoordinator`. Comments point out the rules that clients are known to depend on.
 
 use super::messages::{
     ClassicState, JoinAnswer, JoinRequest, Joining, LeaveRequest, Refused, SyncAnswer, SyncRequest,
@@ -12,72 +12,73 @@ use crate::coordinator::limits::{JOINING_BYTES_MAX, MEMBERS_MAX, TIMEOUT_MS_MAX,
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The longest time that an unused member id is kept. A shorter session timeout ends it sooner.
+/// The maximum time for which an unused member id is kept. It expires sooner if the session timeout is shorter.
 const PENDING_MAX: Duration = Duration::from_secs(45);
 
-/// How far a group is, and until when at the latest.
+/// The rebalance phase of a group, with its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Empty,
-    /// Members join; it ends then at the latest.
+    /// The group waits for members to join, until the deadline.
     Joining {
         until: Instant,
     },
-    /// The leader is to assign by then.
+    /// The group waits for the leader's assignment, until the deadline.
     Syncing {
         until: Instant,
     },
     Stable,
 }
 
-/// What is known of a member beside what it said.
+/// The unreplicated state of a member.
 #[derive(Debug)]
 struct Presence {
-    /// When it was heard last.
+    /// The start of the current session timeout, normally the time of the member's last request.
     heard: Instant,
     step: Step,
 }
 
-/// How far a member has come in a rebalance.
+/// A member's progress through a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// Nothing has come from it.
+    /// The member has sent no request in the current phase.
     Absent,
-    /// Its join waits for the others.
+    /// The member's `JoinGroup` request waits for the other members.
     Joins,
-    /// Its `SyncGroup` request waits for the assignments to be stored.
+    /// The member's `SyncGroup` request waits for the assignments to be stored.
     Syncs,
-    /// It has received its assignment.
+    /// The member has received its assignment.
     Synced,
 }
 
 impl Step {
-    /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session does not run.
+    /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session cannot
+    /// expire.
     fn is_waiting(self) -> bool {
         matches!(self, Self::Joins | Self::Syncs)
     }
 }
 
-/// A classic group, led from here.
+/// The state machine of a classic group that this node coordinates.
 #[derive(Debug)]
 pub struct Rebalancer {
     group: ClassicGroup,
     state: State,
     presence: BTreeMap<String, Presence>,
-    /// Ids that were given out and not used yet.
+    /// Member ids that were issued but have not been used to join yet, with their expiry times.
     pending: BTreeMap<String, Instant>,
-    /// Whether the group is as it was replicated last, where that matters.
+    /// False while the group has a change that must be replicated.
     is_stored: bool,
     /// The last generation whose state the coordinator refused to store, and the reason.
     rejected: Option<(i32, Refused)>,
-    /// Counts removals and replacements of members, which end the requests that those members are waiting in.
+    /// The number of member removals and replacements. Each one ends the waiting requests of the affected member.
     departures: u64,
     /// How long a new group waits for more members.
     first_delay: Duration,
 }
 
 impl Rebalancer {
-    /// Goes on with a group as it was replicated. Everybody has a full session.
+    /// Restores a group from its replicated state. Every member starts with a full session timeout.
     pub fn restore(group: ClassicGroup, first_delay: Duration, now: Instant) -> Self {
         let presence = group.members.keys().map(|id| (id.clone(), Presence::new(now))).collect();
         let state = if group.members.is_empty() { State::Empty } else { State::Stable };
@@ -93,7 +94,7 @@ impl Rebalancer {
         }
     }
 
-    /// What those who wait look at: it differs once there may be an answer for them.
+    /// Returns a value that changes whenever a waiting request may be able to complete.
     pub fn phase(&self) -> impl PartialEq + use<> {
         (
             self.state,
@@ -104,17 +105,18 @@ impl Rebalancer {
         )
     }
 
-    /// Whether nothing is lost if it is forgotten here and restored from what is replicated.
+    /// Returns whether the group is idle, so that it can be dropped from memory and restored from the replicated state
+    /// without loss.
     pub fn is_at_rest(&self) -> bool {
         self.state == State::Empty && self.is_stored && self.pending.is_empty()
     }
 
-    /// The group, with what is under way.
+    /// Returns the group's current state, including changes that are not replicated yet.
     pub fn group(&self) -> &ClassicGroup {
         &self.group
     }
 
-    /// How far it is.
+    /// Returns the group's rebalance state.
     pub fn state(&self) -> ClassicState {
         match self.state {
             State::Empty => ClassicState::Empty,
@@ -124,7 +126,7 @@ impl Rebalancer {
         }
     }
 
-    /// A member joins.
+    /// Handles a `JoinGroup` request.
     pub fn join(&mut self, join: JoinRequest, now: Instant) -> Result<Joining, Refused> {
         self.tick(now);
         let JoinRequest { member, protocol_type, .. } = &join;
@@ -150,9 +152,9 @@ impl Rebalancer {
         let is_same = known.protocols == member.protocols;
         let rejoins = match self.state {
             State::Joining { .. } | State::Empty => true,
-            // It did not hear the answer.
+            // A request with unchanged metadata is a retry after a lost response.
             State::Syncing { .. } => !is_same,
-            // A leader that joins anew wants to assign anew.
+            // The group leader rejoins to trigger a new assignment.
             State::Stable => !is_same || self.group.leader == id,
         };
         self.hear(&id, now);
@@ -216,7 +218,7 @@ impl Rebalancer {
         }
         let mut answer = self.answer(&id, leads && may_skip);
         if leads && !may_skip {
-            // It would assign as if it were alone.
+            // A client that cannot skip the assignment would compute a new one, so hide that it is the leader.
             old.clone_into(&mut answer.leader);
             answer.members.clear();
         }
@@ -243,7 +245,7 @@ impl Rebalancer {
         self.joined(&id).map_or(Joining::Waits(id), Joining::Answer)
     }
 
-    /// The answer to a join that waited, once there is one; an error if the member is gone.
+    /// Returns the response to a waiting `JoinGroup` request once it is ready. Fails if the member was removed.
     pub fn join_result(&mut self, id: &str, now: Instant) -> Result<Option<JoinAnswer>, Refused> {
         self.tick(now);
         if self.group.members.contains_key(id) {
@@ -252,7 +254,7 @@ impl Rebalancer {
         Err(Refused::UnknownMember)
     }
 
-    /// The answer to a member whose join has ended.
+    /// Returns the `JoinGroup` response for a member, or `None` if the member is unknown or still waiting.
     pub fn joined(&self, id: &str) -> Option<JoinAnswer> {
         let waits = self.presence.get(id).is_none_or(|presence| presence.step == Step::Joins);
         (!waits).then(|| self.answer(id, false))
@@ -274,7 +276,7 @@ impl Rebalancer {
         }
     }
 
-    /// A member asks for its assignment; the leader of the group brings those of all.
+    /// Handles a `SyncGroup` request. The group leader's request carries the assignments of all members.
     pub fn sync(&mut self, sync: SyncRequest, now: Instant) -> Result<Syncing, Refused> {
         self.tick(now);
         self.check(&sync.member_id, sync.instance.as_deref(), sync.generation)?;
@@ -304,7 +306,7 @@ impl Rebalancer {
         Ok(self.synced(&sync.member_id).map_or(Syncing::Waits, Syncing::Answer))
     }
 
-    /// The answer to a sync that waited, once there is one; an error if the group rebalances anew.
+    /// Returns the response to a waiting `SyncGroup` request once it is ready. Fails if another rebalance has started.
     pub fn sync_result(
         &mut self,
         id: &str,
@@ -322,7 +324,7 @@ impl Rebalancer {
         Ok(self.synced(id))
     }
 
-    /// The assignment of a member, once all have theirs.
+    /// Returns a member's assignment once the group is stable.
     pub fn synced(&self, id: &str) -> Option<SyncAnswer> {
         let member = self.group.members.get(id).filter(|_| self.state == State::Stable)?;
         Some(SyncAnswer {
@@ -332,7 +334,7 @@ impl Rebalancer {
         })
     }
 
-    /// A sign of life.
+    /// Handles a `Heartbeat` request.
     pub fn heartbeat(
         &mut self,
         id: &str,
@@ -350,7 +352,7 @@ impl Rebalancer {
         }
     }
 
-    /// A member leaves.
+    /// Removes one member of a `LeaveGroup` request and returns its id.
     pub fn leave(&mut self, leave: &LeaveRequest, now: Instant) -> Result<String, Refused> {
         self.tick(now);
         let id = match &leave.instance {
@@ -374,7 +376,7 @@ impl Rebalancer {
         Ok(id)
     }
 
-    /// Whether a commit may be stored. One without a member is taken only where nobody is.
+    /// Checks that an offset commit is allowed. A commit from a non-member is accepted only if the group is empty.
     pub fn check_commit(
         &mut self,
         id: &str,
@@ -390,7 +392,7 @@ impl Rebalancer {
         self.hear(id, now);
         match self.state {
             State::Syncing { .. } => Err(Refused::Rebalancing),
-            // What it read before the rebalance is committed while it joins anew.
+            // A member may commit what it consumed before the rebalance while the group is rejoining.
             State::Empty | State::Joining { .. } | State::Stable => Ok(()),
         }
     }
@@ -400,7 +402,7 @@ impl Rebalancer {
         !self.is_stored && !matches!(self.state, State::Joining { .. })
     }
 
-    /// The state to replicate, if it changed where that matters. [`Rebalancer::stored`] is to follow.
+    /// Returns the state to replicate, if any. The caller must call [`Rebalancer::stored`] once it is replicated.
     pub fn to_store(&self, now_ms: i64) -> Option<ClassicGroup> {
         if !self.needs_store() {
             return None;
@@ -409,7 +411,7 @@ impl Rebalancer {
         Some(ClassicGroup { emptied_at_ms, ..self.group.clone() })
     }
 
-    /// A state is replicated: if it is still that of the group, its members have their assignments.
+    /// Records that `stored` was replicated. If it is still the current state, a syncing group becomes stable.
     pub fn stored(&mut self, stored: &ClassicGroup) {
         if self.group.generation != stored.generation || self.group.members != stored.members {
             return;
@@ -441,7 +443,8 @@ impl Rebalancer {
         rejected.map_or(Ok(()), |(_, reason)| Err(reason))
     }
 
-    /// When something is due by itself. Assignments that are there end a rebalance once they are replicated, at no time.
+    /// Returns the earliest pending timeout. The sync timeout does not apply while the leader's assignments are being
+    /// replicated.
     pub fn next(&self) -> Option<Instant> {
         let until = match self.state {
             State::Joining { until } => Some(until),
@@ -453,7 +456,8 @@ impl Rebalancer {
         until.into_iter().chain(sessions).chain(self.pending.values().copied()).min()
     }
 
-    /// Does what is due: members that were silent for too long go, a rebalance does not wait for ever.
+    /// Applies the timeouts that have elapsed: removes expired members and unused ids, and ends overdue rebalance
+    /// phases.
     pub fn tick(&mut self, now: Instant) {
         if self.state == State::Stable {
             self.end_syncs(now);
@@ -472,7 +476,7 @@ impl Rebalancer {
         match self.state {
             State::Joining { until } if until <= now => self.complete_join(now),
             State::Syncing { until } if until <= now && self.is_stored => {
-                // Who did not ask for its assignment is not there any more.
+                // Remove the members that did not send `SyncGroup` in time.
                 let late =
                     self.presence.iter().filter(|(_, presence)| presence.step != Step::Syncs);
                 let late: Vec<String> = late.map(|(id, _)| id.clone()).collect();
@@ -514,7 +518,7 @@ impl Rebalancer {
         self.is_stored = false;
     }
 
-    /// Begins a rebalance, if none waits for joins.
+    /// Starts a rebalance, unless the group is already in the join phase.
     fn rebalance(&mut self, now: Instant) {
         let until = match self.state {
             State::Joining { .. } => return,
@@ -533,8 +537,8 @@ impl Rebalancer {
         Duration::from_millis(longest.unwrap_or_default().into())
     }
 
-    /// Ends the joining if all are there, or the time is up: then who did not come is out, but for static members, which
-    /// have their session to come back.
+    /// Ends the join phase once all members have joined or the deadline has passed. Members that did not rejoin are
+    /// removed, except static members, which stay until their session expires.
     fn complete_join(&mut self, now: Instant) {
         let State::Joining { until } = self.state else { return };
         let all = self.presence.values().all(|presence| presence.step == Step::Joins);
@@ -577,7 +581,7 @@ impl Rebalancer {
         }
     }
 
-    /// The protocol that all know and most like best.
+    /// Returns the protocol that the most members prefer among those that all members support.
     fn chosen(&self) -> String {
         let common = self.common(None);
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -591,7 +595,7 @@ impl Rebalancer {
         chosen.map(|(name, _)| name.to_owned()).unwrap_or_default()
     }
 
-    /// The protocols that all members know, but for one that is left out.
+    /// Returns the protocols that all members support, ignoring the member `but`.
     fn common(&self, but: Option<&str>) -> BTreeSet<&str> {
         let others = self.group.members.iter().filter(|(id, _)| Some(id.as_str()) != but);
         let known = others.map(|(_, member)| {
@@ -600,7 +604,7 @@ impl Rebalancer {
         known.reduce(|common, known| &common & &known).unwrap_or_default()
     }
 
-    /// Whether a member can be in the group with the others.
+    /// Returns whether a member's protocol type and protocols are compatible with those of the other members.
     fn fits(&self, id: &str, member: &ClassicMember, protocol_type: &str) -> bool {
         if protocol_type.is_empty() || member.protocols.is_empty() {
             return false;
@@ -620,7 +624,8 @@ impl Rebalancer {
         found.map(|(id, _)| id.clone())
     }
 
-    /// A static member is known by its name: another id under it is that of a process that was replaced.
+    /// Checks that the instance id belongs to the member `id`. A different member id indicates a replaced process,
+    /// which is fenced.
     pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), Refused> {
         let Some(instance) = instance else { return Ok(()) };
         match self.of_instance(instance) {

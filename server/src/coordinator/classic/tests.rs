@@ -1,4 +1,4 @@
-//! Classic groups step by step, with a clock that the test moves.
+//! Step-by-step tests of classic groups with a manually advanced clock.
 
 use super::*;
 use crate::coordinator::limits::MEMBERS_MAX;
@@ -42,7 +42,7 @@ fn sync(id: &str, generation: i32, to: &[&str]) -> SyncRequest {
     }
 }
 
-/// A stable group of these members, the first of which leads.
+/// Returns a stable group of these members. The first member is the leader.
 fn stable(ids: &[&str], now: Instant) -> Rebalancer {
     let mut group = Rebalancer::restore(ClassicGroup::default(), DELAY, now);
     for id in ids {
@@ -53,7 +53,7 @@ fn stable(ids: &[&str], now: Instant) -> Rebalancer {
     group
 }
 
-/// Everybody syncs, and what the leader gives is stored.
+/// Sends `SyncGroup` for every member and stores the leader's assignment.
 fn settle(group: &mut Rebalancer, ids: &[&str], now: Instant) {
     let generation = group.group().generation;
     let leader = group.group().leader.clone();
@@ -86,10 +86,10 @@ fn a_third_member_makes_the_others_join_anew() {
     let mut group = stable(&["a", "b"], now);
     assert_eq!(group.join(join("c"), now), Ok(Joining::Waits("c".to_owned())));
     assert_eq!(group.heartbeat("a", None, 1, now), Err(Refused::Rebalancing));
-    // What was read before is committed still.
+    // Offsets consumed before the rebalance can still be committed.
     assert_eq!(group.check_commit("a", None, 1, now), Ok(()));
     assert_eq!(group.join(again("a"), now), Ok(Joining::Waits("a".to_owned())));
-    assert!(matches!(group.join(again("b"), now), Ok(Joining::Answer(_))), "all are there");
+    assert!(matches!(group.join(again("b"), now), Ok(Joining::Answer(_))), "all have joined");
     assert_eq!(group.check_commit("a", None, 2, now), Err(Refused::Rebalancing));
     assert_eq!(group.heartbeat("a", None, 1, now), Err(Refused::Generation));
     settle(&mut group, &["a", "b", "c"], now);
@@ -111,7 +111,7 @@ fn who_is_silent_goes_and_who_does_not_join_anew_too() {
 
     assert_eq!(group.join(join("c"), later), Ok(Joining::Waits("c".to_owned())));
     let end = group.next().unwrap();
-    assert!(end <= later + SESSION + DELAY, "the session of who does not come");
+    assert!(end <= later + SESSION + DELAY, "the absent member's session expires first");
     group.tick(end);
     assert_eq!(group.joined("c").unwrap().members.len(), 1);
 }
@@ -127,7 +127,7 @@ fn the_last_one_leaves_an_empty_group() {
     assert_eq!((stored.generation, stored.emptied_at_ms), (2, Some(7)));
     group.stored(&stored);
     assert_eq!((group.to_store(8), group.next()), (None, None));
-    // Somebody without a member may store offsets now.
+    // A non-member may commit offsets now that the group is empty.
     assert_eq!(group.check_commit("", None, -1, now), Ok(()));
 }
 
@@ -140,7 +140,7 @@ fn the_next_coordinator_goes_on_with_the_same_generation() {
     assert_eq!(next.heartbeat("b", None, 1, later + SESSION / 2), Ok(()));
     assert_eq!(next.state(), ClassicState::Stable);
     assert_eq!(next.check_commit("a", None, 1, later), Ok(()));
-    // A follower that did not hear the answer to its join.
+    // A follower retries because it did not receive its `JoinGroup` response.
     assert!(matches!(next.join(again("b"), later), Ok(Joining::Answer(_))));
 }
 
@@ -160,8 +160,8 @@ fn a_static_member_comes_back_without_a_rebalance_and_fences_its_old_process() {
     assert!(answer.skip_assignment);
     assert_eq!(group.heartbeat("a", Some("i"), 1, now), Err(Refused::Fenced));
     let Ok(Syncing::Answer(kept)) = group.sync(sync("b", 1, &[]), now) else { panic!() };
-    assert_eq!(kept.assignment, b"a", "what its predecessor had");
-    // One that cannot skip the assignment is not told that it leads.
+    assert_eq!(kept.assignment, b"a", "the predecessor's assignment is kept");
+    // A client that cannot skip the assignment does not learn that it is the leader.
     let Ok(Joining::Answer(answer)) = group.join(named("c", false), now) else { panic!() };
     assert_eq!((answer.leader.as_str(), answer.members.len()), ("b", 0));
 }
@@ -335,7 +335,7 @@ fn nothing_is_due_at_once_while_assignments_are_being_replicated() {
     let mut now = now + DELAY;
     group.tick(now);
     assert_eq!(group.sync(sync("a", 1, &["a"]), now), Ok(Syncing::Waits));
-    // For longer than a rebalance may take: who waits for its end would look again and again.
+    // Exceed the rebalance timeout. A deadline in the past would make waiting requests poll in a busy loop.
     for _ in 0..20 {
         now += SESSION / 2;
         group.heartbeat("a", None, 1, now).ok();
