@@ -1,4 +1,4 @@
-//! `--acks`: what an acknowledgement means.
+//! The `--acks` flag, which selects when a batch is acknowledged.
 
 use clap::ValueEnum;
 use client::Acks;
@@ -6,16 +6,16 @@ use client::Acks;
 /// The values of `--acks`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum AcksArg {
-    /// A majority of the replicas has it
+    /// Wait until a quorum of the replicas has stored the batch
     Quorum,
-    /// The leader has it
+    /// Wait until the leader has stored the batch
     Leader,
-    /// Nothing; a batch may be lost without a word
+    /// Do not wait; a batch may be lost without an error
     None,
 }
 
 impl AcksArg {
-    /// The policy of the client.
+    /// Returns the corresponding acknowledgement policy of the client.
     pub(super) const fn acks(self) -> Acks {
         match self {
             Self::Quorum => Acks::Quorum,

@@ -1,4 +1,4 @@
-//! `ottla broker`: brokers that are drained, emptied and removed.
+//! `ottla broker`: lists, drains, decommissions and removes brokers.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -13,31 +13,31 @@ use protocol::api::{BrokerView, PartitionView};
 use std::time::Duration;
 use tokio::time::interval;
 
-/// Between two looks at a broker that is waited for.
+/// The polling interval while waiting for a decommissioned broker to be removed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What to do with brokers.
+/// The subcommands of `ottla broker`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BrokerCommand {
-    /// List the brokers with what they are to do
+    /// List the brokers and their states
     #[command(visible_alias = "ls")]
     List,
-    /// Have a broker lead nothing and get no replicas, before it is stopped for a while
+    /// Move leadership off a broker and stop placing new replicas on it, before a temporary shutdown
     Drain(StateArgs),
-    /// Use a drained broker as before
+    /// Return a drained broker to normal service
     Undrain(StateArgs),
-    /// Move all replicas of a broker to others, dead or alive, then remove it for good
+    /// Move all replicas of a broker, running or not, to other brokers, then remove it permanently
     Decommission(DecommissionArgs),
-    /// Move all replicas of a broker to another one, then remove it for good
+    /// Move all replicas of a broker to a replacement broker, then remove it permanently
     Replace(ReplaceArgs),
-    /// Stop a decommission; replicas that have moved stay where they are
+    /// Cancel a decommission; replicas that have already moved are not moved back
     Recommission(StateArgs),
-    /// Remove a broker that does not answer and has no replicas, for good
+    /// Permanently remove a broker that is unreachable and has no replicas
     #[command(visible_alias = "rm")]
     Remove(BrokerArgs),
 }
 
-/// The broker that a command is about.
+/// The broker that a command applies to.
 #[derive(Debug, Args)]
 pub(super) struct BrokerArgs {
     /// The id of the broker
@@ -49,7 +49,7 @@ pub(super) struct BrokerArgs {
 pub(super) struct DecommissionArgs {
     /// The id of the broker
     broker: u64,
-    /// Do not ask; without a terminal nothing is asked
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -63,12 +63,12 @@ pub(super) struct DecommissionArgs {
 pub(super) struct ReplaceArgs {
     #[command(flatten)]
     old: DecommissionArgs,
-    /// The id of the broker that takes its place
+    /// The id of the replacement broker
     #[arg(long, value_name = "BROKER")]
     with: u64,
 }
 
-/// Flags of the commands that take leaderships from a broker, or give them back.
+/// Flags of `ottla broker drain`, `undrain` and `recommission`.
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
     /// The id of the broker
@@ -79,7 +79,7 @@ pub(super) struct StateArgs {
     plan: DryRun,
 }
 
-/// Runs one of them.
+/// Runs an `ottla broker` subcommand.
 pub(super) async fn run(
     command: BrokerCommand,
     client: &Client,
@@ -105,18 +105,20 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// The next replica of a partition that this broker leads. One without other replicas stays where it is.
+/// Returns the replica that takes over if `broker` leads the partition. Returns `None` if `broker` is not the leader or
+/// has the only replica.
 fn successor(broker: u64, partition: &PartitionView) -> Option<u64> {
     let next = partition.replicas.iter().copied().find(|replica| *replica != broker);
     next.filter(|_| partition.leader == Some(broker))
 }
 
-/// The broker, if it is the preferred leader of the partition.
+/// Returns `broker` if it is the preferred leader of the partition.
 fn if_preferred(broker: u64, partition: &PartitionView) -> Option<u64> {
     partition.replicas.first().copied().filter(|preferred| *preferred == broker)
 }
 
-/// Sets the state of a broker; `leader` says which partitions get another leader by that, and which one.
+/// Sets the state of a broker. `leader` returns the leader that a partition should have as a result, or `None` if the
+/// partition is unaffected.
 async fn set(
     StateArgs { broker, wait, plan }: StateArgs,
     state: &str,
@@ -156,7 +158,7 @@ async fn decommission(
         let plan = MovePlan { away_from: vec![broker], to: successor, ..MovePlan::default() };
         return show_plan(plan, client, output).await;
     }
-    let question = format!("Move everything off broker {broker}, and remove it for good?");
+    let question = format!("Move all replicas off broker {broker} and remove it permanently?");
     output.confirm(yes, &question).await?;
     let view = client.decommission(broker, successor).await?;
     output.done(&view, told)?;
@@ -169,7 +171,7 @@ async fn decommission(
         await_moves(client, output, |moving| moving.from.contains(&broker)).await?;
         looks.tick().await;
     }
-    output.note(format!("broker {broker} is gone"));
+    output.note(format!("broker {broker} was removed"));
     Ok(())
 }
 

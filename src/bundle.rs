@@ -1,7 +1,7 @@
-//! `ottla doctor --bundle`: what helps to find a fault, in one file that can be handed to somebody else.
+//! `ottla doctor --bundle`: collects diagnostic data into one file that is safe to share.
 //!
-//! It holds only answers of the brokers that describe the cluster. No file of a node is read, and nothing is asked about
-//! records, users or tokens.
+//! The bundle contains only broker responses that describe the cluster. The command reads no files of a node, and does
+//! not query records, users or tokens.
 
 use client::{Call, Client};
 use futures::future::join_all;
@@ -12,11 +12,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// The version of the file's form.
+/// The version of the bundle format.
 const VERSION: u32 = 1;
-/// How long one answer is waited for: a cluster that needs a bundle has brokers that hang.
+/// The timeout of each request. A cluster that is being diagnosed may have brokers that hang.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What any broker is asked.
+/// The paths that are requested once, from any broker.
 const OF_CLUSTER: &[&str] = &[
     "/v1/cluster/config",
     "/v1/topics",
@@ -25,10 +25,10 @@ const OF_CLUSTER: &[&str] = &[
     "/v1/activity",
     "/v1/events?since_ms=0&limit=10000",
 ];
-/// What each broker is asked: they may disagree.
+/// The paths that are requested from every broker, because their responses may differ.
 const OF_EACH: &[&str] = &["/v1/cluster", "/v1/cluster/health", "/readyz", "/metrics"];
 
-/// Writes a new file that only its owner can read.
+/// Writes the bundle to a new file that only its owner can read.
 pub(super) async fn write(path: &Path, findings: Value, client: &Client) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let brokers = client.cluster().await.map(|view| view.brokers).unwrap_or_default();
@@ -48,7 +48,7 @@ pub(super) async fn write(path: &Path, findings: Value, client: &Client) -> io::
     file.write_all(format!("{bundle:#}\n").as_bytes())
 }
 
-/// The answer to each path: its JSON, its lines, or why there is none.
+/// Requests each path, and returns the response as JSON, as a list of lines if it is not JSON, or as an error object.
 async fn ask(client: &Client, paths: &[&str]) -> Map<String, Value> {
     let asked = paths.iter().map(async |path| {
         let answer = match client.call_within(&Call::get(*path).accept("*/*"), PATIENCE).await {

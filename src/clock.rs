@@ -1,14 +1,14 @@
-//! What time it is: asked here only.
+//! Reads the wall clock and formats timestamps.
 
 use jiff::Timestamp;
 use protocol::timestamp;
 
-/// Milliseconds since the Unix epoch.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-/// A timestamp of a record as people read it; what lies outside of the calendar stays a number.
+/// Formats a record timestamp as a date and time, or as a plain number if it is outside the calendar's range.
 pub(super) fn shown(timestamp_ms: i64) -> String {
     timestamp::format(timestamp_ms).unwrap_or_else(|| timestamp_ms.to_string())
 }

@@ -1,4 +1,4 @@
-//! `ottla cluster`: how it is, which brokers it has, and the end of an upgrade.
+//! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade finalization.
 
 use super::declaration::{self, ApplyArgs, ExportArgs};
 use super::exit::Exit;
@@ -12,42 +12,42 @@ use protocol::api::{ClusterView, HealthView, StopView};
 use std::io;
 use std::time::Duration;
 
-/// Between two looks of `--watch`.
+/// The polling interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// What to say of the cluster.
+/// The subcommands of `ottla cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Whether the cluster is healthy; if not, why not (exit code 7)
+    /// Check the health of the cluster; if it is unhealthy, print the reasons and exit with code 7
     Health(HealthArgs),
-    /// The cluster's identity, its brokers and their versions
+    /// Show the cluster id, the brokers and their versions
     Info,
-    /// Whether a broker can be stopped while everything goes on; if not, what is in the way (exit code 7)
+    /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
     SafeToStop(StopArgs),
-    /// Move replicas to brokers that have less; the cluster does so by itself when it is at rest
+    /// Move replicas to less loaded brokers; the cluster also does this automatically when it is stable
     Balance(BalanceArgs),
-    /// Print what the cluster is set up as: topics, users, rules, quotas; for `apply`, and for version control
+    /// Print the cluster's topics, users, ACLs and quotas, for `apply` or for version control
     Export(ExportArgs),
-    /// Make the cluster what a file says that `export` has printed, or a person has written
+    /// Change the cluster to match a file in the format that `export` prints
     Apply(ApplyArgs),
-    /// End an upgrade once every broker runs the new version: older versions cannot come back
+    /// Finalize an upgrade once every broker runs the new version; this rules out a downgrade
     Finalize,
 }
 
 /// Flags of `ottla cluster health`.
 #[derive(Debug, Args)]
 pub(super) struct HealthArgs {
-    /// Look every second, and tell each change
+    /// Check every second and print each change
     #[arg(long, short)]
     watch: bool,
     #[command(flatten)]
     until: Until,
 }
 
-/// When watching ends.
+/// The `--exit-when-healthy` flag.
 #[derive(Debug, Args)]
 struct Until {
-    /// Look every second until the cluster is healthy; give up after --timeout
+    /// Check repeatedly until the cluster is healthy or --timeout expires
     #[arg(long, short, conflicts_with = "watch")]
     exit_when_healthy: bool,
 }
@@ -57,7 +57,7 @@ struct Until {
 pub(super) struct StopArgs {
     /// The id of the broker
     broker: u64,
-    /// Look every second until it can be stopped; give up after --timeout
+    /// Check every second until the broker can be stopped or --timeout expires
     #[arg(long, short)]
     wait: bool,
 }
@@ -65,14 +65,14 @@ pub(super) struct StopArgs {
 /// Flags of `ottla cluster balance`.
 #[derive(Debug, Args)]
 pub(super) struct BalanceArgs {
-    /// Show what would move, and change nothing
+    /// Show the planned moves without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
-/// Runs one of them.
+/// Runs an `ottla cluster` subcommand.
 pub(super) async fn run(
     command: ClusterCommand,
     client: &Client,
@@ -142,7 +142,7 @@ fn stopping(view: &StopView) -> String {
     let mut lines = if view.safe {
         vec![format!("broker {broker} can be stopped")]
     } else {
-        vec![format!("broker {broker} is needed: {}", listed(&view.in_the_way))]
+        vec![format!("broker {broker} cannot be stopped safely: {}", listed(&view.in_the_way))]
     };
     if !view.unavailable.is_empty() {
         let (count, has) = match view.unavailable.len() {
@@ -151,13 +151,13 @@ fn stopping(view: &StopView) -> String {
         };
         let names = some_of(&view.unavailable);
         lines.push(format!(
-            "while it is stopped, nothing can be read from or written to {count} with {has} there: {names}"
+            "while it is stopped, {count} with {has} on this broker will be unavailable: {names}"
         ));
     }
     lines.join("\n")
 }
 
-/// Tells each change, until Ctrl-C.
+/// Prints the health of the cluster each time it changes, until Ctrl-C.
 async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     let mut told = None;
     let mut every = tokio::time::interval(WATCH_EVERY);
@@ -176,7 +176,8 @@ async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     }
 }
 
-/// Waits; an unreachable cluster may still come up.
+/// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the cluster may still be
+/// starting.
 async fn until_healthy(client: &Client) -> Result<HealthView, Failure> {
     let deadline = tokio::time::Instant::now() + client.timeout();
     let mut every = tokio::time::interval(WATCH_EVERY / 4);
@@ -223,7 +224,7 @@ fn report(health: &HealthView) -> String {
     .join("\n")
 }
 
-/// How many and, as far as they fit on a line, which.
+/// Formats the number of names, followed by the first few of them.
 fn listed(names: &[String]) -> String {
     match names.len() {
         0 => "0".to_owned(),
@@ -231,7 +232,7 @@ fn listed(names: &[String]) -> String {
     }
 }
 
-/// As many as fit on a line.
+/// Joins as many names as fit on a line.
 fn some_of(names: &[String]) -> String {
     const SHOWN_MAX: usize = 8;
     let shown: Vec<&str> = names.iter().take(SHOWN_MAX).map(String::as_str).collect();
@@ -241,7 +242,7 @@ fn some_of(names: &[String]) -> String {
 
 fn finalized(cluster: &ClusterView) -> String {
     format!(
-        "the cluster has feature level {}, as all its brokers support it",
+        "the cluster is at feature level {}, which all of its brokers support",
         cluster.feature_level
     )
 }
@@ -285,8 +286,8 @@ mod tests {
         };
         assert_eq!(
             stopping(&view),
-            "broker 2 can be stopped\nwhile it is stopped, nothing can be read from or written to \
-             2 partitions with their only replica there: t-0, t-4"
+            "broker 2 can be stopped\nwhile it is stopped, 2 partitions with their only replica \
+             on this broker will be unavailable: t-0, t-4"
         );
     }
 }

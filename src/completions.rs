@@ -1,4 +1,4 @@
-//! `ottla completions`: what a shell needs to complete this command.
+//! `ottla completions`: generates shell completion scripts.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -13,11 +13,11 @@ Examples:
   ottla completions zsh > \"${fpath[1]}/_ottla\"
   ottla completions fish > ~/.config/fish/completions/ottla.fish")]
 pub(super) struct CompletionsArgs {
-    /// The shell to write completions for
+    /// The shell to generate completions for
     shell: clap_complete::Shell,
 }
 
-/// Prints the script.
+/// Prints the completion script.
 pub(super) fn run(args: &CompletionsArgs, output: &mut Output) -> Result<Exit, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut words::command(), "ottla", &mut script);

@@ -1,4 +1,4 @@
-//! `ottla config`: settings of all brokers that can change while they run.
+//! `ottla config`: reads and changes the cluster-wide broker settings that need no restart.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -12,23 +12,23 @@ use server::config::{ExplainedSetting, explain, nearest, setting_names};
 use server::metadata::settings::TABLE;
 use std::collections::BTreeMap;
 
-/// What to do with such settings.
+/// The subcommands of `ottla config`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// List them with their values, where each comes from, and what it does
+    /// List the dynamic broker settings with their values, sources and descriptions
     #[command(visible_alias = "ls")]
     List,
-    /// Print the value of one
+    /// Print the value of a setting
     Get {
         /// The setting to print
         name: String,
     },
-    /// Say what a setting of brokers or topics does, its value, default and bounds, and how it is changed
+    /// Describe a broker or topic setting: its purpose, value, default and bounds, and how to change it
     Explain {
         /// The setting to explain
         name: String,
     },
-    /// Set one on all brokers, at once and after each restart
+    /// Change a setting on all brokers; the value applies immediately and persists across restarts
     Set {
         /// The setting to change
         name: String,
@@ -36,14 +36,14 @@ pub(super) enum ConfigCommand {
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
-    /// Have each broker take the value of its own flags, environment or file again
+    /// Remove the cluster-wide value, so that each broker uses its own flags, environment or config file
     Reset {
         /// The setting to reset
         name: String,
     },
 }
 
-/// Runs one of them.
+/// Runs an `ottla config` subcommand.
 pub(super) async fn run(
     command: ConfigCommand,
     client: &Client,
@@ -72,22 +72,22 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// A setting of brokers or of topics, explained.
+/// The description of a broker or topic setting that `ottla config explain` prints.
 #[derive(Debug, Serialize)]
 struct Explanation {
     name: String,
     documentation: String,
-    /// The value in force, if it is the same on all brokers.
+    /// The current value. Present only for dynamic broker settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// Whether the value is that of the broker, and not one that was set for the cluster.
+    /// Whether the value comes from the broker's own configuration instead of a cluster-wide override.
     #[serde(skip_serializing_if = "Option::is_none")]
     is_default: Option<bool>,
     default: Option<String>,
-    /// Why values beyond its bounds are refused.
+    /// The bounds of the setting, as the error messages for values that violate them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     bounds: Vec<String>,
-    /// How it is changed.
+    /// Instructions for changing the setting.
     change: String,
 }
 
@@ -95,7 +95,7 @@ impl Explanation {
     fn text(&self) -> String {
         let mut lines = vec![self.name.clone(), format!("  {}", self.documentation)];
         let source = match self.is_default {
-            Some(true) => " (the broker's own)",
+            Some(true) => " (from the broker's configuration)",
             Some(false) => " (set for the cluster)",
             None => "",
         };
@@ -118,7 +118,7 @@ async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> 
             is_default: None,
             default: Some(setting.default.to_owned()),
             bounds: Vec::new(),
-            change: format!("for each topic, at any time: ottla topic alter TOPIC --set {name}=…"),
+            change: format!("per topic, at any time: ottla topic alter TOPIC --set {name}=…"),
         });
     }
     let Some(ExplainedSetting { name, documentation, default, bounds, is_live }) = explain(name)
@@ -128,16 +128,16 @@ async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> 
         let failure = Failure::new(Exit::NotFound, format!("there is no setting {name}"));
         return Err(match nearest(name, all) {
             Some(near) => failure.hint(format!("did you mean {near}?")),
-            None => failure.hint("`ottla server --help` lists those of nodes"),
+            None => failure.hint("`ottla server --help` lists the node settings"),
         });
     };
     let (mut value, mut is_default) = (None, None);
     let change = if is_live {
         let setting = one(client.cluster_config().await?, &name)?;
         (value, is_default) = (Some(setting.value), Some(setting.is_default));
-        format!("while brokers run, on all of them: ottla config set {name} …")
+        format!("on all brokers, without a restart: ottla config set {name} …")
     } else {
-        format!("on each node, which has to be started again: ottla server --{name} …, or its file")
+        format!("per node, with a restart: ottla server --{name} …, or in the config file")
     };
     Ok(Explanation { name, documentation, value, is_default, default, bounds, change })
 }
@@ -145,8 +145,8 @@ async fn explained(name: &str, client: &Client) -> Result<Explanation, Failure> 
 fn one(settings: Vec<SettingView>, name: &str) -> Result<SettingView, Failure> {
     let found = settings.into_iter().find(|setting| setting.name == name);
     found.ok_or_else(|| {
-        let message = format!("no setting {name} can change while brokers run");
-        Failure::new(Exit::NotFound, message).hint("`ottla config list` shows those that can")
+        let message = format!("{name} is not a setting that can be changed at runtime");
+        Failure::new(Exit::NotFound, message).hint("`ottla config list` shows the dynamic settings")
     })
 }
 

@@ -1,4 +1,5 @@
-//! Which cluster a command speaks to, and as whom: the flags, then their variables, then the context in use.
+//! Selects the cluster and the credentials for a command. Flags take precedence over environment variables, which take
+//! precedence over the current context.
 
 use super::context::{Context, Contexts};
 use super::exit::Exit;
@@ -8,14 +9,14 @@ use client::{Client, Security, address};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The cluster where nobody has said another one.
+/// The default broker address.
 const SERVER: &str = "127.0.0.1:8080";
 
-/// How a cluster is reached.
+/// The flags that specify how to connect to a cluster.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Everywhere")]
+#[command(next_help_heading = "Global options")]
 pub(super) struct Connection {
-    /// Brokers of the cluster; any one is enough, the others are found through it [default: the context's, or 127.0.0.1:8080]
+    /// Broker addresses; one is enough to discover the others [default: the context's, or 127.0.0.1:8080]
     #[arg(
         long,
         global = true,
@@ -25,10 +26,10 @@ pub(super) struct Connection {
     )]
     #[arg(value_delimiter = ',', value_parser = server_address)]
     pub(super) server: Vec<String>,
-    /// Certificate of who vouches for the brokers: connections are encrypted then
+    /// CA certificate for verifying the brokers; enables TLS
     #[arg(long, global = true, display_order = 900, env = "OTTLA_CA", value_name = "PATH")]
     pub(super) ca: Option<PathBuf>,
-    /// File with NAME:PASSWORD of the user to log in as, or NAME.crt with NAME.key beside it
+    /// File that contains NAME:PASSWORD, or a client certificate NAME.crt with NAME.key in the same directory
     #[arg(
         long,
         global = true,
@@ -37,12 +38,13 @@ pub(super) struct Connection {
         value_name = "PATH"
     )]
     pub(super) credentials: Option<PathBuf>,
-    /// Cluster that `ottla context add` has noted, instead of the one in use
+    /// Saved context to use instead of the current one; see `ottla context add`
     #[arg(long, global = true, display_order = 900, env = "OTTLA_CONTEXT", value_name = "NAME")]
     context: Option<String>,
 }
 
-/// `host:port`, `https://host:port` or `http://host:port`, which also allows a password to go unencrypted.
+/// Parses `host:port`, `https://host:port` or `http://host:port`. An explicit `http://` allows a password to be sent
+/// unencrypted.
 fn server_address(text: &str) -> Result<String, String> {
     let bare = address(text)?;
     let scheme = text.trim_start().split_once("://").map(|(scheme, _)| scheme.to_lowercase());
@@ -56,17 +58,17 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 fn user(path: &Path) -> Result<(String, String), Failure> {
     let text = String::from_utf8(read(path)?).unwrap_or_default();
     Security::user_of(&text).ok_or_else(|| {
-        let message = format!("{} is not one line NAME:PASSWORD", path.display());
+        let message = format!("{} must contain one line NAME:PASSWORD", path.display());
         Failure::new(Exit::Usage, message)
     })
 }
 
-/// A certificate, and the key that lies beside it.
+/// Reads a certificate and the `.key` file of the same name, and concatenates them.
 fn certificate(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok([read(path)?, read(&path.with_extension("key"))?].join(&b'\n'))
 }
 
-/// A client of a cluster beside the one that a command speaks to: one that is noted, or that of a broker.
+/// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of broker addresses.
 pub(super) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
     let noted = match Contexts::read()?.named(name) {
         Ok(noted) => noted.clone(),
@@ -84,7 +86,8 @@ pub(super) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
 }
 
 impl Connection {
-    /// With what the context has, where no flag says something else. Who names a server means that one, and no context.
+    /// Returns these flags with missing values filled in from the context. An explicit `--server` disables the current
+    /// context, but not one selected with `--context`.
     pub(super) fn resolved(&self) -> Result<Self, Failure> {
         let noted = match &self.context {
             Some(name) => Contexts::read()?.named(name)?.clone(),
@@ -108,13 +111,13 @@ impl Connection {
         })
     }
 
-    /// What the flags say, without any context.
+    /// Returns the values of the flags and their environment variables, ignoring any context.
     pub(super) fn given(&self) -> Context {
         let Self { server, ca, credentials, .. } = self.clone();
         Context { server, ca, credentials }
     }
 
-    /// A client of that cluster.
+    /// Creates a client with these addresses and credentials.
     pub(super) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
         let credentials = self.credentials.as_deref();
         let certified = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));

@@ -1,6 +1,6 @@
-//! `ottla context`: clusters that are noted under a name, so that no command has to say where they are and who asks.
+//! `ottla context`: saves cluster connections by name, so that commands need no address or credential flags.
 //!
-//! The file has addresses and paths, and no secrets: those stay where they are.
+//! The contexts file stores addresses and paths only. Secrets stay in the files that those paths refer to.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -14,40 +14,40 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// What to do with noted clusters.
+/// The subcommands of `ottla context`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ContextCommand {
-    /// List them; the one in use has a star
+    /// List the saved contexts; a star marks the current one
     #[command(visible_alias = "ls")]
     List,
-    /// Note a cluster, as --server, --ca and --credentials say, and use it
+    /// Save --server, --ca and --credentials as a context, and make it the current one
     Add {
-        /// What to call it
+        /// The name of the new context
         name: String,
-        /// Take it in place of another one that is noted under this name
+        /// Overwrite an existing context of the same name
         #[arg(long)]
         replace: bool,
     },
-    /// Use another one from now on
+    /// Select the current context
     Use {
-        /// What it is called
+        /// The name of the context
         name: String,
     },
-    /// Forget one; the cluster stays as it is
+    /// Remove a saved context; the cluster is not affected
     #[command(visible_alias = "rm")]
     Remove {
-        /// What it is called
+        /// The name of the context
         name: String,
     },
 }
 
-/// A noted cluster.
+/// A saved cluster connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Context {
     /// The addresses of the cluster's brokers.
     pub(super) server: Vec<String>,
-    /// Who vouches for them.
+    /// The CA certificate for verifying the brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ca: Option<PathBuf>,
     /// The file with the user's name and password.
@@ -55,10 +55,10 @@ pub(super) struct Context {
     pub(super) credentials: Option<PathBuf>,
 }
 
-/// The variables that go before what is noted.
+/// The environment variables that take precedence over the current context.
 const VARIABLES: [&str; 4] = ["OTTLA_CONTEXT", "OTTLA_SERVER", "OTTLA_CA", "OTTLA_CREDENTIALS"];
 
-/// The file with all of them.
+/// The contents of the contexts file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Contexts {
@@ -68,7 +68,7 @@ pub(super) struct Contexts {
     contexts: BTreeMap<String, Context>,
 }
 
-/// Where the file is (XDG Base Directory Specification); nowhere without a home.
+/// Returns the path of the contexts file (XDG Base Directory Specification), or `None` if there is no home directory.
 fn path() -> Option<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let config = set("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -77,7 +77,7 @@ fn path() -> Option<PathBuf> {
 }
 
 impl Contexts {
-    /// Those of this user.
+    /// Reads the contexts of the current user.
     pub(super) fn read() -> Result<Self, Failure> {
         path().map_or_else(|| Ok(Self::default()), |path| Self::read_from(&path))
     }
@@ -92,7 +92,7 @@ impl Contexts {
         })
     }
 
-    /// Writes the file whole, or not at all.
+    /// Replaces the file atomically.
     fn write(&self, path: &Path) -> Result<(), Failure> {
         let unfinished = path.with_extension("unfinished");
         let written = || {
@@ -106,32 +106,32 @@ impl Contexts {
         written().map_err(|error: io::Error| Failure::file(path, &error))
     }
 
-    /// Notes a cluster. Another one under its name is not lost by mistake.
+    /// Saves a context. Fails if a different context has that name, unless `replace` is set.
     fn note(&mut self, name: &str, context: Context, replace: bool) -> Result<(), Failure> {
         if let Some(there) = self.contexts.get(name).filter(|there| **there != context && !replace)
         {
-            let message = format!("{name} is noted already: {}", told(there));
-            return Err(Failure::new(Exit::Conflict, message).hint("--replace takes the new one"));
+            let message = format!("context {name} already exists: {}", told(there));
+            return Err(Failure::new(Exit::Conflict, message).hint("pass --replace to overwrite it"));
         }
         self.contexts.insert(name.to_owned(), context);
         Ok(())
     }
 
-    /// The one in use.
+    /// Returns the current context.
     pub(super) fn current(&self) -> Option<&Context> {
         self.contexts.get(self.current.as_ref()?)
     }
 
-    /// The one of that name.
+    /// Returns the context called `name`.
     pub(super) fn named(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
-            let failure = Failure::new(Exit::NotFound, format!("no cluster is noted as {name:?}"));
-            failure.hint("`ottla context list` shows those that are, `ottla context add` notes one")
+            let failure = Failure::new(Exit::NotFound, format!("there is no context {name:?}"));
+            failure.hint("`ottla context list` shows the contexts, and `ottla context add` saves one")
         })
     }
 }
 
-/// Runs one of them; `given` is what the flags say.
+/// Runs an `ottla context` subcommand. `given` holds the values of the connection flags.
 pub(super) fn run(
     command: ContextCommand,
     given: &Context,
@@ -173,22 +173,22 @@ pub(super) fn run(
     Ok(Exit::Done)
 }
 
-/// What the next commands speak to, beside variables that go before what is noted.
+/// Returns the message that announces the current context, with a warning if the variables in `before` override it.
 fn in_use(noted: &str, before: &[&str]) -> String {
     if before.is_empty() {
-        return format!("commands speak to {noted} from now on, unless they name a server");
+        return format!("the current context is {noted}; commands use it unless --server is given");
     }
     let (names, verb) = (before.join(" and "), if before.len() == 1 { "is" } else { "are" });
     format!(
-        "{noted} is in use, but {names} {verb} set in this shell and {verb} taken before it: unset {}",
+        "the current context is {noted}, but {names} {verb} set in this shell and {verb} used instead: unset {}",
         before.join(" ")
     )
 }
 
-/// What the flags and their variables say, with paths that hold wherever a command is run.
+/// Returns the connection flags as a context with absolute paths, so that it works from any directory.
 fn whole(given: &Context, name: &str) -> Result<Context, Failure> {
     if given.server.is_empty() {
-        let failure = Failure::new(Exit::Usage, "--server is missing: where is it?");
+        let failure = Failure::new(Exit::Usage, "--server is required");
         return Err(failure.hint(format!("`ottla context add {name} --server HOST:8080`")));
     }
     let whole =
@@ -200,7 +200,7 @@ fn whole(given: &Context, name: &str) -> Result<Context, Failure> {
     })
 }
 
-/// All that is noted of a cluster: a part of it may have come from variables.
+/// Describes every field of a context, because some values may have come from environment variables unnoticed.
 fn told(context: &Context) -> String {
     let path = |kind: &str, path: &Option<PathBuf>| {
         path.as_ref().map_or_else(|| format!("no {kind}"), |it| format!("{kind} {}", it.display()))
@@ -253,7 +253,7 @@ mod tests {
         let at = |server: &str| Context { server: vec![server.to_owned()], ..Context::default() };
         let mut all = Contexts::default();
         all.note("dev", at("a:1"), false).unwrap();
-        all.note("dev", at("a:1"), false).expect("it says the same");
+        all.note("dev", at("a:1"), false).expect("an identical context is accepted");
         let failure = all.note("dev", at("b:1"), false).unwrap_err();
         assert_eq!(failure.exit, Exit::Conflict);
         assert!(failure.message.contains("a:1"), "{}", failure.message);
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn variables_that_go_before_a_context_are_named() {
-        assert!(in_use("dev", &[]).starts_with("commands speak to dev from now on"));
+        assert!(in_use("dev", &[]).starts_with("the current context is dev; commands use it"));
         let told = in_use("dev", &["OTTLA_SERVER", "OTTLA_CA"]);
         assert!(told.contains("OTTLA_SERVER and OTTLA_CA are set in this shell"), "{told}");
         assert!(told.ends_with("unset OTTLA_SERVER OTTLA_CA"), "{told}");

@@ -1,9 +1,9 @@
-//! `ottla cluster export` and `apply`: what a cluster is set up as, in a file that people and version control can read. It has
-//! topics with their settings, those of all brokers, users without their passwords, access rules, quotas, and what consumer groups
-//! have committed.
+//! `ottla cluster export` and `apply`: the configuration of a cluster as a readable file, suitable for version control.
+//! The file contains topics with their settings, cluster-wide broker settings, users without passwords, ACLs, quotas,
+//! and the committed offsets of consumer groups.
 //!
-//! To apply a file compares it with the cluster and takes the steps that are missing, so that a second time changes nothing.
-//! What the file does not name stays, but for settings of brokers, rules and quotas with `--prune`.
+//! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
+//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
 
 use super::copy::access::quota_owner;
 use super::copy::offsets::{self, Offsets};
@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 /// Flags of `ottla cluster export`.
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// With what consumer groups have committed
+    /// Include the committed offsets of consumer groups
     #[arg(long)]
     offsets: bool,
 }
@@ -36,9 +36,9 @@ pub(super) struct ExportArgs {
 /// Flags of `ottla cluster apply`.
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
-    /// The file, or - for standard input
+    /// The file to apply, or - for standard input
     file: PathBuf,
-    /// Show what would change, and change nothing
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -47,20 +47,20 @@ pub(super) struct ApplyArgs {
     sure: Sure,
 }
 
-/// What is removed that the file does not have.
+/// The `--prune` flag.
 #[derive(Debug, Args)]
 struct Prune {
-    /// Also removes settings of brokers, access rules and quotas that the file does not have
+    /// Also remove broker settings, ACLs and quotas that are not in the file
     #[arg(long)]
     prune: bool,
 }
 
-/// What a cluster is set up as.
+/// The declared configuration of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Declaration {
     pub(super) topics: BTreeMap<String, TopicDeclared>,
-    /// Those of all brokers that are not the default.
+    /// The cluster-wide broker settings that differ from the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) settings: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -79,13 +79,13 @@ pub(super) struct Declaration {
 /// Values by group, topic and partition.
 type ByPartition<T> = BTreeMap<String, BTreeMap<String, BTreeMap<String, T>>>;
 
-/// The shape of a topic.
+/// The partition count, replication factor and settings of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TopicDeclared {
     pub(super) partitions: u32,
     pub(super) replication_factor: u32,
-    /// Those that are not the default.
+    /// The settings that differ from the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) config: BTreeMap<String, String>,
 }
@@ -99,10 +99,10 @@ pub(super) struct UserDeclared {
     pub(super) roles: Vec<String>,
 }
 
-/// One difference, and what ends it.
+/// A difference between the cluster and the file, with the step that resolves it.
 #[derive(Debug, Clone, Serialize)]
 struct Difference {
-    /// What would be done, or why nothing can be.
+    /// A description of the change, or the reason why it cannot be applied.
     change: String,
     #[serde(skip)]
     step: Step,
@@ -122,11 +122,11 @@ enum Step {
     },
     Quota(OwnedQuota),
     Commit(String, Vec<Commit>),
-    /// A person has to decide.
+    /// The difference must be resolved manually.
     Nothing,
 }
 
-/// Prints what the cluster is set up as.
+/// Prints the configuration of the cluster.
 pub(super) async fn export(
     args: &ExportArgs,
     client: &Client,
@@ -146,7 +146,7 @@ pub(super) async fn export(
 }
 
 impl Declaration {
-    /// What a cluster is set up as, perhaps with what its consumer groups have committed.
+    /// Reads the configuration of a cluster, including committed offsets if `with_offsets` is set.
     async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
         let (remote, mut found) = (Remote::connect(client).await?, Self::default());
         let committed =
@@ -231,7 +231,7 @@ impl Declaration {
     }
 }
 
-/// Takes the steps that lead from the cluster to the file.
+/// Changes the cluster to match the file.
 pub(super) async fn apply(
     args: &ApplyArgs,
     client: &Client,
@@ -245,14 +245,14 @@ pub(super) async fn apply(
     }
     let is_whole = carry_out(&differences, client, args.dry_run, output).await?;
     if differences.is_empty() {
-        output.note("the cluster is as the file says");
+        output.note("the cluster already matches the file");
     } else if args.dry_run {
-        output.note("nothing was changed: without --dry-run this is done");
+        output.note("nothing was changed; omit --dry-run to apply these changes");
     }
     Ok(if is_whole { Exit::Done } else { Exit::Conflict })
 }
 
-/// The question before topics get fewer replicas; `None` if none does.
+/// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses replicas.
 fn fewer_replicas(differences: &[Difference], found: &Declaration) -> Option<String> {
     let is_fewer = |difference: &&Difference| match &difference.step {
         Step::Replicate(topic, factor) => {
@@ -274,10 +274,10 @@ fn fewer_replicas(differences: &[Difference], found: &Declaration) -> Option<Str
         .filter(is_fewer)
         .map(|difference| difference.change.trim_start_matches("~ "))
         .collect();
-    (!fewer.is_empty()).then(|| format!("{}. Go on?", fewer.join("; ")))
+    (!fewer.is_empty()).then(|| format!("{}. Continue?", fewer.join("; ")))
 }
 
-/// Takes the steps, unless it is only to be told what they are; whether none is left to a person.
+/// Prints each difference and, unless `dry_run` is set, applies it. Returns `false` if any must be resolved manually.
 async fn carry_out(
     differences: &[Difference],
     client: &Client,
@@ -365,7 +365,7 @@ fn compare(
         has.difference(&wants).filter(|_| prune).copied().cloned().collect();
     if !rules.is_empty() || !remove.is_empty() {
         let (come, go) = (rules.len(), remove.len());
-        add(format!("~ access rules: {come} more, {go} fewer"), Step::Rules { add: rules, remove });
+        add(format!("~ ACLs: {come} to add, {go} to remove"), Step::Rules { add: rules, remove });
     }
     for quota in wanted.quotas.iter().filter(|quota| !found.quotas.contains(quota)) {
         add(format!("~ quota of {}", quota_owner(quota)), Step::Quota(quota.clone()));
@@ -381,7 +381,7 @@ fn compare(
     for (group, mut commits) in wanted.commits()? {
         let known: BTreeMap<_, _> =
             committed.get(group).into_iter().flatten().map(|it| (&it.at, it)).collect();
-        // A file without metadata leaves that of an equal offset as it is.
+        // If the offsets are equal and the file has no metadata, keep the existing metadata.
         commits.retain(|commit| {
             known.get(&commit.at).is_none_or(|known| {
                 known.offset != commit.offset
@@ -435,15 +435,15 @@ fn compare_topic(
     };
     let had = found.partitions;
     if *partitions > had {
-        let change = format!("~ topic {name}: {had} partitions become {partitions}");
+        let change = format!("~ topic {name}: from {had} to {partitions} partitions");
         add(change, Step::Grow(name.clone(), *partitions));
     } else if *partitions < had {
-        let change = format!("! topic {name} has {had} partitions: it cannot have fewer");
+        let change = format!("! topic {name} has {had} partitions: the count cannot be reduced");
         add(change, Step::Nothing);
     }
     if *replication_factor != found.replication_factor {
         let had = found.replication_factor;
-        let change = format!("~ topic {name}: {had} replicas become {replication_factor}");
+        let change = format!("~ topic {name}: replication factor from {had} to {replication_factor}");
         add(change, Step::Replicate(name.clone(), *replication_factor));
     }
     let changes = setting_changes(&found.config, config);
@@ -510,16 +510,16 @@ mod tests {
         let fewer = ORDERS.replace("replication_factor = 3", "replication_factor = 1");
         let (found, fewer) = (declared(ORDERS), declared(&fewer));
         let question = fewer_replicas(&compare(&found, &fewer, false).unwrap(), &found);
-        assert_eq!(question.unwrap(), "topic orders: 3 replicas become 1. Go on?");
+        assert_eq!(question.unwrap(), "topic orders: replication factor from 3 to 1. Continue?");
         assert_eq!(fewer_replicas(&compare(&fewer, &found, false).unwrap(), &fewer), None);
         let fewer = ORDERS.replace("partitions = 3", "partitions = 2");
         assert!(changes(ORDERS, &fewer, false)[0].starts_with("! topic orders has 3 partitions"));
         let setting = "[settings]\nlog-level = \"warn\"\n";
         assert_eq!(changes("", setting, false), ["~ setting log-level was default, becomes warn"]);
-        assert_eq!(changes(setting, "", false), [""; 0], "what is not named stays");
+        assert_eq!(changes(setting, "", false), [""; 0], "unlisted settings are kept");
         assert_eq!(changes(setting, "", true), ["- setting log-level"]);
         let quota = "[topics]\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n";
-        assert_eq!(changes(quota, "", false), [""; 0], "what is not named stays");
+        assert_eq!(changes(quota, "", false), [""; 0], "unlisted quotas are kept");
         assert_eq!(changes(quota, "", true), ["- quota of user a"]);
     }
 }

@@ -1,5 +1,4 @@
-//! `ottla doctor`: what would go wrong on this machine, and what is wrong with a cluster that runs. Each finding says what to
-//! do about it.
+//! `ottla doctor`: checks this machine and a running cluster for problems, and suggests a fix for each one.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -23,48 +22,48 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Open files below which a node holds few partitions: each has one at least.
+/// The recommended minimum limit on open files. Each partition needs at least one file descriptor.
 const OPEN_FILES_WANTED: u64 = 65_536;
-/// Free bytes below which a disk is soon full.
+/// The recommended minimum of free disk space, in bytes.
 const FREE_BYTES_WANTED: u64 = 10 << 30;
-/// Free memory below which a node with its default settings may be killed by the system.
+/// The free memory below which a node with default settings risks being killed by the kernel, in bytes.
 const MEMORY_WANTED: u64 = 1 << 30;
-/// How long a disk may take to keep 4 KiB: each acknowledgement waits for that.
+/// The recommended maximum time to flush 4 KiB. Every acknowledgement waits for a flush.
 const FLUSH_WANTED: Duration = Duration::from_millis(20);
-/// Flushes that are measured; the middle one counts.
+/// The number of flushes to measure. The median is reported.
 const FLUSHES: usize = 15;
-/// How long an address may take to be reached.
+/// The timeout for connecting to an advertised address.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
-/// Clocks may differ so much: what is told has whole seconds.
+/// The tolerated clock skew, in seconds. Brokers report their time in whole seconds.
 const CLOCKS_APART_MAX: i64 = 2;
-/// How far back events are looked at.
+/// How far back events are examined, in milliseconds.
 const RECENT_MS: i64 = 10 * 60 * 1000;
-/// Events that are looked at.
+/// The maximum number of events to examine.
 const EVENTS_MAX: usize = 10_000;
-/// A certificate that ends sooner is to be replaced.
+/// The remaining validity, in days, below which a certificate should be renewed.
 const CERTIFICATE_DAYS_WANTED: i64 = 30;
 
-/// File systems that are no place for a log, by the number that the kernel gives them, and why.
+/// The file systems that are unsuitable for a data directory: the `statfs` magic number, the name and the reason.
 const UNFIT: &[(i64, &str, &str)] = &[
-    (0x0102_1994, "tmpfs", "it is memory: everything is lost when the machine restarts"),
-    (0x6969, "nfs", "what is flushed may still be lost with the network"),
-    (0xFF53_4D42, "cifs", "what is flushed may still be lost with the network"),
+    (0x0102_1994, "tmpfs", "tmpfs is held in memory, so all data is lost on reboot"),
+    (0x6969, "nfs", "flushed data may still be lost if the network fails"),
+    (0xFF53_4D42, "cifs", "flushed data may still be lost if the network fails"),
     (0x6573_5546, "fuse", "a FUSE file system may report a flush that it has not done"),
-    (0x794C_7630, "overlayfs", "it goes with its container: use a volume"),
+    (0x794C_7630, "overlayfs", "the data is deleted with the container: use a volume"),
 ];
 
 /// Flags of `ottla doctor`.
 #[derive(Debug, Args)]
 pub(super) struct DoctorArgs {
-    /// The data directory that a node on this machine has, or will have
+    /// The existing or planned data directory of a node on this machine
     #[arg(long, value_name = "DIR", default_value = "ottla-data")]
     data: PathBuf,
-    /// Also write the findings, and each broker's state and metrics, to a new JSON file; it has no records and no secrets
+    /// Also write the findings and each broker's state and metrics to a new JSON file, without records or secrets
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Level {
@@ -73,14 +72,14 @@ enum Level {
     Problem,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Serialize)]
 struct Finding {
-    /// What was looked at.
+    /// The subject of the check.
     what: &'static str,
     level: Level,
     found: String,
-    /// What to do.
+    /// The suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<String>,
 }
@@ -90,7 +89,7 @@ impl Finding {
         Self { what, level: Level::Ok, found: found.into(), advice: None }
     }
 
-    /// If something is to be done about it.
+    /// Sets the severity and the suggested fix.
     fn worth(mut self, level: Level, advice: impl Into<String>) -> Self {
         (self.level, self.advice) = (level, Some(advice.into()));
         self
@@ -109,24 +108,24 @@ pub(super) async fn run(
     findings.extend(cluster(client).await);
     if let Some(path) = &args.bundle {
         let writing = bundle::write(path, serde_json::json!(findings), client);
-        let written = output.waiting("asking the brokers", writing).await;
+        let written = output.waiting("querying the brokers", writing).await;
         written
             .map_err(|error| Failure::new(Exit::Failed, format!("{}: {error}", path.display())))?;
-        output.note(format!("wrote {}; the logs of the nodes are not in it", path.display()));
+        output.note(format!("wrote {}; it does not include the node logs", path.display()));
     }
     output.result(&findings, |findings| text(findings))?;
     let is_well = findings.iter().all(|finding| finding.level != Level::Problem);
     Ok(if is_well { Exit::Done } else { Exit::Unhealthy })
 }
 
-/// The directory, or the nearest one above it that is there.
+/// Returns `dir` or its nearest existing ancestor.
 fn existing(dir: &Path) -> PathBuf {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/")).to_owned()
 }
 
 fn kernel() -> Finding {
-    let Some(release) = kernel::release() else { return Finding::new("kernel", "not known") };
+    let Some(release) = kernel::release() else { return Finding::new("kernel", "unknown") };
     let finding = Finding::new("kernel", format!("Linux {release}"));
     match kernel::problem(&release) {
         Some(problem) => finding.worth(Level::Problem, problem),
@@ -135,35 +134,35 @@ fn kernel() -> Finding {
 }
 
 fn open_files() -> Finding {
-    // A node raises its own limit as far as it may.
+    // A node raises its soft limit to the hard limit at startup.
     let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     if limit == u64::MAX {
         return Finding::new("open files", "no limit");
     }
-    let finding = Finding::new("open files", format!("a process may open {limit}"));
+    let finding = Finding::new("open files", format!("the hard limit is {limit}"));
     if limit >= OPEN_FILES_WANTED {
         return finding;
     }
-    let advice = "each partition takes one at least: raise the hard limit (ulimit -Hn, or LimitNOFILE= of a systemd unit)";
+    let advice = "each partition needs at least one open file: raise the hard limit (ulimit -Hn, or LimitNOFILE= in a systemd unit)";
     finding.worth(Level::Note, advice)
 }
 
 fn memory() -> Finding {
     let of_machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
     let Some(free) = of_machine.into_iter().chain(left_in_cgroup()).min() else {
-        return Finding::new("memory", "not known");
+        return Finding::new("memory", "unknown");
     };
-    let finding = Finding::new("memory", format!("{} are free", Size(free)));
+    let finding = Finding::new("memory", format!("{} free", Size(free)));
     if free >= MEMORY_WANTED {
         return finding;
     }
     finding.worth(
         Level::Note,
-        "lower --tail-cache-bytes and the limits of requests (ottla server --help)",
+        "lower --tail-cache-bytes and the request limits (see ottla server --help)",
     )
 }
 
-/// What the control group of this process may still take (cgroups(7), version 2), if that is limited.
+/// Returns the memory left under the limit of this process's control group (cgroups(7), version 2), if it has a limit.
 fn left_in_cgroup() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
@@ -174,7 +173,7 @@ fn left_in_cgroup() -> Option<u64> {
     Some(bytes("memory.max")?.saturating_sub(bytes("memory.current")?))
 }
 
-/// The line of free memory, in bytes.
+/// Parses `MemAvailable` from the contents of `/proc/meminfo`, and returns it in bytes.
 fn available(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().find(|line| line.starts_with("MemAvailable:"))?;
     let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
@@ -188,21 +187,21 @@ fn disk(dir: &Path) -> Vec<Finding> {
         Ok(stat) => findings.extend([file_system(&stat), space(&stat)]),
         Err(error) => findings.push(
             Finding::new("disk", format!("{shown}: {error}"))
-                .worth(Level::Problem, "name another directory with --data"),
+                .worth(Level::Problem, "specify another directory with --data"),
         ),
     }
     findings.push(match flush(dir) {
         Ok(took) => {
             let millis = took.as_secs_f64() * 1e3;
-            let finding = Finding::new("flush", format!("{shown} keeps 4 KiB in {millis:.1} ms"));
+            let finding = Finding::new("flush", format!("{shown} flushes 4 KiB in {millis:.1} ms"));
             if took <= FLUSH_WANTED {
                 finding
             } else {
-                finding.worth(Level::Note, "each acknowledgement waits for that: use a faster disk")
+                finding.worth(Level::Note, "every acknowledgement waits for a flush: use a faster disk")
             }
         }
         Err(error) => Finding::new("flush", format!("{shown}: {error}"))
-            .worth(Level::Problem, "the user of the node has to own its data directory"),
+            .worth(Level::Problem, "the user that runs the node must own the data directory"),
     });
     findings
 }
@@ -210,13 +209,13 @@ fn disk(dir: &Path) -> Vec<Finding> {
 fn file_system(stat: &StatFs) -> Finding {
     match UNFIT.iter().find(|(number, ..)| *number == stat.f_type) {
         Some((_, name, why)) => Finding::new("file system", *name).worth(Level::Note, *why),
-        None => Finding::new("file system", "of a kind that keeps what is flushed"),
+        None => Finding::new("file system", "no known durability problems"),
     }
 }
 
 fn space(stat: &StatFs) -> Finding {
     let free = stat.f_bavail.saturating_mul(u64::try_from(stat.f_bsize).unwrap_or(0));
-    let finding = Finding::new("space", format!("{} are free", Size(free)));
+    let finding = Finding::new("space", format!("{} free", Size(free)));
     if free >= FREE_BYTES_WANTED {
         return finding;
     }
@@ -224,7 +223,7 @@ fn space(stat: &StatFs) -> Finding {
         .worth(Level::Note, "set retention.bytes or retention.ms on topics, or use a larger disk")
 }
 
-/// How long the disk takes to keep a little, in the middle of some tries.
+/// Returns the median time to flush a 4 KiB write in `dir`.
 fn flush(dir: &Path) -> io::Result<Duration> {
     let mut file = tempfile::tempfile_in(dir)?;
     let mut took = Vec::new();
@@ -242,7 +241,7 @@ async fn cluster(client: &Client) -> Vec<Finding> {
     let (view, health) = match futures::future::join(client.cluster(), client.health()).await {
         (Ok(view), Ok(health)) => (view, health),
         (Err(error), _) | (_, Err(error)) => {
-            let found = format!("none was looked at: {error}");
+            let found = format!("not checked: {error}");
             return vec![Finding::new("cluster", found)];
         }
     };
@@ -251,11 +250,11 @@ async fn cluster(client: &Client) -> Vec<Finding> {
         findings.push(Finding::new("cluster", format!("{} brokers, healthy", view.brokers.len())));
     }
     for reason in health.reasons {
-        let advice = "ottla cluster health says which ones";
+        let advice = "run ottla cluster health for details";
         findings.push(Finding::new("cluster", reason).worth(Level::Problem, advice));
     }
     for warning in health.warnings {
-        let advice = "see to it before it stops something";
+        let advice = "fix this before it causes an outage";
         findings.push(Finding::new("cluster", warning).worth(Level::Note, advice));
     }
     findings.push(versions(&view));
@@ -265,17 +264,17 @@ async fn cluster(client: &Client) -> Vec<Finding> {
     findings
 }
 
-/// What brokers have told of lately that needs no alert.
+/// Returns findings for recent events that are worth noting but raise no alert.
 async fn troubles(client: &Client) -> Vec<Finding> {
     let since_ms = Timestamp::now().as_millisecond() - RECENT_MS;
     let Ok(events) = client.events(since_ms, EVENTS_MAX).await else { return Vec::new() };
     let last = |kind: &str| events.iter().rfind(|event| event.kind == kind).map(|it| &it.text);
     let slow = last("slow-requests").map(|text| {
-        let advice = "the logs of the nodes say of each slow request what it waited for";
+        let advice = "the node logs show what each slow request waited for";
         Finding::new("slow requests", text).worth(Level::Note, advice)
     });
     let traces = last("traces-dropped").map(|text| {
-        let advice = "name an address that each broker reaches: ottla config set trace-url URL";
+        let advice = "set an address that every broker can reach: ottla config set trace-url URL";
         Finding::new("traces", text).worth(Level::Note, advice)
     });
     slow.into_iter().chain(traces).collect()
@@ -288,16 +287,16 @@ fn versions(view: &ClusterView) -> Finding {
     versions.dedup();
     let finding = Finding::new("versions", versions.join(", "));
     if versions.len() > 1 {
-        return finding.worth(Level::Note, "upgrade the others too, then: ottla cluster finalize");
+        return finding.worth(Level::Note, "upgrade the remaining brokers, then run ottla cluster finalize");
     }
     let level = view.brokers.iter().filter_map(|broker| broker.feature_level).min();
     if level.is_some_and(|level| level > view.feature_level) {
-        return finding.worth(Level::Note, "the upgrade has not ended: ottla cluster finalize");
+        return finding.worth(Level::Note, "the upgrade is not finalized: run ottla cluster finalize");
     }
     finding
 }
 
-/// The addresses that brokers give to clients, if this machine does not reach them.
+/// Checks that this machine can connect to every address that the live brokers advertise to clients.
 async fn addresses(view: &ClusterView) -> Vec<Finding> {
     let mut findings = Vec::new();
     for broker in view.brokers.iter().filter(|broker| broker.alive) {
@@ -307,21 +306,21 @@ async fn addresses(view: &ClusterView) -> Vec<Finding> {
             let why = match timeout(CONNECT_PATIENCE, TcpStream::connect(address.as_str())).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => error.to_string(),
-                Err(_elapsed) => "no answer".to_owned(),
+                Err(_elapsed) => "timed out".to_owned(),
             };
-            let found = format!("broker {} sends clients to {address}: {why}", broker.id);
-            let advice = format!("start it with --advertise-{kind} HOST:PORT, as clients reach it");
+            let found = format!("broker {} advertises {address}: {why}", broker.id);
+            let advice = format!("start the broker with --advertise-{kind} HOST:PORT, using an address that clients can reach");
             findings.push(Finding::new("addresses", found).worth(Level::Problem, advice));
         }
     }
     if findings.is_empty() {
         findings
-            .push(Finding::new("addresses", "this machine reaches all that clients are sent to"));
+            .push(Finding::new("addresses", "all advertised addresses are reachable from this machine"));
     }
     findings
 }
 
-/// The brokers whose clocks are not as this machine's, and the certificate that ends first.
+/// Checks each live broker for clock skew, and reports the certificate that expires first.
 async fn handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut first_to_end = None;
@@ -335,9 +334,9 @@ async fn handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
         let apart = there.map_or(0, |there| (there.timestamp().as_second() - now).abs());
         if apart > CLOCKS_APART_MAX {
             let found =
-                format!("the clock of broker {} is {apart} s from this machine's", broker.id);
+                format!("the clock of broker {} differs from this machine's by {apart} s", broker.id);
             let advice =
-                "run chrony or systemd-timesyncd: retention and timestamps follow the clock";
+                "run chrony or systemd-timesyncd: retention and timestamps depend on the clock";
             findings.push(Finding::new("clock", found).worth(Level::Problem, advice));
         }
     }
@@ -359,7 +358,7 @@ fn validity(days: i64, broker: u64) -> Finding {
     }
     finding.worth(
         Level::Note,
-        "ottla security issue makes a new one, which the node takes while it runs",
+        "create a new certificate with ottla security issue; the node loads it without a restart",
     )
 }
 

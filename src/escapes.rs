@@ -1,6 +1,6 @@
-//! Escapes in words of the command line, where a shell does not take them: `\t` is a tab.
+//! Backslash escapes in command-line arguments, such as `\t` for a tab, which shells do not expand.
 
-/// A text with its escapes taken for what they mean.
+/// Replaces the escapes in `text` with the characters that they represent.
 pub(super) fn unescaped(text: &str) -> Result<String, String> {
     let mut letters = text.chars();
     let mut unescaped = String::with_capacity(text.len());
@@ -10,7 +10,7 @@ pub(super) fn unescaped(text: &str) -> Result<String, String> {
     Ok(unescaped)
 }
 
-/// What the letter after a `\` means.
+/// Returns the character that `letter` represents after a `\`.
 pub(super) fn letter(letter: Option<char>) -> Result<char, String> {
     Ok(match letter {
         Some('n') => '\n',
@@ -19,9 +19,9 @@ pub(super) fn letter(letter: Option<char>) -> Result<char, String> {
         Some('0') => '\0',
         Some('\\') => '\\',
         Some(other) => {
-            return Err(format!("unknown escape \\{other}: there are \\t \\n \\r \\0 \\\\"));
+            return Err(format!("unknown escape \\{other}: expected one of \\t \\n \\r \\0 \\\\"));
         }
-        None => return Err("a \\ stands at the end; \\\\ is one".to_owned()),
+        None => return Err("the text ends with a lone \\; write \\\\ for a backslash".to_owned()),
     })
 }
 

@@ -1,4 +1,4 @@
-//! `ottla events`: what happened in the cluster.
+//! `ottla events`: prints the recent events of the cluster.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -13,20 +13,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks of `--follow`.
+/// The polling interval of `--follow`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How far the clocks of two brokers may differ before an event is missed.
+/// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without missing events.
 const SKEW_MS: i64 = 10_000;
-/// Events of a look.
+/// The maximum number of events per request.
 const EVENTS_MAX: usize = 10_000;
 
 /// Flags of `ottla events`.
 #[derive(Debug, Args)]
 pub(super) struct EventsArgs {
-    /// How far to look back
+    /// Show events from this long ago onwards
     #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "1h")]
     since: Duration,
-    /// Go on with what comes
+    /// Keep printing new events as they occur
     #[arg(long, short)]
     follow: bool,
 }
@@ -53,7 +53,7 @@ pub(super) async fn run(
         }
         if !args.follow {
             if events.is_empty() {
-                output.note("nothing happened in that time");
+                output.note("no events in this period");
             }
             return Ok(Exit::Done);
         }

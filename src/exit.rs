@@ -1,51 +1,51 @@
-//! Exit codes: what a script learns without reading a word. `--help` lists them.
+//! The exit codes, which let scripts distinguish failures without parsing messages. `--help` lists them.
 
 use std::process::ExitCode;
 
-/// How the command ended.
+/// The exit status of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// It did what was asked.
+    /// The command succeeded.
     Done,
-    /// It failed, and no other row says why.
+    /// The command failed for a reason that has no specific code.
     Failed,
-    /// The command line cannot be understood.
+    /// The command line is invalid.
     Usage,
     /// The topic, partition, group or file does not exist.
     NotFound,
-    /// It exists already, or a precondition does not hold.
+    /// The resource already exists, or a precondition failed.
     Conflict,
-    /// No broker, no leader, no answer in time, or an outcome that is not known.
+    /// No broker or leader is available, a request timed out, or the outcome of a write is unknown.
     Unavailable,
-    /// The cluster answered that it is not healthy.
+    /// The cluster reported that it is not healthy.
     Unhealthy,
     /// The server's disk is full.
     DiskFull,
-    /// The server's disk fails, or what is on it is damaged.
+    /// The server's disk failed, or its data is corrupt.
     DiskFailed,
-    /// A server cannot start as it is configured: no restart helps.
+    /// The server cannot start with its configuration, so a restart will not help.
     Configuration,
-    /// Stopped by Ctrl-C.
+    /// The command was interrupted by Ctrl-C.
     Interrupted,
 }
 
 impl Exit {
-    /// The table in `--help`.
+    /// The table of exit codes that `--help` prints.
     pub const HELP: &str = "\
 Exit codes:
     0  done
     1  failed
-    2  wrong usage
+    2  invalid usage
     3  no such topic, partition, group or file
-    5  exists already, or a precondition does not hold
-    6  no broker, no leader, no answer in time, or the outcome is not known
+    5  already exists, or a precondition failed
+    6  no broker or leader available, a timeout, or an unknown outcome
     7  the cluster is not healthy
-   10  server: its disk is full
-   74  server: its disk fails, or its data are damaged
-   78  a server cannot start as it is configured: no restart helps
+   10  server: the disk is full
+   74  server: the disk failed, or its data is corrupt
+   78  server: cannot start with this configuration; a restart will not help
   130  Ctrl-C";
 
-    /// The number that the shell sees.
+    /// Returns the numeric exit code.
     pub const fn code(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -62,7 +62,7 @@ Exit codes:
         }
     }
 
-    /// Which one an HTTP status stands for.
+    /// Returns the exit status that corresponds to an HTTP error status.
     pub const fn of_status(status: u16) -> Self {
         match status {
             404 => Self::NotFound,

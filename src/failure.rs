@@ -1,4 +1,4 @@
-//! Why a command did not do what was asked: one line for people, one object for scripts, one exit code.
+//! The error type of commands: a message for text output, an object for JSON output, and an exit code.
 
 use super::exit::Exit;
 use client::producer::SendError;
@@ -8,39 +8,40 @@ use server::error::WriteOutcome;
 use server::security::terminal::escape_line;
 use std::io;
 
-/// The end of a command that did not reach its goal.
+/// The error that a failed command returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Failure {
-    /// What to leave the process with.
+    /// The exit status of the process.
     #[serde(skip)]
     pub exit: Exit,
-    /// What happened, naming the thing.
+    /// The error message, which names the affected object.
     pub message: String,
-    /// What to try next.
+    /// A suggestion for what to try next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The server's code, if a server said it.
+    /// The server's error code, if the error came from a server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_code: Option<u32>,
-    /// What became of a write, if it was one.
+    /// The outcome of the write, if a write failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<WriteOutcome>,
 }
 
 impl Failure {
-    /// With its exit code and message.
+    /// Creates a failure with an exit status and a message.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hint: None, error_code: None, outcome: None }
     }
 
-    /// With what to try next.
+    /// Adds a suggestion for what to try next.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Both of them: a line each, and of a write the worst.
+    /// Combines two failures, with one line for each message. If only `other` has an unknown write outcome, its exit
+    /// status, outcome and hint take precedence.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.message = format!("{}\n{}", self.message, other.message);
@@ -50,12 +51,12 @@ impl Failure {
         self
     }
 
-    /// Ctrl-C: says nothing, the user knows.
+    /// Returns the failure for Ctrl-C, which prints no message.
     pub fn interrupted() -> Self {
         Self::new(Exit::Interrupted, "")
     }
 
-    /// A file that cannot be used, and why.
+    /// Returns the failure for an I/O error on `path`.
     pub fn file(path: &std::path::Path, error: &io::Error) -> Self {
         let is_missing = error.kind() == io::ErrorKind::NotFound;
         let exit = if is_missing { Exit::NotFound } else { Exit::Failed };
@@ -63,8 +64,8 @@ impl Failure {
     }
 }
 
-/// A failure of our own output. The reader of a pipe that has had enough is no failure: it ends the
-/// command quietly, with success (`ottla consume t | head`).
+/// Converts an error from writing the command's output. A broken pipe is not an error: the command exits successfully
+/// and silently, as in `ottla consume t | head`.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -87,41 +88,41 @@ impl From<Error> for Failure {
             }
             Error::Refused { status, .. } => Self::new(Exit::of_status(*status), message),
             Error::Unreadable(_) => Self::new(Exit::Failed, message)
-                .hint("is this address a broker's HTTP port, and of the same version?"),
+                .hint("check that this address is the HTTP port of a broker of the same version"),
             Error::Invalid(_) | Error::Closed => Self::new(Exit::Failed, message),
         };
         failure.error_code = error.code();
-        // Certainty needs no word: what was refused was not done.
+        // Report only an unknown outcome: an error otherwise implies that nothing was written.
         let outcome = error.outcome();
         failure.outcome = (outcome == WriteOutcome::Unknown).then_some(outcome);
         failure
     }
 }
 
-/// What to do where no broker was reached.
+/// Returns the hint for a failure to reach any broker.
 fn way_around(obstacle: Option<Obstacle>) -> &'static str {
     match obstacle {
-        None => "start a cluster with `ottla demo`, or name a broker with --server",
+        None => "start a cluster with `ottla demo`, or specify a broker with --server",
         Some(Obstacle::Certificate) => {
-            "name the certificate of who vouches for the brokers with --ca (`ottla security init` makes it as ca.crt), and a \
-             broker by a name that its own certificate has"
+            "pass the cluster's CA certificate with --ca (`ottla security init` writes it to ca.crt), and \
+             address the broker by a name that its certificate lists"
         }
         Some(Obstacle::NotEncrypted) => {
-            "this broker does not encrypt: write http:// instead of https://, and leave --ca and OTTLA_CA away"
+            "this broker does not use TLS: use http:// instead of https://, and omit --ca and OTTLA_CA"
         }
         Some(Obstacle::NotHttp) => {
-            "is that a broker's port for HTTP, 8080 unless told otherwise? 9092 is for clients of Kafka, 7001 for nodes"
+            "check that this is the broker's HTTP port (8080 by default); 9092 is for Kafka clients, and 7001 for peers"
         }
         Some(Obstacle::Silence) => {
-            "`ottla cluster health` says what is wrong there; --timeout gives it more time"
+            "run `ottla cluster health` to diagnose the cluster, or increase --timeout"
         }
         Some(Obstacle::ReadablePassword) => {
-            "write https:// in front of the broker; or http://, if everybody on the way may read the password"
+            "prefix the broker address with https://, or with http:// to send the password unencrypted"
         }
     }
 }
 
-/// A record that was not acknowledged, with what is known of it over all attempts.
+/// Converts the error of an unacknowledged record, keeping its outcome across all attempts.
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
         let message = escape_line(&error.to_string()).into_owned();

@@ -1,5 +1,5 @@
-//! `ottla inspect`: whose a data directory is, and what each log in it has: ends, members, votes, and whether all of it can
-//! be read.
+//! `ottla inspect`: shows which node a data directory belongs to and, for each log, its end offset, members and vote.
+//! Also verifies that every entry is readable.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -25,11 +25,11 @@ pub(super) struct InspectArgs {
     data: DataArgs,
 }
 
-/// A data directory.
+/// The summary of a data directory.
 #[derive(Debug, Serialize)]
 struct DirectoryView {
     node: u64,
-    /// Names the directory: a wiped one gets another.
+    /// The id of the data directory. A directory that is wiped gets a new id.
     disk: Uuid,
     cluster: Uuid,
     feature_level: u32,
@@ -41,13 +41,13 @@ struct DirectoryView {
 /// The summary of one log in the data directory.
 #[derive(Debug, Serialize)]
 struct LogView {
-    /// Its name: `orders-3`, `coordinator 0`, `the metadata`.
+    /// The name of the log, such as `orders-3`, `coordinator 0` or `the metadata`.
     log: String,
     group: u64,
-    /// The brokers with a vote in its group, and without.
+    /// The voting members of the Raft group. `learners` lists the non-voting members.
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// The term in which this replica voted last, and for which broker.
+    /// The term of this replica's last vote. `voted_for` is the broker that it voted for.
     voted_in: Option<u64>,
     voted_for: Option<u64>,
     /// The term and the index of the last entry.
@@ -56,7 +56,7 @@ struct LogView {
     /// The offset after the last record.
     end: u64,
     size_bytes: u64,
-    /// Why a part of it cannot be read, if one cannot.
+    /// The read error, if part of the log is unreadable.
     damage: Option<String>,
 }
 
@@ -75,7 +75,7 @@ pub(super) fn run(args: &InspectArgs, output: &mut Output) -> Result<Exit, Failu
 
 fn look(store: &Store) -> io::Result<DirectoryView> {
     let identity = Identity::read(store.state())?.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, "no node has written here yet")
+        io::Error::new(io::ErrorKind::InvalidData, "no node has initialized this directory")
     })?;
     let image = image(store).unwrap_or_default();
     let logs = store.groups()?.into_iter().map(|group| look_at(store, &image, group)).collect();
@@ -120,7 +120,7 @@ fn fill(view: &mut LogView, log: &Log) -> io::Result<()> {
     let members = members_in(log)?;
     let nodes = |members: &BTreeSet<Member>| members.iter().map(|member| member.node.0).collect();
     (view.voters, view.learners) = (nodes(&members.voters), nodes(&members.learners));
-    // Every entry has a checksum, and the records in it another one.
+    // Reading verifies the checksum of each entry. The record batches inside have their own checksums.
     each_entry(log, None, |kind, payload| {
         if kind == EntryKind::Data && !protocol::batch::is_empty(&payload) {
             RecordBatch::split_stored(payload).map_err(io::Error::other)?;

@@ -1,37 +1,38 @@
-//! The `ottla` command: one file per verb, one `match` over them.
+//! The `ottla` command line. Each subcommand has its own module.
 //!
 //! ```text
-//!   tour         what Ottla does, shown and checked on this machine
-//!   demo         a whole cluster on this machine, as child processes
-//!   server       one broker
+//!   tour         a self-checking demonstration on this machine
+//!   demo         a local cluster of child processes
+//!   server       runs one broker
 //!   topic        create, list, describe, alter, delete, add-partitions, trim
-//!   produce      lines in, batches out; many partitions at once, each in order
-//!   consume      all partitions at once, each without gap or repetition; or a group's share
+//!   produce      sends input lines as records, in order within each partition
+//!   consume      prints records without gaps or duplicates, optionally as a group member
 //!   group        list, describe, reset, delete
-//!   config       settings of all brokers that change while they run
+//!   config       cluster-wide broker settings that need no restart
 //!   cluster      health, info, safe-to-stop, balance, finalize
-//!   top, events  what goes on, and what happened
+//!   top, events  live activity and recent events
 //!   broker       list, drain, undrain, decommission, replace, recommission, remove
 //!   partition    move, move-leader, moves, cancel
-//!   security     certificates of a closed cluster
-//!   user, token, acl, quota  who can log in and how, what is allowed to whom, and how much
-//!   context      clusters under names
+//!   security     certificates for a secured cluster
+//!   user, token, acl, quota  authentication, authorization and rate limits
+//!   context      saved cluster connections
 //!   backup       create, list, verify, restore
-//!   mirror       copies of topics of another cluster, kept up to date
-//!   recover      partitions, or the metadata, that lost their majority for good
-//!   doctor       what is wrong with this machine, or with a cluster
-//!   inspect      whose a data directory is, and whether all of it can be read
-//!   log          what lies on a node's disk
-//!   bench        throughput, latency and failover, with what they cost
+//!   mirror       continuously copies topics from another cluster
+//!   recover      recovers partitions or the metadata after a permanent loss of quorum
+//!   doctor       diagnoses this machine and a cluster
+//!   inspect      identifies and verifies a data directory
+//!   log          dumps the logs in a data directory
+//!   bench        measures throughput, latency, failover and resource usage
 //!   generate     files for Prometheus, Grafana, systemd, Kubernetes, and settings
-//!   completions  for shells
+//!   completions  shell completion scripts
 //!   version
 //! ```
 //!
-//! All but `server`, `inspect`, `log` and `recover metadata` are clients: they know the cluster by its HTTP interface only ([`client`]), write
-//! through [`output`], and end in an [`exit::Exit`] or a [`failure::Failure`].
+//! All commands except `server`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
+//! through its HTTP API ([`client`]), print through [`output`], and return an [`exit::Exit`] or a [`failure::Failure`].
 //!
-//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs of the first release compiling.
+//! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs written for the first
+//! release compiling.
 
 mod acks;
 mod backup;
@@ -120,17 +121,17 @@ pub struct Cli {
     command: Command,
 }
 
-/// What every client command understands.
+/// The flags that all client commands accept.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Everywhere")]
+#[command(next_help_heading = "Global options")]
 struct Global {
     #[command(flatten)]
     connection: Connection,
-    /// How long to wait for an answer, retries included: 500ms, 30s, 2m
+    /// Request timeout, including retries, such as 500ms, 30s or 2m
     #[arg(long, global = true, display_order = 900, env = "OTTLA_TIMEOUT", default_value = "30s")]
     #[arg(value_name = "TIME", value_parser = span::parse)]
     timeout: Duration,
-    /// Results for people, or one JSON value each; with json, an error is one JSON object on standard error
+    /// Output format; with json, each result is one JSON value and an error is one JSON object on standard error
     #[arg(
         long,
         global = true,
@@ -144,106 +145,106 @@ struct Global {
     look: Look,
 }
 
-/// What stands beside the result.
+/// The flags that control notes, progress and colour.
 #[derive(Debug, Args)]
 struct Look {
-    /// No notes, no progress, no word of what was done: only what was asked for, and errors
+    /// Suppress notes, progress and confirmations; print only requested results, warnings and errors
     #[arg(long, short, global = true, display_order = 900)]
     quiet: bool,
     #[command(flatten)]
     colour: NoColour,
 }
 
-/// Its own struct, as each switch has one.
+/// The `--no-color` flag, in its own struct to stay within the lint limit on bool fields.
 #[derive(Debug, Args)]
 struct NoColour {
-    /// No colours (also: `NO_COLOR` that is not empty)
+    /// Disable colours; a non-empty `NO_COLOR` variable has the same effect
     #[arg(long, global = true, display_order = 900)]
     no_color: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// See what Ottla does: three nodes on this machine, a book written to them, and a kill -9 half-way
+    /// Run a short demonstration: start three local nodes, write a book, kill a node half-way, and verify the data
     Tour,
-    /// Start a whole cluster on this machine, and stop it with Ctrl-C
+    /// Run a local cluster until Ctrl-C
     Demo(demo::DemoArgs),
     /// Run one broker
     Server(Box<server_command::ServerArgs>),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Append lines of standard input, or of a file, to a topic
+    /// Append lines from standard input or a file to a topic
     Produce(produce::ProduceArgs),
-    /// Print the records of a topic, and go on with what comes
+    /// Print the records of a topic and follow new ones
     Consume(consume::ConsumeArgs),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Say how the cluster is, and who is in it
+    /// Check the health of the cluster, show its brokers, and run cluster-wide operations
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Change settings of all brokers while they run
+    /// Show and change cluster-wide broker settings without a restart
     #[command(subcommand)]
     Config(config_command::ConfigCommand),
-    /// Show what goes on: traffic of brokers and topics, lag of consumer groups
+    /// Show live broker and topic traffic and consumer group lag
     Top(top::TopArgs),
-    /// Tell what happened: changes of leaders, brokers, topics, moves and disks
+    /// Show recent events: changes to leaders, brokers, topics, replica moves and disks
     Events(events::EventsArgs),
-    /// Drain, empty and remove brokers
+    /// List, drain, decommission and remove brokers
     #[command(subcommand)]
     Broker(broker_command::BrokerCommand),
     /// Move the replicas of partitions to other brokers
     #[command(subcommand)]
     Partition(partition_command::PartitionCommand),
-    /// Write the records of a cluster to a directory or a bucket, and bring them back
+    /// Back up a cluster to a directory or a bucket, and restore it
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Keep copies of the topics of another cluster, with the same offsets
+    /// Continuously copy topics from another cluster, preserving offsets
     Mirror(mirror::MirrorArgs),
-    /// Go on after a majority is gone for good
+    /// Recover from a permanent loss of quorum
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
-    /// Make what closes a cluster to strangers: certificates, and the first administrator
+    /// Create TLS certificates and the first administrator for a secured cluster
     #[command(subcommand)]
     Security(security::SecurityCommand),
-    /// List, create, alter and delete the users of a closed cluster
+    /// List, create, alter and delete the users of a secured cluster
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Make and remove tokens: passwords for programs
+    /// List, create and delete access tokens for applications
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Say what is allowed to whom
+    /// Manage and check access control lists (ACLs)
     #[command(subcommand)]
     Acl(user::AclCommand),
-    /// Say how much users may write and read in a second
+    /// Manage rate limits for users, client ids and IP addresses
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Note clusters under names, and say which one commands speak to
+    /// Manage saved cluster connections and select the current one
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Look for what is wrong with this machine, or with a cluster, and say what to do
+    /// Check this machine and a cluster for problems, and suggest fixes
     Doctor(doctor::DoctorArgs),
-    /// Say whose a data directory is, who votes on each log in it, and whether all of it can be read
+    /// Show the node that owns a data directory and the voters of each log, and verify that the data is readable
     Inspect(inspect::InspectArgs),
-    /// Look into the logs on a node's disk
+    /// Examine the logs in a node's data directory
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Measure a cluster: throughput, latency, failover, and what they cost
+    /// Measure the throughput, latency, failover time and resource usage of a cluster
     Bench(bench::BenchArgs),
-    /// Print files for other programs: alerts, a dashboard, a systemd unit, manifests, settings; write the manual
+    /// Generate alerting rules, a dashboard, deployment files, a config file or man pages
     #[command(subcommand)]
     Generate(generate::GenerateCommand),
-    /// Print a shell's completions for this command
+    /// Print a shell completion script
     Completions(completions::CompletionsArgs),
     /// Print the version
     Version,
 }
 
-/// The whole command: reads the command line, owns the runtime, returns the exit code.
+/// Parses the command line, runs the command on a new runtime, and returns the exit code.
 ///
-/// It is no `async fn`: the bodies of async functions are compiled in the crate that polls them, and that is to
-/// be this one, not the program and again each test and example.
+/// This is not an `async fn`, because the body of an async function is compiled in the crate that polls it. It should
+/// be compiled once in this crate, not again in the binary and in every test and example.
 pub fn main() -> ExitCode {
     let cli = match Cli::read() {
         Ok(cli) => cli,
@@ -252,20 +253,21 @@ pub fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .expect("threads and an epoll instance can be had at start-up");
+        .expect("the runtime's threads and epoll instance can be created at startup");
     let code = runtime.block_on(Box::pin(cli.run()));
-    // A read of standard input may still block a thread; there is nothing to wait for in it.
+    // A thread may still be blocked on standard input, so do not wait for it.
     runtime.shutdown_background();
     code
 }
 
 impl Cli {
-    /// Parses the arguments of this process. Prints help or a usage error, and then returns the exit code instead.
+    /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit
+    /// code as the error.
     pub fn read() -> Result<Self, ExitCode> {
         words::read()
     }
 
-    /// Does what was asked.
+    /// Runs the parsed command and returns its exit code.
     pub async fn run(self) -> ExitCode {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
@@ -288,7 +290,7 @@ async fn run(
         Command::Tour => Box::pin(tour::run(output)).await,
         Command::Demo(args) => demo::run(args, client, output).await,
         Command::Server(_) | Command::Context(_) => {
-            unreachable!("they speak to no cluster, and were run before")
+            unreachable!("these commands need no client and were handled earlier")
         }
         Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
         Command::Produce(args) => produce::run(args, client, output).await,
@@ -342,17 +344,17 @@ impl Global {
     }
 }
 
-/// Whether the environment asks for no colours (<https://no-color.org>).
+/// Returns whether the environment disables colours (<https://no-color.org>).
 fn colour_is_forbidden() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }
 
-/// Whether log lines may be coloured: only a person at a terminal reads escapes as colours.
+/// Returns whether log lines may be coloured, which requires standard error to be a terminal.
 fn coloured_stderr() -> bool {
     std::io::stderr().is_terminal() && !colour_is_forbidden()
 }
 
-/// A client is quiet unless a library has something to warn of.
+/// Sets up logging for client commands, which print only warnings and errors to standard error.
 fn warn_on_stderr() {
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
@@ -360,10 +362,10 @@ fn warn_on_stderr() {
         .with_target(false)
         .fmt_fields(output::log::escaped_fields())
         .without_time();
-    // A certificate that is not believed ends the command, which says so with what to do.
+    // Silence the certificate verifier: an untrusted certificate already fails the command with a message and a hint.
     let filter = Targets::new()
         .with_default(LevelFilter::WARN)
         .with_target("rustls_platform_verifier", LevelFilter::OFF);
-    // Only a process that embeds us has one already; then it is the one to use.
+    // This fails only if an embedding process has installed its own subscriber, which then stays in use.
     drop(tracing_subscriber::registry().with(filter).with(lines).try_init());
 }

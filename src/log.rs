@@ -1,7 +1,7 @@
-//! `ottla log dump`: the logs in a node's data directory, as far as its disk has them.
+//! `ottla log dump`: prints the logs in a node's data directory as they are stored on disk.
 //!
-//! The directory is copied first and the copy is opened, so that nothing in it changes, whether its node runs or not. What
-//! is shown is what the node would find after a power cut now.
+//! The command opens a copy of the directory, so the original is never modified, whether or not its node is running.
+//! The output shows what the node would find if it had to recover from these files now.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -19,10 +19,10 @@ use server::metadata::Image;
 use std::io;
 use storage::{EntryKind, Index, Log, Store};
 
-/// What to say of the logs on a disk.
+/// The subcommands of `ottla log`.
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
-    /// Show the logs in a node's data directory, which is not touched
+    /// Show the logs in a node's data directory without modifying it
     Dump(DumpArgs),
 }
 
@@ -31,24 +31,24 @@ pub(super) enum LogCommand {
 pub(super) struct DumpArgs {
     #[command(flatten)]
     data: DataArgs,
-    /// This partition only, such as orders-3
+    /// Show only this partition, such as orders-3
     #[arg(long, value_name = "TOPIC-PARTITION")]
     log: Option<String>,
-    /// Print the records of each log too: a line of JSON each, as `ottla consume --format json` does
+    /// Also print the records of each log, one JSON object per line, as `ottla consume --format json` does
     #[arg(long)]
     records: bool,
 }
 
-/// What is known of one log.
+/// The summary of one log.
 #[derive(Debug, Serialize)]
 struct LogView {
-    /// Its name: `orders-3`, `coordinator 0`, `the metadata`.
+    /// The name of the log, such as `orders-3`, `coordinator 0` or `the metadata`.
     log: String,
     /// The Raft group.
     group: u64,
-    /// The first offset that is there.
+    /// The log start offset.
     log_start: u64,
-    /// The first offset that is not committed, as far as this disk knows.
+    /// The first uncommitted offset, according to the commit position stored on this disk.
     high_watermark: u64,
     /// The offset after the last record.
     end: u64,
@@ -68,16 +68,16 @@ pub(super) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Fail
     let LogCommand::Dump(args) = command;
     let (copy, store) = args.data.open_copy(output)?;
     let image = image(&store).unwrap_or_else(|error| {
-        output.note(format!("the metadata cannot be read, so logs have numbers only: {error}"));
+        output.note(format!("cannot read the metadata, so logs are identified by number only: {error}"));
         Image::default()
     });
     let shown = show(&store, &image, &args, output);
-    // The copy goes in any case; what is left of it then is no news.
+    // The copy is temporary, so errors from closing and deleting it are ignored.
     drop((store.close(), copy.close()));
     shown
 }
 
-/// Prints the logs that were asked for. One that cannot be read is named at the end.
+/// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned failure.
 fn show(
     store: &Store,
     image: &Image,
@@ -117,7 +117,7 @@ fn show(
         }
     }
     if let (false, Some(log)) = (found, &args.log) {
-        let message = format!("{}: there is no log of {log}", args.data.dir.display());
+        let message = format!("{}: there is no log {log}", args.data.dir.display());
         return Err(Failure::new(Exit::NotFound, message));
     }
     if output.format() == Format::Text && !args.records {
@@ -152,7 +152,7 @@ fn view(name: &str, log: &Log) -> io::Result<LogView> {
     })
 }
 
-/// Prints the records of a partition's log. Of a deleted topic the name is not known.
+/// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is printed as `deleted`.
 fn records(
     log: &Log,
     place: Option<&(TopicName, PartitionId)>,

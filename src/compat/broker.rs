@@ -158,7 +158,7 @@ impl Broker {
         self.inner.replicas().fetch(fetch).await
     }
 
-    /// Returns the log start and the high watermark of a partition.
+    /// Returns the log start offset and the high watermark of a partition.
     pub async fn tail(
         &self,
         name: &TopicName,
@@ -168,7 +168,7 @@ impl Broker {
         self.inner.replicas().tail(name, partition, freshness).await
     }
 
-    /// Advances the log start of a partition to `offset`.
+    /// Advances the log start offset of a partition to `offset`.
     pub async fn trim(
         &self,
         name: &TopicName,

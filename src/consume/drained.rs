@@ -1,21 +1,22 @@
-//! Whether a member of a group has read what there was, so that `--no-follow` can end it.
+//! Detects when a group member has read all existing records, so that `--no-follow` can exit.
 //!
-//! A partition is read to the end that it had when the member got it. Partitions of other members are theirs
-//! to read; so the group must be at rest, or the member might still be given some.
+//! The member reads each partition up to the high watermark that it had when it was assigned. Other members read their
+//! own partitions. The group must also be stable, because a rebalance could still assign more partitions to this
+//! member.
 
 use client::{Consumer, Error};
 use protocol::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The ends to which a member reads.
+/// The end offset up to which a member reads each of its partitions.
 #[derive(Debug, Default)]
 pub(super) struct Drained {
     ends: BTreeMap<Arc<TopicPartition>, u64>,
 }
 
 impl Drained {
-    /// Whether everything was given out.
+    /// Returns whether the consumer has reached the end offset of every assigned partition and the group is stable.
     pub(super) async fn is_all(&mut self, consumer: &Consumer, group: &str) -> Result<bool, Error> {
         let ours = consumer.partitions();
         for at in &ours {
@@ -49,5 +50,5 @@ impl Drained {
     }
 }
 
-/// The state of a group in which everybody has what it is to have.
+/// The state of a group in which every member has its target assignment.
 const AT_REST: &str = "stable";

@@ -1,7 +1,7 @@
-//! `ottla consume -g`: as a member of a group, which shares the partitions with its other members.
+//! `ottla consume -g`: consumes as a member of a consumer group.
 //!
-//! What was printed is committed, at most a second later and when the command ends; then the member
-//! leaves, so that others take over at once. What could not be printed is not committed.
+//! The offsets of printed records are committed every second and on exit. The member then leaves the group, so that
+//! other members take over its partitions immediately. Records that could not be printed are not committed.
 
 use super::drained::Drained;
 use super::{ConsumeArgs, Shape};
@@ -22,14 +22,14 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
-/// What was printed is committed this often.
+/// The interval between offset commits.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// Records printed at once.
+/// The maximum number of records per poll.
 const RECORDS_MAX: usize = 500;
-/// How long one call waits for a record; the next one follows at once.
+/// How long one poll waits for records. The next poll follows immediately.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Prints a member's share of the records until the count or a signal.
+/// Prints the records of the member's partitions until the `--num` limit is reached or a signal arrives.
 pub(super) async fn run(
     args: ConsumeArgs,
     group: &GroupName,
@@ -38,7 +38,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let begin = begin(args.offset)?;
-    // Who waits for a cluster or a topic that is not there waits for ever.
+    // Fail early: the consumer would wait forever for a cluster or topic that does not exist.
     client.discover().await?;
     if let Some(topic) = &args.topic {
         topic::found(client, topic).await?;
@@ -50,7 +50,7 @@ pub(super) async fn run(
     let mut consumer =
         consumer(&args, begin, group, (servers, client.security()), client.timeout())?;
     let shape = args.shape.unwrap_or_default();
-    // Who follows waits for a group as long as it takes; who reads to the end has a limit.
+    // When following, wait for the group indefinitely. With `--no-follow`, the timeout applies.
     let patience = args.no_follow.then(|| client.timeout());
     let mut is_held_up = false;
     let ended = loop {
@@ -90,35 +90,35 @@ pub(super) async fn run(
     }
 }
 
-/// Whether a delay has taken all the time there is.
+/// Returns whether a delay has lasted for the whole timeout, if there is one.
 fn is_over(delay: &Delay, patience: Option<Duration>) -> bool {
     patience.is_some_and(|patience| delay.since.elapsed() >= patience)
 }
 
-/// Says when reading is held up, and when it goes on.
+/// Prints a note when consumption stalls and when it resumes.
 fn tell_delay(is_held_up: &mut bool, delay: Option<&Delay>, output: &Output) {
     match delay {
-        Some(delay) if !*is_held_up => output.note(format!("{}; trying on", delay.error)),
-        None if *is_held_up => output.note("reading again"),
+        Some(delay) if !*is_held_up => output.note(format!("{}; retrying", delay.error)),
+        None if *is_held_up => output.note("reading resumed"),
         Some(_) | None => {}
     }
     *is_held_up = delay.is_some();
 }
 
-/// Where a group begins that has committed nothing.
+/// Returns the start position for partitions without a committed offset.
 fn begin(offset: Position) -> Result<Begin, Failure> {
     match offset {
         Position::Earliest => Ok(Begin::Earliest),
         Position::Latest => Ok(Begin::Latest),
         Position::At(_) | Position::Last(_) | Position::Since(_) | Position::Ago(_) => {
-            let message = "a group goes on where it was: --offset earliest or latest says where it \
-                           begins for the first time";
-            Err(Failure::new(Exit::Usage, message).hint("`ottla group reset` moves a group"))
+            let message = "with --group, --offset must be earliest or latest, and applies only where \
+                           the group has no committed offset";
+            Err(Failure::new(Exit::Usage, message).hint("`ottla group reset` changes the committed offsets"))
         }
     }
 }
 
-/// A member that reads what the flags say.
+/// Builds a group consumer from the flags.
 fn consumer(
     args: &ConsumeArgs,
     begin: Begin,
@@ -142,13 +142,13 @@ fn consumer(
             None => builder.pattern(pattern),
         },
         (None, None) => {
-            return Err(Failure::new(Exit::Usage, "a topic or --topic-pattern is needed"));
+            return Err(Failure::new(Exit::Usage, "a topic or --topic-pattern is required"));
         }
     };
     Ok(builder.build()?)
 }
 
-/// The next records, never more than are left: what is given out is taken for printed.
+/// Returns the next records, at most `left` of them, because every record that the consumer returns will be committed.
 async fn next(consumer: &mut Consumer, left: u64) -> Result<Vec<Record>, client::Error> {
     if left < u64::try_from(RECORDS_MAX).unwrap_or(u64::MAX) {
         let next = timeout(POLL, consumer.next()).await;
@@ -164,11 +164,11 @@ fn print(records: &[Record], shape: &Shape, output: &mut Output) -> io::Result<(
             Format::Text => shape.print(record, output)?,
         }
     }
-    // Only what has left counts as printed.
+    // Records count as printed only once they are flushed.
     output.flush()
 }
 
-/// Goes back to before these records, so that they are not committed.
+/// Seeks back to the first of `records` in each partition, so that they are not committed.
 fn give_back(consumer: &mut Consumer, records: &[Record]) -> Result<(), Failure> {
     let mut firsts: BTreeMap<&Arc<TopicPartition>, u64> = BTreeMap::new();
     for record in records {
@@ -180,11 +180,11 @@ fn give_back(consumer: &mut Consumer, records: &[Record]) -> Result<(), Failure>
     Ok(())
 }
 
-/// Resolves at SIGINT or SIGTERM.
+/// Returns a future that resolves on SIGINT or SIGTERM.
 fn stopped() -> Result<impl Future<Output = ()>, Failure> {
     let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
-        return Err(Failure::new(Exit::Failed, "signals cannot be listened to"));
+        return Err(Failure::new(Exit::Failed, "cannot install the signal handlers"));
     };
     Ok(async move {
         tokio::select! {

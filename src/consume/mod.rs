@@ -1,13 +1,13 @@
-//! `ottla consume`: all partitions at once, each from its start without gap or repetition.
+//! `ottla consume`: reads all partitions concurrently, each from its start position, without gaps or duplicates.
 //!
 //! ```text
-//!   tail (one a partition) ── pages ──> here ── shape ──> standard output
+//!   tail (one per partition) ── pages ──> this module ── shape (formatting) ──> standard output
 //! ```
 //!
-//! As a member of a group it reads that group's share instead (`member`).
+//! With `--group`, the command reads only the partitions that the group assigns to it (see `member`).
 //!
-//! Between partitions there is no order. A page is asked for again, from another broker if need be,
-//! until it has come whole; only then the position moves on.
+//! Records of different partitions are not ordered. A failed fetch is retried, on another broker if necessary, and the
+//! position advances only after a complete page has arrived.
 
 mod drained;
 mod member;
@@ -33,47 +33,47 @@ use tail::{Event, Page, Tail, Until};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Pages that wait to be printed, beside the one that each partition holds.
+/// The maximum number of pages queued for printing, in addition to the one that each partition's task holds.
 const PAGES_WAITING_MAX: usize = 4;
-/// Bytes asked for at once, over all partitions, and what a single one gets at least and at most.
+/// The fetch size in bytes that all partitions share, followed by the minimum and maximum for one partition.
 const FETCH_BYTES_ALL: u64 = 32 * 1024 * 1024;
 const FETCH_BYTES_MIN: u64 = 64 * 1024;
 const FETCH_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// What a batch may inflate to.
+/// The maximum decompressed size of a batch.
 const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Flags of `ottla consume`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Format:
-  %v value    %k key        %t topic   %p partition   %o offset   %T timestamp in ms
-  %V its size %K its size   %h headers %H how many    %d time     %% %   \\n \\t \\r \\\\
-  A key or value that is null prints nothing; --format json tells it from an empty one.
+  %v value        %k key        %t topic     %p partition      %o offset   %T timestamp in ms
+  %V value size   %K key size   %h headers   %H header count   %d time     %% %   \\n \\t \\r \\\\
+  A null key or value prints nothing; use --format json to distinguish null from empty.
 
 Examples:
-  ottla consume commits                        everything, and what comes
-  ottla consume commits -o latest              only what comes
+  ottla consume commits                        all records, then follow new ones
+  ottla consume commits -o latest              new records only
   ottla consume commits -o -10 --no-follow     the last 10 of each partition
-  ottla consume commits -o @-1h                since an hour ago; @2026-12-24 since that day (UTC)
+  ottla consume commits -o @-1h                from an hour ago; @2026-12-24 from that day (UTC)
   ottla consume commits -f '%p/%o %k: %v\\n' -n 5
-  ottla consume commits -g billing             a share of it, going on where the group was
-  ottla consume commits -g billing --no-follow what the group has not read yet, then end
+  ottla consume commits -g billing             as a group member, from the committed offsets
+  ottla consume commits -g billing --no-follow the group's unread records, then exit
   ottla consume commits --no-follow --format json | ottla produce copy --input json")]
 pub(super) struct ConsumeArgs {
     /// The topic to read from
     #[arg(value_parser = topic::name, required_unless_present = "topic_pattern")]
     topic: Option<TopicName>,
-    /// As a member of this group: its members share the partitions, and what was printed is committed
+    /// Join this consumer group: its members share the partitions, and printed records are committed
     #[arg(long, short, value_name = "GROUP", value_parser = group::name)]
     group: Option<GroupName>,
-    /// Every topic, present or future, whose whole name matches; for a group
+    /// Subscribe to every existing or future topic whose whole name matches; requires --group
     #[arg(long, value_name = "REGEX", requires = "group", conflicts_with = "topic")]
     topic_pattern: Option<String>,
-    /// Of these, not those whose whole name matches this
+    /// Exclude topics whose whole name matches from --topic-pattern
     #[arg(long, value_name = "REGEX", requires = "topic_pattern")]
     exclude: Option<String>,
-    /// Where to begin: earliest, latest, N (this offset), -N (the last N of each partition),
-    /// @TIME (a date, RFC 3339, ms since 1970, or -1h)
+    /// Start position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
+    /// RFC 3339, ms since 1970, or -1h)
     #[arg(
         long,
         short,
@@ -82,23 +82,23 @@ pub(super) struct ConsumeArgs {
         allow_hyphen_values = true
     )]
     offset: Position,
-    /// Only these partitions; -1 is all of them
+    /// Read only these partitions; -1 means all
     #[arg(long, short, visible_alias = "partition", value_name = "P,P…", value_delimiter = ',')]
     #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
     #[arg(conflicts_with = "group")]
     partitions: Vec<Choice>,
-    /// End after so many records
+    /// Exit after this many records
     #[arg(long, short, value_name = "COUNT")]
     num: Option<u64>,
-    /// How each record is printed as text [default: %v\n]
+    /// Format string for each record in text output [default: %v\n]
     #[arg(long = "output", short = 'f', value_name = "FORMAT")]
     shape: Option<Shape>,
-    /// End at what is the end now, instead of waiting for more
+    /// Exit at the current end of the partitions instead of waiting for new records
     #[arg(long)]
     no_follow: bool,
 }
 
-/// Prints records until the count, the end or a signal.
+/// Prints records until the `--num` limit, the end of the partitions with `--no-follow`, or a signal.
 pub(super) async fn run(
     mut args: ConsumeArgs,
     client: &Client,
@@ -106,14 +106,14 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     if args.shape.is_some() && output.format() == Format::Json {
-        let message = "-f says how records are printed as text, --format json prints them as JSON";
+        let message = "-f formats text output and cannot be used with --format json";
         return Err(Failure::new(Exit::Usage, message)
-            .hint("leave one of them away; OTTLA_FORMAT in the environment counts as --format"));
+            .hint("omit one of them; the environment variable OTTLA_FORMAT also sets --format"));
     }
     match (args.group.take(), args.topic.clone()) {
         (Some(group), _) => member::run(args, &group, servers, client, output).await,
         (None, Some(topic)) => or_interrupt(read(args, topic, client, output)).await,
-        (None, None) => Err(Failure::new(Exit::Usage, "a topic is needed")),
+        (None, None) => Err(Failure::new(Exit::Usage, "a topic is required")),
     }
 }
 
@@ -165,7 +165,7 @@ async fn read(
     Ok(Exit::Done)
 }
 
-/// The partitions asked for, all if none was named.
+/// Returns the requested partitions, or all partitions if none were specified.
 fn wanted(
     args: &ConsumeArgs,
     topic: &TopicName,
@@ -185,12 +185,12 @@ fn wanted(
     }
 }
 
-/// What is printed, and how much of it is left.
+/// The state of the printing loop.
 struct Printing {
     topic: TopicName,
     shape: Shape,
     left: Option<u64>,
-    /// Partitions that are not read at the moment.
+    /// The partitions whose fetches are currently failing.
     troubled: BTreeSet<PartitionId>,
     printed: u64,
     bar: ProgressBar,
@@ -209,14 +209,14 @@ impl Printing {
             }
             Event::Trouble { partition, why } => {
                 if self.troubled.is_empty() {
-                    output.note(format!("partition {partition}: {why}; trying on"));
+                    output.note(format!("partition {partition}: {why}; retrying"));
                 }
                 self.troubled.insert(partition);
                 Ok(())
             }
             Event::Recovered(partition) => {
                 if self.troubled.remove(&partition) && self.troubled.is_empty() {
-                    output.note("reading again");
+                    output.note("reading resumed");
                 }
                 Ok(())
             }

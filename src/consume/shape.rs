@@ -1,4 +1,4 @@
-//! How a record is printed for people: `%` and `\` escapes as `rpk` and `kcat` have them.
+//! The format string for text output of records, with the `%` and `\` escapes of `rpk` and `kcat`.
 
 use super::clock;
 use crate::escapes;
@@ -9,11 +9,11 @@ use std::borrow::Cow;
 use std::io::{self, Write as _};
 use std::str::FromStr;
 
-/// A format that was read.
+/// A parsed format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Shape(Vec<Piece>);
 
-/// The value, and the end of the line.
+/// The default format is the value followed by a newline.
 impl Default for Shape {
     fn default() -> Self {
         Self(vec![Piece::Value, Piece::Char('\n')])
@@ -68,7 +68,7 @@ fn escape(letter: Option<char>) -> Result<Piece, String> {
         Some('h') => Piece::Headers,
         Some('H') => Piece::HeaderCount,
         Some(other) => return Err(format!("unknown escape %{other}")),
-        None => return Err("a % stands at the end".to_owned()),
+        None => return Err("the format ends with a lone %".to_owned()),
     })
 }
 
@@ -80,7 +80,7 @@ impl Shape {
         output.bytes(&bytes)
     }
 
-    /// Appends a record to `to`. A key or value that is not there is printed as nothing.
+    /// Appends a formatted record to `to`. A null key or value produces no output.
     fn write(&self, to: &mut Vec<u8>, record: &impl Printed, is_terminal: bool) {
         let data = |to: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
             if is_terminal {
@@ -104,12 +104,12 @@ impl Shape {
                 Piece::Headers => data(to, &headers(record), escape_line),
                 Piece::HeaderCount => write!(to, "{}", record.headers().count()),
             };
-            written.expect("a Vec takes every byte");
+            written.expect("writing to a Vec cannot fail");
         }
     }
 }
 
-/// Headers as `name=value,name=value`.
+/// Formats the headers of a record as `name=value,name=value`.
 fn headers(record: &impl Printed) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (name, value) in record.headers() {
@@ -130,7 +130,7 @@ mod tests {
     use protocol::batch::{BatchBuilder, Compression, RecordRef};
     use protocol::{PartitionId, TopicName};
 
-    /// Runs `check` with a record of key `key`, `value` and one header.
+    /// Runs `check` on a record with the key `key`, the given value and one header.
     fn with_record<T>(value: Option<&[u8]>, check: impl FnOnce(&RecordRef<'_>) -> T) -> T {
         let mut builder = BatchBuilder::new();
         let header: &[u8] = b"web";

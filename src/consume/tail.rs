@@ -1,4 +1,4 @@
-//! One partition, read from its start on: each record once, whatever happens to brokers.
+//! Reads one partition from a start position, and delivers each record exactly once despite broker failures.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -11,42 +11,42 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-/// How long a broker may wait for a record before it answers with none.
+/// How long a broker may wait for records before it returns an empty response.
 const FETCH_WAIT: Duration = Duration::from_secs(5);
-/// How much longer than that an answer may take, before another broker is asked.
+/// The extra time allowed for a response after `FETCH_WAIT`, before the fetch is retried on another broker.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 
-/// When a partition is done.
+/// The condition that ends the reading of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Until {
-    /// At what is the end when reading begins.
+    /// Stop at the high watermark that the partition had when reading began.
     TheEndNow,
-    /// Never: it is dropped.
+    /// Keep reading until the task is dropped.
     Dropped,
 }
 
-/// What happens to a partition.
+/// An event from the task that reads a partition.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A page with records.
     Page(Page),
     /// Records were removed (by retention or a trim) before they were read.
     Trimmed {
-        /// Of this partition.
+        /// The partition whose records were removed.
         partition: PartitionId,
-        /// The offsets that are gone.
+        /// The offsets of the removed records.
         missed: Range<u64>,
     },
-    /// It cannot be read at the moment.
+    /// A fetch failed and is being retried.
     Trouble {
         /// The partition that cannot be read.
         partition: PartitionId,
-        /// The reason in words.
+        /// The error message of the failed fetch.
         why: String,
     },
-    /// It can be read again.
+    /// A fetch succeeded after earlier failures.
     Recovered(PartitionId),
-    /// It cannot be read.
+    /// Reading failed and will not be retried.
     Failed(Failure),
 }
 
@@ -55,13 +55,13 @@ pub(super) enum Event {
 pub(super) struct Page {
     /// The partition that the records are read from.
     pub(super) partition: PartitionId,
-    /// The first offset wanted: the first batch may begin before it.
+    /// The first requested offset. The first batch may start before it.
     pub(super) from: i64,
     /// The batches, in order.
     pub(super) batches: Vec<RecordBatch>,
 }
 
-/// A partition to be read.
+/// A task that reads one partition.
 #[derive(Debug)]
 pub(super) struct Tail {
     /// The client of the cluster.
@@ -70,24 +70,24 @@ pub(super) struct Tail {
     pub(super) topic: TopicName,
     /// The partition to read from.
     pub(super) partition: PartitionId,
-    /// Where reading begins.
+    /// The position at which reading starts.
     pub(super) start: Position,
-    /// Where it ends.
+    /// The condition that ends reading.
     pub(super) until: Until,
-    /// Bytes asked for at once.
+    /// The maximum size of one fetch, in bytes.
     pub(super) bytes_max: u64,
-    /// Where pages go.
+    /// The channel that receives the pages and other events.
     pub(super) events: mpsc::Sender<Event>,
 }
 
-/// Nobody listens any more.
+/// The error returned when the event receiver has been dropped.
 struct Unheard;
 
 impl Tail {
-    /// Reads until the end; stops as well when nobody listens.
+    /// Reads until the end condition is met or the event receiver is dropped.
     pub(super) async fn run(self) {
         if let Err(failure) = self.read().await {
-            // If nobody listens, nobody wants to know.
+            // If the receiver is gone, the failure no longer matters.
             drop(self.events.send(Event::Failed(failure)).await);
         }
     }
@@ -128,7 +128,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Asks until there is an answer; `Err` is the log start, if that is beyond `next`.
+    /// Fetches from `next`, retrying transient errors. The inner `Err` is the log start offset, if it has moved past
+    /// `next`.
     async fn fetch(
         &self,
         next: u64,
@@ -175,7 +176,8 @@ impl Tail {
         }
     }
 
-    /// Where the log begins, if `next` is before that.
+    /// Returns the log start offset if the records at `next` were removed while reading. Otherwise, or if the user
+    /// requested exactly that offset, returns an out-of-range error.
     async fn moved(&self, next: u64) -> Result<u64, Failure> {
         let ends = self.client.ends(&self.topic, self.partition).await?;
         let is_trimmed =
@@ -194,7 +196,7 @@ impl Tail {
         Failure::new(Exit::Failed, message)
     }
 
-    /// The batches of an answer below `end`, and the offset after them; nothing if there is none.
+    /// Returns the fetched batches that start below `end` and the offset after them, or `None` if there are none.
     fn page(&self, from: u64, end: u64, fetched: Fetched) -> Result<Option<(Page, u64)>, Failure> {
         let damaged = |why: String| {
             let (topic, partition) = (&self.topic, self.partition);
@@ -209,10 +211,10 @@ impl Tail {
         let next = u64::try_from(last.next_offset())
             .map_err(|_negative| damaged("a negative offset".into()))?;
         if next <= from {
-            return Err(damaged(format!("the answer ends at {next}")));
+            return Err(damaged(format!("the response ends at offset {next}")));
         }
         let from =
-            i64::try_from(from).map_err(|_large| damaged("no offset is that large".into()))?;
+            i64::try_from(from).map_err(|_large| damaged("the offset is too large".into()))?;
         Ok(Some((Page { partition: self.partition, from, batches }, next)))
     }
 

@@ -10,40 +10,40 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{ChildStdin, Command};
 
-/// How much of the end of a dead node's log is shown.
+/// The maximum number of lines, and of bytes, shown from the end of a dead node's log.
 const LAST_LINES: usize = 8;
 const LAST_BYTES: u64 = 8 * 1024;
 
-/// A node that was started; it is killed when this is dropped.
+/// A running node process, which is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Child {
     id: u64,
     process: tokio::process::Child,
-    /// The other end is its standard input: it ends when this is closed.
-    #[expect(dead_code, reason = "it is held, and that is all")]
+    /// The pipe to the node's standard input. The node exits when the pipe is closed.
+    #[expect(dead_code, reason = "the field only keeps the pipe open")]
     pipe: Option<ChildStdin>,
 }
 
-/// A node that is no more.
+/// A node process that has exited.
 #[derive(Debug)]
 pub(crate) struct Stopped {
     /// The id of the node.
     pub(crate) id: u64,
-    /// How it ended.
+    /// The exit status of the process.
     pub(crate) how: How,
 }
 
-/// How a node ended.
+/// The exit status of a node process.
 #[derive(Debug)]
 pub(crate) enum How {
-    /// It ended with success.
+    /// The process exited successfully.
     Well,
-    /// Otherwise; what the system says of it.
+    /// The process failed. Contains the operating system's description of the status.
     Badly(String),
 }
 
 impl Child {
-    /// Starts a node. It has its own process group: Ctrl-C reaches it through us only.
+    /// Starts a node in its own process group, so that Ctrl-C reaches only the parent, which then stops the node.
     pub(crate) fn start(
         node: &NodePlan,
         plan: &Plan,
@@ -82,17 +82,17 @@ impl Child {
             .process_group(0)
             .kill_on_drop(true);
         let mut process = command.spawn().map_err(failed)?;
-        // Waiting for the process would close the pipe if it were left in there.
+        // Take the pipe out of the process handle, because `wait` would close it.
         let pipe = process.stdin.take();
         Ok(Self { id: node.id, process, pipe })
     }
 
-    /// Its process id, while it lives.
+    /// Returns the process id, or `None` once the process has been reaped.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.process.id()
     }
 
-    /// Resolves once it has died.
+    /// Waits for the process to exit.
     pub(crate) async fn death(&mut self) -> Stopped {
         let how = match self.process.wait().await {
             Ok(status) if status.success() => How::Well,
@@ -102,24 +102,24 @@ impl Child {
         Stopped { id: self.id, how }
     }
 
-    /// Asks it to stop in good order.
+    /// Sends SIGTERM to request a graceful shutdown.
     pub(crate) fn ask_to_stop(&mut self) {
         let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
-            // It may have died by itself just now.
+            // The process may have just exited on its own.
             kill_process(pid, Signal::TERM).ok();
         }
     }
 
-    /// Kills it, and waits until it is gone.
+    /// Kills the process and waits for it to exit.
     pub(crate) async fn kill(&mut self) {
-        // It may have died by itself just now.
+        // The process may have just exited on its own.
         drop(self.process.kill().await);
     }
 }
 
 impl Stopped {
-    /// What to tell of it: how it ended, and its last words.
+    /// Returns a failure with the exit status and the last lines of the node's log.
     pub(crate) fn failure(&self, data: &Path) -> Failure {
         let log = plan::log(data, self.id);
         let how = match &self.how {

@@ -1,13 +1,13 @@
-//! `ottla demo`: a whole cluster on this machine, as child processes of this one.
+//! `ottla demo`: runs a local cluster whose nodes are child processes.
 //!
 //! ```text
-//!   plan    where each node listens; kept in the data directory, so that a restart finds the same
-//!   child   one node: started, watched, stopped
-//!   temporary  some nodes whose data is removed with them, for `ottla tour` and `ottla bench`
+//!   plan       the addresses of the nodes, saved in the data directory so that a restart reuses them
+//!   child      starts, monitors and stops one node process
+//!   temporary  a cluster whose data is deleted afterwards, for `ottla tour` and `ottla bench`
 //! ```
 //!
-//! Each child holds the other end of a pipe to this process and ends when that closes: no child
-//! outlives the demo, however it dies.
+//! Each child holds one end of a pipe to this process and exits when the pipe closes, so no child outlives the demo,
+//! even if the demo is killed.
 
 mod child;
 mod plan;
@@ -38,35 +38,35 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, interval};
 use uuid::Uuid;
 
-/// Where a demo keeps its data, if nobody says.
+/// The default data directory of a demo.
 pub(super) const DATA: &str = "ottla-demo";
-/// Between two questions for the cluster's health.
+/// The interval between health checks at startup.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How long a node may take to say how it is; a slow machine needs its time.
+/// The timeout of one health check, long enough for a slow machine.
 const LOOK_PATIENCE: Duration = Duration::from_secs(10);
-/// A node that has not stopped by then is killed.
+/// How long a node may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `ottla demo`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Nodes listen on 127.0.0.1: HTTP on 8080, 9080, 10080 and so on, Kafka's protocol on 9092, 10092, 11092
-and so on, peers on 7001, 8001, 9001 and so on.
-Ctrl-C stops all of them; started again on the same directory the cluster goes on with what it has.
+Nodes listen on 127.0.0.1: HTTP on 8080, 9080, 10080 and so on, the Kafka protocol on 9092, 10092,
+11092 and so on, and peer traffic on 7001, 8001, 9001 and so on.
+Ctrl-C stops all nodes. Run the demo again with the same directory to restart them with their data.
 
 Examples:
   ottla demo --open
   ottla demo --any-port --data /tmp/cluster
   ottla demo -n 5 --format json")]
 pub(super) struct DemoArgs {
-    /// How many nodes [default: 3, or what the data directory has]
+    /// Number of nodes; defaults to the number in an existing data directory, or 3
     #[arg(long, short, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: Option<u16>,
-    /// Where the nodes keep their data and their logs
+    /// Directory for the data and log files of the nodes
     #[arg(long, value_name = "DIR", default_value = DATA)]
     data: PathBuf,
-    /// Take free ports instead of the usual ones
+    /// Use free ports instead of the default ones
     #[arg(long)]
     any_port: bool,
     #[command(flatten)]
@@ -81,15 +81,15 @@ pub(super) struct DemoArgs {
     ready_within: Duration,
 }
 
-/// Its own struct, as each switch has one.
+/// The `--secure` flag, in its own struct to stay within the lint limit on bool fields.
 #[derive(Debug, Args)]
 struct Closed {
-    /// Close the cluster to strangers: encrypted connections, and a user who logs in
+    /// Start a secured cluster, with TLS and authentication
     #[arg(long)]
     secure: bool,
 }
 
-/// Its own struct, as each switch has one.
+/// The `--open` flag, in its own struct to stay within the lint limit on bool fields.
 #[derive(Debug, Args)]
 struct Shown {
     /// Open the console in a browser
@@ -97,7 +97,7 @@ struct Shown {
     open: bool,
 }
 
-/// Starts the cluster, tells where it is, and stops it at Ctrl-C.
+/// Starts the cluster, prints its addresses, and stops it on Ctrl-C.
 pub(super) async fn run(
     args: DemoArgs,
     client: &Client,
@@ -120,16 +120,16 @@ pub(super) async fn run(
     result
 }
 
-/// Makes the files of a closed cluster, unless they are there.
+/// Creates the certificates and the administrator of a secured cluster, unless they already exist.
 fn close(plan: &Plan, data: &Path) -> Result<(), Failure> {
     let path = plan::security(data);
     if path.exists() {
         return Ok(());
     }
     if plan::directory(data, 1).exists() {
-        let message = format!("the cluster in {} is open", data.display());
+        let message = format!("the cluster in {} is unsecured", data.display());
         return Err(Failure::new(Exit::Conflict, message)
-            .hint("begin another one with --data DIR; docs/security.md closes a running one"));
+            .hint("start a new cluster with --data DIR; docs/security.md explains how to secure an existing one"));
     }
     let failed = |error: std::io::Error| Failure::new(Exit::Failed, error.to_string());
     let folder = ClusterFolder::make(&path, Uuid::new_v4()).map_err(failed)?;
@@ -139,7 +139,7 @@ fn close(plan: &Plan, data: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A client of the nodes, which logs in as their administrator if they are closed.
+/// Returns a client for the nodes, which authenticates as the administrator if the cluster is secured.
 fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Failure> {
     let brokers: Vec<String> = plan.nodes.iter().map(|node| node.http.clone()).collect();
     let path = plan::security(data);
@@ -156,7 +156,7 @@ fn client_of(plan: &Plan, data: &Path, timeout: Duration) -> Result<Client, Fail
     Ok(Client::secured(&brokers, timeout, &security)?)
 }
 
-/// Ctrl-C, or what a supervisor sends.
+/// Waits for Ctrl-C or SIGTERM.
 pub(super) async fn asked_to_stop() {
     let Ok(mut terminate) = signal(SignalKind::terminate()) else {
         return interrupt().await;
@@ -172,7 +172,7 @@ fn start(plan: &Plan, args: &DemoArgs) -> Result<Vec<Child>, Failure> {
     plan.nodes.iter().map(|node| Child::start(node, plan, &args.data, engine)).collect()
 }
 
-/// Waits until all nodes are healthy, tells it, and then of each node that dies, until none is left.
+/// Waits until the cluster is healthy and prints its addresses, then reports each node that exits until none is left.
 async fn serve(
     plan: &Plan,
     args: &DemoArgs,
@@ -196,14 +196,14 @@ async fn serve(
     Err(Failure::new(Exit::Failed, "all nodes have died"))
 }
 
-/// The address of the first node's console.
+/// Returns the URL of the first node's console.
 fn console(plan: &Plan, data: &Path) -> String {
     let scheme = if plan::security(data).exists() { "https" } else { "http" };
     let first = plan.nodes.first().map_or("", |node| node.http.as_str());
     format!("{scheme}://{first}/")
 }
 
-/// Has the system open the console; without a browser the address has to do.
+/// Opens the console in the default browser, or prints its URL if that fails.
 fn open_console(plan: &Plan, data: &Path, output: &Output) {
     let address = console(plan, data);
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
@@ -214,7 +214,7 @@ fn open_console(plan: &Plan, data: &Path, output: &Output) {
     }
 }
 
-/// Waits until the cluster is healthy; the death of a node ends that.
+/// Waits until the cluster is healthy. Fails as soon as a node exits.
 async fn ready(
     plan: &Plan,
     children: &mut [Child],
@@ -229,7 +229,7 @@ async fn ready(
     }
 }
 
-/// Asks every node in turn until each one says that the cluster is healthy.
+/// Polls the nodes one after another until each has reported that the cluster is healthy.
 pub(super) async fn healthy(plan: &Plan, within: Duration, client: &Client) -> Result<(), Failure> {
     let deadline = Instant::now() + within;
     let mut every = interval(LOOK_EVERY);
@@ -253,19 +253,20 @@ pub(super) async fn healthy(plan: &Plan, within: Duration, client: &Client) -> R
     Ok(())
 }
 
-/// Why the cluster is not ready as a node sees it. One that knows of itself alone may be healthy.
+/// Returns the reason why the cluster is not ready in the view of `node`, if any. Also counts the brokers, because a
+/// node that knows only itself may report a healthy cluster.
 async fn not_ready(node: &Client, nodes: usize) -> Result<Option<String>, Failure> {
     let health = node.health().await?;
     if !health.healthy {
         return Ok(Some(health.reasons.join("; ")));
     }
     let brokers = node.cluster().await?.brokers;
-    // New partitions are placed on brokers that answer.
+    // New partitions are placed only on live brokers.
     let answering = brokers.iter().filter(|broker| broker.alive).count();
-    Ok((answering < nodes).then(|| format!("{answering} of {nodes} nodes have joined and answer")))
+    Ok((answering < nodes).then(|| format!("{answering} of {nodes} nodes have joined and are reachable")))
 }
 
-/// A node, for programs.
+/// A node in the JSON output.
 #[derive(Serialize)]
 struct Node<'a> {
     #[serde(flatten)]
@@ -309,7 +310,7 @@ fn tell(
     Ok(())
 }
 
-/// Lines to copy into another terminal.
+/// Returns example commands to run in another terminal.
 fn what_next(plan: &Plan, pids: &[Option<u32>]) -> String {
     let ottla = program::name();
     let first = plan.nodes.first().map_or("127.0.0.1:8080", |node| node.http.as_str());
@@ -321,7 +322,7 @@ fn what_next(plan: &Plan, pids: &[Option<u32>]) -> String {
     let kill = match (pids.len(), pids.last().copied().flatten()) {
         (0 | 1, _) | (_, None) => String::new(),
         (_, Some(last)) => {
-            format!("  kill -9 {last}   # a node dies; go on producing and consuming\n\n")
+            format!("  kill -9 {last}   # kill a node; producing and consuming still work\n\n")
         }
     };
     format!(
@@ -338,11 +339,11 @@ The cluster is healthy. In another terminal:
 
   kcat -b {kafka} -C -t greetings -e   # any Kafka client
 
-{kill}Ctrl-C stops the cluster; its data stays."
+{kill}Ctrl-C stops the cluster and keeps its data."
     )
 }
 
-/// The same for a cluster that is closed to strangers.
+/// Returns example commands for a secured cluster, to run in another terminal.
 fn closed_next(plan: &Plan, security: &Path) -> String {
     let ottla = program::name();
     let first = plan.nodes.first();
@@ -352,7 +353,7 @@ fn closed_next(plan: &Plan, security: &Path) -> String {
     let password = password.display();
     format!(
         "\
-The cluster is healthy, and lets nobody in who does not log in. In another terminal:
+The cluster is healthy and requires authentication. In another terminal:
 
 {}
   {ottla} topic create greetings -p 6
@@ -364,14 +365,14 @@ The cluster is healthy, and lets nobody in who does not log in. In another termi
   kcat -b {kafka} -X security.protocol=SASL_SSL -X ssl.ca.location={ca} -X sasl.mechanism=SCRAM-SHA-512 \\
     -X sasl.username=admin -X sasl.password=\"$(cut -d: -f2 {password})\" -C -t greetings -e
 
-Ctrl-C stops the cluster; its data stays.",
+Ctrl-C stops the cluster and keeps its data.",
         exports(security, &format!("https://{http}")),
     )
 }
 
-/// Asks all at once, waits, and kills what is left after the deadline or a second Ctrl-C.
+/// Sends SIGTERM to all nodes and waits for them. Kills the remaining ones after `STOP_TIMEOUT` or a second Ctrl-C.
 async fn stop_all(mut children: Vec<Child>, data: &Path, output: &Output) {
-    // Of those that died before it was told when they did.
+    // Nodes that exited earlier have already been reported.
     children.retain(|child| child.pid().is_some());
     for child in &mut children {
         child.ask_to_stop();

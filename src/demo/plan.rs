@@ -1,5 +1,5 @@
-//! Where the nodes of a demo cluster listen. The choice is kept beside their data: nodes know each
-//! other by these addresses, so a restart needs the same ones.
+//! The listen addresses of a demo cluster. They are saved in the data directory, because the nodes know each other by
+//! these addresses and a restart must reuse them.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -10,7 +10,7 @@ use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-/// How many nodes, if nothing says otherwise.
+/// The default number of nodes.
 const NODES_DEFAULT: u16 = 3;
 /// The first node's ports; each further node has ports 1000 higher.
 const HTTP_PORT: u16 = 8080;
@@ -18,12 +18,12 @@ const PEER_PORT: u16 = 7001;
 const KAFKA_PORT: u16 = 9092;
 const NODE_STEP: u16 = 1000;
 
-/// Which ports to take for a new cluster.
+/// The choice of ports for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ports {
-    /// The documented ones.
+    /// The documented default ports.
     Usual,
-    /// Whatever is free.
+    /// Any ports that are free.
     Any,
 }
 
@@ -39,11 +39,11 @@ pub(crate) struct Plan {
 pub(crate) struct NodePlan {
     /// The id of the node, from 1.
     pub(crate) id: u64,
-    /// `host:port` of HTTP.
+    /// The HTTP address, as `host:port`.
     pub(crate) http: String,
-    /// `host:port` for peers.
+    /// The peer address, as `host:port`.
     pub(crate) peer: String,
-    /// `host:port` for clients of Kafka's protocol; `none` in a plan of an earlier version.
+    /// The Kafka listener address, as `host:port`; `none` in a plan written by an earlier version.
     #[serde(default = "no_listener")]
     pub(crate) kafka: String,
 }
@@ -52,23 +52,23 @@ fn no_listener() -> String {
     "none".to_owned()
 }
 
-/// The directory of a node.
+/// Returns the data directory of a node.
 pub(crate) fn directory(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}"))
 }
 
-/// The files of a cluster that is closed to strangers.
+/// Returns the directory with the certificates and credentials of a secured cluster.
 pub(crate) fn security(data: &Path) -> PathBuf {
     data.join("security")
 }
 
-/// A node's log lines. Beside its directory, which is the node's own.
+/// Returns the path of a node's log file. It is outside the data directory, which belongs to the node alone.
 pub(crate) fn log(data: &Path, id: u64) -> PathBuf {
     data.join(format!("node-{id}.log"))
 }
 
 impl Plan {
-    /// The plan of this directory; a new one if it has none. All its ports are free right now.
+    /// Loads the plan from `data`, or creates and saves a new one. Fails if any of its ports is in use.
     pub(crate) fn load_or_make(
         data: &Path,
         nodes: Option<u16>,
@@ -81,7 +81,7 @@ impl Plan {
                 let plan = Self::make(nodes.unwrap_or(NODES_DEFAULT), ports)?;
                 plan.check_free()?;
                 fs::create_dir_all(data).map_err(|error| Failure::file(data, &error))?;
-                let json = serde_json::to_vec_pretty(&plan).expect("a plan is plain data");
+                let json = serde_json::to_vec_pretty(&plan).expect("a plan always serializes");
                 fs::write(&path, json).map_err(|error| Failure::file(&path, &error))?;
                 return Ok(plan);
             }
@@ -91,7 +91,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Whether a cluster could be started on this directory: nobody else has its ports.
+    /// Returns whether all ports that a demo in `data` would use are free.
     pub(crate) fn is_free(data: &Path) -> bool {
         let path = data.join("demo.json");
         let plan = match fs::read(&path) {
@@ -107,9 +107,9 @@ impl Plan {
         let has = plan.nodes.len();
         match nodes {
             Some(wanted) if usize::from(wanted) != has => {
-                let message = format!("{}: a cluster of {has} nodes, not {wanted}", path.display());
+                let message = format!("{}: the cluster has {has} nodes, not {wanted}", path.display());
                 Err(Failure::new(Exit::Conflict, message)
-                    .hint("leave -n away, or begin another cluster with --data DIR"))
+                    .hint("omit -n, or start a new cluster with --data DIR"))
             }
             Some(_) | None => Ok(plan),
         }
@@ -158,7 +158,7 @@ impl Plan {
         Ok(())
     }
 
-    /// All nodes, as `--initial` takes them.
+    /// Formats the nodes as the value of `--initial`.
     pub(crate) fn initial(&self) -> String {
         let nodes: Vec<String> =
             self.nodes.iter().map(|node| format!("{}={}", node.id, node.peer)).collect();
@@ -194,7 +194,7 @@ mod tests {
             .into_iter()
             .flat_map(|node| [node.http, node.peer, node.kafka])
             .collect();
-        assert_eq!(all.len(), 27, "no port twice");
+        assert_eq!(all.len(), 27, "all ports are distinct");
     }
 
     #[test]

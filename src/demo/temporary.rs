@@ -1,5 +1,5 @@
-//! Some nodes for a short while: processes of this program, with their data in a temporary directory that is
-//! removed with them.
+//! A short-lived local cluster. Its nodes are child processes, and their data is in a temporary directory that is
+//! deleted when they stop.
 
 use super::child::Child;
 use super::plan::{NodePlan, Plan, Ports};
@@ -12,51 +12,52 @@ use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The cluster must be healthy by then, however slow the machine is. A node that dies ends the wait.
+/// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if a node exits.
 const READY_WITHIN: Duration = Duration::from_mins(10);
-/// What nodes are told to use if nobody says: whatever stands in the environment, it is in the result.
+/// The default storage engine. It is passed explicitly, so that the environment cannot override the engine that results
+/// report.
 const ENGINE: &str = "segment";
 
-/// Who may use them.
+/// Whether the cluster requires authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Everybody on this machine.
+    /// An unsecured cluster, which any local process can use.
     Open,
-    /// Who logs in, over connections that are encrypted.
+    /// A secured cluster, with TLS and authentication.
     Closed,
 }
 
-/// Which nodes are started.
+/// The options for starting a temporary cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct NodesWanted {
     /// The number of nodes to start.
     pub(crate) count: u16,
-    /// Their storage engine, if it matters.
+    /// The storage engine, or `None` for the default.
     pub(crate) engine: Option<String>,
-    /// Who may use them.
+    /// Whether the cluster is secured.
     pub(crate) access: Access,
 }
 
 impl NodesWanted {
-    /// Three nodes for everybody on this machine.
+    /// Returns the options for an unsecured cluster of three nodes.
     pub(crate) fn open(engine: Option<String>) -> Self {
         Self { count: 3, engine, access: Access::Open }
     }
 }
 
-/// Our own nodes. What is dropped is killed.
+/// The nodes of a temporary cluster, which are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     plan: Plan,
-    /// In the order of the plan.
+    /// The node processes, in the order of the plan.
     children: Vec<Child>,
     engine: String,
-    /// After the processes that write to it.
+    /// Declared last, so that it is dropped after the processes that write to it.
     data: TempDir,
 }
 
 impl Nodes {
-    /// Starts them and waits until the cluster is healthy; gives a client of them too.
+    /// Starts the nodes, waits until the cluster is healthy, and returns them with a client.
     pub(crate) async fn start(
         wanted: NodesWanted,
         timeout: Duration,
@@ -81,43 +82,43 @@ impl Nodes {
         Ok((nodes, client))
     }
 
-    /// Waits until every node says that the cluster is healthy, and all have joined.
+    /// Waits until all nodes have joined and each reports that the cluster is healthy.
     pub(crate) async fn healthy(&self, client: &Client) -> Result<(), Failure> {
         super::healthy(&self.plan, READY_WITHIN, client).await
     }
 
-    /// `host:port` of each.
+    /// Returns the HTTP address of every node.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.plan.nodes.iter().map(|node| node.http.clone()).collect()
     }
 
-    /// `host:port` of one.
+    /// Returns the HTTP address of node `id`.
     pub(crate) fn address(&self, id: u64) -> Option<String> {
         self.plan.nodes.iter().find(|node| node.id == id).map(|node| node.http.clone())
     }
 
-    /// `host:port` of each but one.
+    /// Returns the HTTP address of every node except `id`.
     pub(crate) fn addresses_but(&self, id: u64) -> Vec<String> {
         self.plan.nodes.iter().filter(|node| node.id != id).map(|node| node.http.clone()).collect()
     }
 
-    /// Id, `host:port` and process id of each that lives.
+    /// Returns the node id, HTTP address and process id of each running node.
     pub(crate) fn running(&self) -> impl Iterator<Item = (u64, &str, u32)> {
         let nodes = self.children.iter().zip(&self.plan.nodes);
         nodes.filter_map(|(child, node)| Some((node.id, node.http.as_str(), child.pid()?)))
     }
 
-    /// Process ids of those that live.
+    /// Returns the process ids of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.children.iter().filter_map(Child::pid).collect()
     }
 
-    /// Their storage engine.
+    /// Returns the name of the storage engine.
     pub(crate) fn engine(&self) -> &str {
         &self.engine
     }
 
-    /// Where their data is.
+    /// Returns the temporary data directory.
     pub(crate) fn data(&self) -> &Path {
         self.data.path()
     }
@@ -126,12 +127,12 @@ impl Nodes {
     pub(crate) fn signal(&self, id: u64, signal: Signal) {
         let pid = self.child(id).and_then(Child::pid);
         if let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) {
-            // It may have died by itself just now.
+            // The process may have just exited on its own.
             kill_process(pid, signal).ok();
         }
     }
 
-    /// Waits until a node that was told to end has ended, and starts it again.
+    /// Waits for a node that was sent a signal to exit, then starts it again.
     pub(crate) async fn restart(&mut self, id: u64) -> Result<(), Failure> {
         let (plan, engine, data) = (&self.plan, Some(self.engine.as_str()), self.data.path());
         let pairs = self.children.iter_mut().zip(&plan.nodes);
@@ -142,7 +143,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Kills all; the directory goes with them.
+    /// Kills all nodes and deletes the data directory.
     pub(crate) async fn stop(mut self) {
         for child in &mut self.children {
             child.kill().await;

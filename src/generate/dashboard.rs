@@ -1,46 +1,46 @@
-//! The dashboard for Grafana, from one table: a row for each question that an operator has.
+//! Builds the Grafana dashboard from a table of rows and panels.
 
 use serde_json::{Value, json};
 
-/// A picture: its title, its unit as Grafana calls it, and each line with its name.
+/// A panel: its title, its Grafana unit, and the query and legend of each series.
 type Panel = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
 
-/// The unit of what is counted.
+/// The Grafana unit for plain counts.
 const COUNT: &str = "short";
 
-/// Rows with their pictures.
+/// The rows of the dashboard, each with its title and panels.
 const ROWS: &[(&str, &[Panel])] = &[
     (
-        "Is all well?",
+        "Health",
         &[
             (
-                "Partitions that take no records",
+                "Unavailable partitions",
                 COUNT,
                 &[
                     ("max(ottla_partitions_leaderless)", "without a leader"),
-                    ("max(ottla_partitions_without_quorum)", "without a majority"),
+                    ("max(ottla_partitions_without_quorum)", "without a quorum"),
                 ],
             ),
             (
                 "Partitions at risk",
                 COUNT,
                 &[
-                    ("max(ottla_partitions_under_replicated)", "replicas out of sync"),
+                    ("max(ottla_partitions_under_replicated)", "under-replicated"),
                     ("max(ottla_moves)", "being moved"),
                 ],
             ),
             (
                 "Brokers",
                 COUNT,
-                &[("max(ottla_brokers)", "all"), ("max(ottla_brokers_down)", "do not answer")],
+                &[("max(ottla_brokers)", "all"), ("max(ottla_brokers_down)", "unreachable")],
             ),
         ],
     ),
     (
-        "What goes in and out?",
+        "Throughput",
         &[
             (
-                "Records produced a second",
+                "Records produced per second",
                 COUNT,
                 &[(
                     "topk(20, sum by (topic) (rate(ottla_topic_produced_records_total[1m])))",
@@ -56,7 +56,7 @@ const ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             (
-                "Bytes read",
+                "Bytes fetched",
                 "Bps",
                 &[(
                     "topk(20, sum by (topic) (rate(ottla_topic_fetched_bytes_total[1m])))",
@@ -66,10 +66,10 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
-        "Who is behind?",
+        "Consumer lag",
         &[
             (
-                "Lag of consumer groups, in time",
+                "Consumer group lag, in time",
                 "s",
                 &[(
                     "topk(20, max by (group, topic) (ottla_group_lag_seconds))",
@@ -77,7 +77,7 @@ const ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             (
-                "Lag of consumer groups, in records",
+                "Consumer group lag, in records",
                 COUNT,
                 &[(
                     "topk(20, max by (group, topic) (ottla_group_lag_records))",
@@ -87,21 +87,21 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
-        "How long do requests take?",
+        "Request latency",
         &[
             (
-                "HTTP, 99 %",
+                "HTTP, p99",
                 "s",
-                // The comparison leaves out what nobody asks for: there is no number.
+                // The comparison drops routes without requests, whose quantile is NaN.
                 &[(
                     "histogram_quantile(0.99, sum by (le, route) (rate(ottla_http_request_duration_seconds_bucket[1m]))) >= 0",
                     "{{route}}",
                 )],
             ),
             (
-                "Kafka's protocol, 99 %",
+                "Kafka protocol, p99",
                 "s",
-                // Who joins a group waits for its other members.
+                // JoinGroup and SyncGroup are excluded, because they wait for the other members of the group.
                 &[(
                     "histogram_quantile(0.99, sum by (le, api) (rate(ottla_kafka_request_duration_seconds_bucket{api!~\"JoinGroup|SyncGroup\"}[1m]))) >= 0",
                     "{{api}}",
@@ -110,10 +110,10 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
-        "What is slow?",
+        "Slow operations",
         &[
             (
-                "Slow requests a minute, by what they waited for",
+                "Slow requests per minute, by stage",
                 COUNT,
                 &[
                     ("sum(increase(ottla_slow_requests_total[1m]))", "all"),
@@ -121,7 +121,7 @@ const ROWS: &[(&str, &[Panel])] = &[
                 ],
             ),
             (
-                "Flushes to disk, 99 %",
+                "Disk flush latency, p99",
                 "s",
                 &[(
                     "histogram_quantile(0.99, rate(ottla_storage_fsync_seconds_bucket[1m])) >= 0",
@@ -129,7 +129,7 @@ const ROWS: &[(&str, &[Panel])] = &[
                 )],
             ),
             (
-                "Timers late for want of a processor, 99 %",
+                "Timer delay from CPU contention, p99",
                 "s",
                 &[(
                     "histogram_quantile(0.99, rate(ottla_runtime_delay_seconds_bucket[1m])) >= 0",
@@ -139,33 +139,33 @@ const ROWS: &[(&str, &[Panel])] = &[
         ],
     ),
     (
-        "Who leads?",
+        "Leadership",
         &[
             ("Partitions led", COUNT, &[("ottla_raft_groups_leading", "{{instance}}")]),
             (
-                "Elections a minute, because a leader was silent",
+                "Elections per minute after a leader stopped responding",
                 COUNT,
                 &[("increase(ottla_raft_elections_total[1m])", "{{instance}}")],
             ),
             (
-                "Sent to other brokers",
+                "Bytes sent to other brokers",
                 "Bps",
                 &[("rate(ottla_transport_sent_bytes_total[1m])", "{{instance}}")],
             ),
         ],
     ),
     (
-        "What does it use?",
+        "Resource usage",
         &[
             (
-                "Processor time",
+                "CPU usage",
                 "percentunit",
                 &[("rate(process_cpu_seconds_total[1m])", "{{instance}}")],
             ),
             ("Memory", "bytes", &[("process_resident_memory_bytes", "{{instance}}")]),
             ("Free disk", "bytes", &[("ottla_storage_disk_free_bytes", "{{instance}}")]),
             (
-                "Traces dropped a minute",
+                "Traces dropped per minute",
                 COUNT,
                 &[("increase(ottla_traces_dropped_total[1m])", "{{instance}}")],
             ),
@@ -173,12 +173,12 @@ const ROWS: &[(&str, &[Panel])] = &[
     ),
 ];
 
-/// Grafana divides a page into so many columns.
+/// The number of columns in Grafana's layout grid.
 const COLUMNS: usize = 24;
-/// The height of a picture.
+/// The height of a panel, in grid units.
 const HEIGHT: usize = 8;
 
-/// The whole dashboard, as Grafana imports it.
+/// Returns the dashboard as JSON that Grafana can import.
 pub(super) fn dashboard() -> Value {
     let source = json!({ "type": "prometheus", "uid": "${source}" });
     let (mut panels, mut top) = (Vec::new(), 0);
@@ -222,13 +222,13 @@ pub(super) fn dashboard() -> Value {
     })
 }
 
-/// How the lines of a picture look.
+/// Returns the default field configuration of a panel with the given unit.
 fn defaults(unit: &str) -> Value {
     let mut lines = json!({ "lineWidth": 2, "showPoints": "never" });
     if unit == COUNT
         && let Some(lines) = lines.as_object_mut()
     {
-        // Where nothing was counted the axis would go up to 100.
+        // Without a soft maximum, Grafana scales the axis of an all-zero series to 100.
         lines.insert("axisSoftMax".to_owned(), 5.into());
     }
     json!({ "unit": unit, "min": 0, "custom": lines })

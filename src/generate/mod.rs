@@ -1,4 +1,4 @@
-//! `ottla generate`: files for the programs around it, made for this version.
+//! `ottla generate`: prints monitoring, deployment and configuration files that match this version.
 
 mod dashboard;
 
@@ -11,29 +11,29 @@ use server::config::sample;
 use std::fs;
 use std::path::PathBuf;
 
-/// What to make.
+/// The subcommands of `ottla generate`.
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum GenerateCommand {
-    /// Alert rules for Prometheus
+    /// Print Prometheus alerting rules
     Alerts,
-    /// A dashboard for Grafana
+    /// Print a Grafana dashboard
     Dashboard,
-    /// A unit for systemd
+    /// Print a systemd unit
     Systemd,
-    /// Manifests for Kubernetes: three brokers
+    /// Print Kubernetes manifests for three brokers
     Kubernetes,
-    /// A file to build a container image with podman or Docker
+    /// Print a Containerfile for building an image with Podman or Docker
     Containerfile,
-    /// A file for `ottla server --config` with every setting, its help and its default
+    /// Print a config file for `ottla server --config` with every setting, its description and its default
     Config,
-    /// Manual pages, one for each command
+    /// Write a man page for each command
     Man {
-        /// Where they go
+        /// The output directory
         folder: PathBuf,
     },
 }
 
-/// Prints a file, or writes the manual.
+/// Prints the requested file, or writes the man pages.
 pub(super) fn run(command: &GenerateCommand, output: &mut Output) -> Result<Exit, Failure> {
     let text = match command {
         GenerateCommand::Alerts => include_str!("alerts.yaml").to_owned(),
@@ -46,7 +46,7 @@ pub(super) fn run(command: &GenerateCommand, output: &mut Output) -> Result<Exit
             fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
             let written = clap_mangen::generate_to(words::command(), folder);
             written.map_err(|error| Failure::file(folder, &error))?;
-            output.done(folder, |folder| format!("the manual is in {}", folder.display()))?;
+            output.done(folder, |folder| format!("wrote the man pages to {}", folder.display()))?;
             return Ok(Exit::Done);
         }
     };

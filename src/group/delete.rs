@@ -12,19 +12,19 @@ pub(crate) struct DeleteArgs {
     /// The groups to delete
     #[arg(required = true, value_parser = super::name)]
     names: Vec<GroupName>,
-    /// Do not ask; without a terminal nothing is asked
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
 }
 
-/// Deletes one after the other; the first that fails ends it.
+/// Deletes the groups in order, and stops at the first failure.
 pub(super) async fn run(
     args: DeleteArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let names: Vec<&str> = args.names.iter().map(GroupName::as_str).collect();
-    let question = format!("Delete {} with all that was committed?", names.join(", "));
+    let question = format!("Delete {} with all committed offsets?", names.join(", "));
     output.confirm(args.yes, &question).await?;
     let mut deleted = Vec::new();
     for name in &args.names {

@@ -19,7 +19,7 @@ pub(crate) struct DescribeArgs {
     name: GroupName,
 }
 
-/// Shows all of a group.
+/// Prints the state, members and offsets of a group.
 pub(super) async fn run(
     args: DescribeArgs,
     client: &Client,
@@ -66,7 +66,7 @@ fn members(group: &GroupView) -> Option<String> {
     (!group.members.is_empty()).then(|| table.lines())
 }
 
-/// Partitions as `orders:0,2,4 users:1`.
+/// Formats partitions as `orders:0,2,4 users:1`.
 fn places(places: &[PlaceView]) -> String {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for PlaceView { topic, partition } in places {

@@ -10,7 +10,7 @@ use client::Client;
 pub(super) async fn run(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
     let groups = client.groups().await?;
     if groups.is_empty() && output.format() == Format::Text {
-        output.note("no groups yet; make one with `ottla consume TOPIC -g GROUP`");
+        output.note("no groups yet; create one with `ottla consume TOPIC -g GROUP`");
         return Ok(Exit::Done);
     }
     output.result(&groups, |groups| {

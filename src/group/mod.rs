@@ -1,4 +1,4 @@
-//! `ottla group`: one file per verb, one `match` over them.
+//! `ottla group`: manages consumer groups. Each subcommand has its own module.
 
 mod delete;
 mod describe;
@@ -13,22 +13,22 @@ use client::{Client, Error};
 use server::config::nearest;
 use server::coordinator::GroupName;
 
-/// What to do with consumer groups.
+/// The subcommands of `ottla group`.
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
     /// List all groups
     #[command(visible_alias = "ls")]
     List,
-    /// Show a group's members, what each has, and how far behind it is
+    /// Show a group's members, their assigned partitions, and its lag
     Describe(describe::DescribeArgs),
-    /// Put the offsets of a group without members elsewhere; shows what that does, unless --execute
+    /// Reset the committed offsets of a group that has no members; a dry run unless --execute is given
     Reset(reset::ResetArgs),
-    /// Delete groups without members, and their offsets
+    /// Delete groups that have no members, along with their offsets
     #[command(visible_alias = "rm")]
     Delete(delete::DeleteArgs),
 }
 
-/// Runs one of them.
+/// Runs an `ottla group` subcommand.
 pub(super) async fn run(
     command: GroupCommand,
     client: &Client,
@@ -42,12 +42,12 @@ pub(super) async fn run(
     }
 }
 
-/// A group's name on the command line.
+/// Parses a group name argument.
 pub(super) fn name(text: &str) -> Result<GroupName, String> {
     GroupName::new(text).map_err(|error| error.message)
 }
 
-/// The failure of a call about a group, with the group that may have been meant if there is none of that name.
+/// Converts the error of a group request into a failure. If the group does not exist, the hint suggests a similar name.
 async fn unless_unknown(client: &Client, name: &GroupName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
@@ -56,11 +56,11 @@ async fn unless_unknown(client: &Client, name: &GroupName, error: Error) -> Fail
     let groups = client.groups().await.unwrap_or_default();
     match nearest(name.as_str(), groups.iter().map(|group| group.group.as_str())) {
         Some(near) => failure.hint(format!("did you mean {near}?")),
-        None => failure.hint("`ottla group list` shows those that there are"),
+        None => failure.hint("`ottla group list` shows the existing groups"),
     }
 }
 
-/// A cell of a table.
+/// Formats an optional value as a table cell, with `-` for `None`.
 fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

@@ -1,4 +1,4 @@
-//! `ottla group reset`: shows what it would do, and does it only with `--execute`.
+//! `ottla group reset`: previews an offset reset, and applies it only with `--execute`.
 
 use super::or_none;
 use crate::clock;
@@ -17,27 +17,27 @@ use server::coordinator::GroupName;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ottla group reset billing --to earliest            shows what it would do
-  ottla group reset billing --to earliest --execute  does it
+  ottla group reset billing --to earliest            preview the reset
+  ottla group reset billing --to earliest --execute  apply the reset
   ottla group reset billing --to @-1h -t orders      to the first record of the last hour
-  ottla group reset billing --to -100                to the last hundred records of each partition
-  ottla group reset billing --by -100                a hundred records back from where it is")]
+  ottla group reset billing --to -100                to the last 100 records of each partition
+  ottla group reset billing --by -100                100 records back from the committed offsets")]
 pub(crate) struct ResetArgs {
-    /// The group; it must have no members
+    /// The group to reset; it must have no members
     #[arg(value_parser = super::name)]
     name: GroupName,
-    /// Where to: earliest, latest, N (this offset), -N (the last N of each partition),
-    /// @TIME (a date, RFC 3339, ms since 1970, or -1h)
+    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
+    /// RFC 3339, ms since 1970, or -1h)
     #[arg(long, value_name = "WHERE", required_unless_present = "by", conflicts_with = "by")]
     #[arg(allow_hyphen_values = true)]
     to: Option<Position>,
-    /// So many records on; back, if it is negative
+    /// Shift the offsets by this many records; a negative count moves them back
     #[arg(long, value_name = "COUNT", allow_hyphen_values = true)]
     by: Option<i64>,
-    /// Only in this topic; again for another. Without: everywhere that something is committed
+    /// Reset only this topic; repeatable. By default, all partitions with a committed offset are reset
     #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::name)]
     topics: Vec<TopicName>,
-    /// Do it, instead of only showing it
+    /// Apply the reset instead of previewing it
     #[arg(long)]
     execute: bool,
 }
@@ -55,7 +55,7 @@ impl From<Position> for ResetTo {
     }
 }
 
-/// Shows what a reset does, and does it if asked to.
+/// Prints the new offsets, and commits them if `--execute` is given.
 pub(super) async fn run(
     args: ResetArgs,
     client: &Client,
@@ -65,16 +65,16 @@ pub(super) async fn run(
     let to = match (to, by) {
         (Some(to), _) => to.into(),
         (None, Some(by)) => ResetTo::Shift(by),
-        (None, None) => return Err(Failure::new(Exit::Usage, "--to or --by says where to")),
+        (None, None) => return Err(Failure::new(Exit::Usage, "--to or --by is required")),
     };
     let topics = topics.iter().map(ToString::to_string).collect();
     let reset = Reset { to, topics, dry_run: !execute };
     let reset = client.reset_group(name.as_str(), &reset);
-    let offsets = output.waiting("looking at the partitions", reset).await?;
+    let offsets = output.waiting("querying the partitions", reset).await?;
     if offsets.is_empty() {
-        let message = format!("group {name} has committed nothing, so there is nothing to reset");
+        let message = format!("group {name} has no committed offsets, so there is nothing to reset");
         return Err(Failure::new(Exit::NotFound, message).hint(
-            "--topic TOPIC puts it somewhere in that topic; `ottla group list` lists groups",
+            "pass --topic TOPIC to set its offsets in that topic; `ottla group list` shows the groups",
         ));
     }
     match output.format() {
@@ -89,12 +89,12 @@ pub(super) async fn run(
         if let Some(asked) = cut(to, row) {
             let ResetRow { topic, partition, to, .. } = row;
             output.note(format!(
-                "{topic} partition {partition} has no offset {asked}: {to} is the nearest there is"
+                "{topic} partition {partition} has no offset {asked}: the nearest valid offset is {to}"
             ));
         }
     }
     if !execute {
-        output.note("nothing was changed: --execute does it");
+        output.note("nothing was changed; pass --execute to apply the reset");
     }
     Ok(Exit::Done)
 }
@@ -112,7 +112,7 @@ fn told(rows: &[ResetRow]) -> String {
     table.lines()
 }
 
-/// Where a partition was to go, if the log does not reach there.
+/// Returns the requested offset if it was out of range and had to be clamped.
 fn cut(to: ResetTo, row: &ResetRow) -> Option<i128> {
     let asked = match to {
         ResetTo::Offset(offset) => i128::from(offset),

@@ -85,7 +85,7 @@ impl Overrides {
     pub fn resolve(self) -> Result<Config, ConfigError> {
         let bootstrap = match (self.initial, self.join) {
             (Some(_), Some(_)) => {
-                return Err(ConfigError("initial and join exclude each other".to_owned()));
+                return Err(ConfigError("initial and join are mutually exclusive".to_owned()));
             }
             (None, Some(join)) => Bootstrap::Join(join),
             (initial, None) => Bootstrap::Found(initial.unwrap_or_default()),
