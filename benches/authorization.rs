@@ -1,11 +1,12 @@
-//! What a decision costs whether a user may do something, on a closed node with a thousand access rules about him.
+//! Measures the cost of one authorization decision on a secured node, for a user with 1,000 ACLs.
 //!
 //! ```text
 //! cargo bench --bench authorization
 //! ```
 //!
-//! Each request pays it once for each topic and group that it names: the newest users and rules are loaded, the user's rights
-//! are found among those that are compiled, and the name is looked up in them. Each figure is the median of 2,001 runs.
+//! A request pays this cost once for each topic and group that it names: the node loads the latest users and ACLs,
+//! finds the user's compiled permissions, and looks up the resource name in them. Each figure is the median of 2,001
+//! runs.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -26,11 +27,11 @@ use uuid::Uuid;
 
 const RULES: u32 = 1000;
 const RUNS: usize = 2001;
-/// So few that others on a busy machine seldom come in between.
+/// Decisions per run. A run is kept short so that other processes on a busy machine seldom interrupt it.
 const DECISIONS: u32 = 500;
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// A rule about each of many topics, every second one for all that begin so.
+/// Returns a read ACL for the topic with this number. Even numbers give a prefix ACL, and multiples of 10 a deny ACL.
 fn rule(number: u32) -> Rule {
     Rule {
         principal: "User:alice".to_owned(),
@@ -77,7 +78,7 @@ async fn main() {
 
     let may =
         |topic: &str| access.rights(&user, HOST).may(Operation::Read, ResourceKind::Topic, topic);
-    println!("a decision, with {RULES} rules about the user:");
+    println!("one authorization decision, with {RULES} ACLs for the user:");
     for (what, topic, expected) in [
         ("allowed by name", "topic-0501-", true),
         ("allowed by prefix", "topic-0502-eu", true),

@@ -1,10 +1,10 @@
-//! Website activity: every request is an event keyed by its visitor; what people want to know of them
-//! is counted while they come.
+//! Website activity tracking: each HTTP request is an event keyed by its visitor, and a consumer aggregates statistics
+//! as the events arrive.
 //!
 //! ```sh
 //! cargo run --example activity
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 mod request;
@@ -20,20 +20,20 @@ use std::pin::pin;
 use std::process::ExitCode;
 
 const LOG: &str = include_str!("data/nasa-1995.log");
-/// How long a window of the count over time is.
+/// The length of the time windows in which requests are counted.
 const WINDOW_MS: i64 = 10_000;
 
-/// What is known so far.
+/// The statistics aggregated so far.
 #[derive(Debug, Default)]
 struct Metrics {
     requests: u64,
     bytes: u64,
     /// The hosts that visited.
     hosts: BTreeSet<String>,
-    /// Pages and files, by how often they were asked for.
+    /// The number of requests for each path.
     paths: BTreeMap<String, u64>,
     statuses: BTreeMap<u16, u64>,
-    /// Requests by the begin of their window.
+    /// The number of requests in each window, by its start time.
     windows: BTreeMap<i64, u64>,
 }
 
@@ -69,7 +69,7 @@ async fn example() -> Outcome<()> {
     let mut metrics = Metrics::default();
     let mut events = pin!(consumer.stream());
     for _ in LOG.lines() {
-        let event = events.try_next().await?.ok_or("a stream of events has no end")?;
+        let event = events.try_next().await?.ok_or("the event stream ended unexpectedly")?;
         metrics.count(&Request::read(&event.text())?);
     }
 
@@ -81,7 +81,7 @@ async fn example() -> Outcome<()> {
         println!("{count:>4}  {path}");
     }
     for (status, count) in statuses {
-        println!("{count:>4}  answered {status}");
+        println!("{count:>4}  with status {status}");
     }
     for (at, count) in windows {
         println!("{count:>4}  in the 10 s from {}", jiff::Timestamp::from_millisecond(at)?);

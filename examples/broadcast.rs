@@ -1,9 +1,9 @@
-//! Broadcast: two groups read the same topic, each all of it and each at its own pace.
+//! Broadcast: two consumer groups each read the entire topic, at their own pace.
 //!
 //! ```sh
 //! cargo run --example broadcast
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 
@@ -35,12 +35,12 @@ async fn example() -> Outcome<()> {
     println!("readers: {} paragraphs, the Rabbit in {}", readers.0, readers.1);
     println!("counters: {} paragraphs, Dinah in {}", counters.0, counters.1);
     if readers.0 != counters.0 {
-        return Err("a group did not get everything".into());
+        return Err("a group did not receive all records".into());
     }
     cluster.stop().await
 }
 
-/// Everything there is, as a group of its own: how many records, and in how many something is found.
+/// Reads the entire topic as a member of `group`. Returns the number of records and how many of them match `finds`.
 async fn receive(
     cluster: &Cluster,
     group: &str,

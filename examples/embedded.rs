@@ -1,9 +1,10 @@
-//! A broker inside another program: one node, used through its Rust API and reachable over HTTP.
+//! An embedded broker: one node that runs inside the application, is used through its Rust API, and is also reachable
+//! over HTTP.
 //!
 //! ```sh
 //! cargo run --example embedded
 //! ```
-#![allow(clippy::print_stdout, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
 
 use client::{PartitionId, TopicName};
 use protocol::batch::{Compression, Record, RecordBatch};
@@ -16,7 +17,7 @@ use std::error::Error;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// What a broker alone inflates for us.
+/// The maximum size of a fetch and of a decompressed batch.
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(10);
 

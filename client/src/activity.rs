@@ -1,4 +1,4 @@
-//! The calls about what happened in a cluster, and what goes on.
+//! Calls that return a cluster's event history and current activity.
 
 use super::{Call, Client, Error};
 use protocol::api::{EventView, NodeActivity};
@@ -15,14 +15,15 @@ struct Activity {
 }
 
 impl Client {
-    /// The newest events since a time in milliseconds from 1970 on, the oldest first.
+    /// Returns up to `limit` of the most recent events since `since_ms` (milliseconds since the Unix epoch), oldest
+    /// first.
     pub async fn events(&self, since_ms: i64, limit: usize) -> Result<Vec<EventView>, Error> {
         let path = format!("/v1/events?since_ms={since_ms}&limit={limit}");
         let Events { events } = self.call(&Call::get(path)).await?.json()?;
         Ok(events)
     }
 
-    /// What goes on at each node that answers.
+    /// Returns the current activity of each node that responds.
     pub async fn activity(&self) -> Result<Vec<NodeActivity>, Error> {
         let Activity { nodes } = self.call(&Call::get("/v1/activity")).await?.json()?;
         Ok(nodes)

@@ -1,8 +1,9 @@
-//! The address of a broker, as people write it.
+//! Parsing of broker addresses entered by users.
 
 use std::net::IpAddr;
 
-/// `host:port`, from itself or from `http://host:port/` or `https://host:port/`; the error says what is wrong with it.
+/// Normalizes `host:port`, `http://host:port/` or `https://host:port/` to `host:port`. The error describes why the
+/// address is invalid.
 pub fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
     let bare = match text.split_once("://") {
@@ -12,7 +13,7 @@ pub fn address(text: &str) -> Result<String, String> {
             bare
         }
         Some((scheme, _)) => {
-            return Err(format!("{text:?}: brokers speak http, not {scheme}: write host:port"));
+            return Err(format!("{text:?}: brokers use http, not {scheme}; specify host:port"));
         }
         None => text,
     };
@@ -27,7 +28,7 @@ pub fn address(text: &str) -> Result<String, String> {
     if is_host && is_port { Ok(bare.to_owned()) } else { Err(wrong()) }
 }
 
-/// Whether an address (`host:port`) is of this machine.
+/// Returns whether a `host:port` address refers to the local machine.
 pub(super) fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).to_lowercase();
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();

@@ -6,65 +6,65 @@ use protocol::{PartitionId, TopicName};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-/// What a broker shows to whoever connects to it.
+/// The date and certificate that a broker presents to a connecting client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handshake {
-    /// Its time, as HTTP writes it.
+    /// The broker's current time, from the HTTP `Date` header.
     pub date: Option<String>,
-    /// Its certificate in DER, if the connection is encrypted.
+    /// The broker's certificate in DER format, if the connection is encrypted.
     pub certificate: Option<Vec<u8>>,
 }
 
-/// What is to move, as `/v1/moves` takes it; the partitions are as Kafka's tools write them.
+/// A reassignment request for `/v1/moves`. `partitions` uses the format of Kafka's reassignment tools.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
     /// The partitions to move, each with its new brokers.
     #[serde(default)]
     pub partitions: Vec<MoveTo>,
-    /// Brokers whose replicas are to go to others.
+    /// The brokers whose replicas move to other brokers.
     #[serde(default)]
     pub away_from: Vec<u64>,
-    /// The broker that gets those, where it can.
+    /// The broker that receives the replicas from `away_from`, where possible.
     #[serde(default)]
     pub to: Option<u64>,
-    /// The topic whose partitions are to have other numbers of replicas.
+    /// The topic whose replication factor changes.
     #[serde(default)]
     pub topic: Option<String>,
-    /// How many replicas each of them is to have.
+    /// The new number of replicas for each partition of `topic`.
     #[serde(default)]
     pub replication_factor: Option<u32>,
-    /// Says what would move, and changes nothing.
+    /// Whether to report the planned moves without applying them.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// Where one partition is to have its replicas.
+/// The target replica assignment of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveTo {
     /// The topic of the partition to move.
     pub topic: String,
     /// The number of the partition to move.
     pub partition: u32,
-    /// The brokers, the preferred leader first.
+    /// The broker IDs of the replicas, with the preferred leader first.
     pub replicas: Vec<u64>,
 }
 
-/// The answer to a plan.
+/// The response to a reassignment request.
 #[derive(Deserialize)]
 struct Planned {
     moves: Vec<PlannedMove>,
 }
 
 impl Client {
-    /// Says what a broker is to do: `active`, `draining` or `leaving`.
+    /// Sets a broker's state to `active`, `draining` or `leaving`.
     pub async fn set_broker_state(&self, broker: u64, state: &str) -> Result<BrokerView, Error> {
         let change = serde_json::json!({ "state": state });
         let call = Call::new(Method::PATCH, format!("/v1/brokers/{broker}")).json(&change);
         self.call(&call.repeatable().timed()).await?.json()
     }
 
-    /// Moves all replicas of a broker to others, dead or alive, and then removes it for good. A successor gets them, where it
-    /// can.
+    /// Moves all replicas off a broker, whether or not it is running, and then removes it permanently. If `successor`
+    /// is set, that broker receives the replicas where possible.
     pub async fn decommission(
         &self,
         broker: u64,
@@ -75,12 +75,12 @@ impl Client {
         self.call(&call.repeatable().timed()).await?.json()
     }
 
-    /// Whether a broker can be stopped while everything goes on.
+    /// Checks whether a broker can be stopped without loss of availability.
     pub async fn safe_to_stop(&self, broker: u64) -> Result<StopView, Error> {
         self.call(&Call::get(format!("/v1/brokers/{broker}/safe-to-stop"))).await?.json()
     }
 
-    /// Moves replicas to brokers that have less, or says which would move.
+    /// Moves replicas to less loaded brokers. With `dry_run`, only returns the planned moves.
     pub async fn balance(&self, dry_run: bool) -> Result<Vec<PlannedMove>, Error> {
         let wanted = serde_json::json!({ "dry_run": dry_run });
         let call =
@@ -89,8 +89,9 @@ impl Client {
         Ok(moves)
     }
 
-    /// Has partitions go on that lost their majority with these brokers for good. Without the cluster's identity, which
-    /// confirms it, it only says what would be kept.
+    /// Recovers the partitions that lost their quorum because the `lost` brokers are permanently gone.
+    ///
+    /// Pass the cluster ID in `cluster` to confirm the recovery. Without it, the call only reports what would be kept.
     pub async fn recover(
         &self,
         lost: &[u64],
@@ -101,20 +102,20 @@ impl Client {
         self.call(&call).await?.json()
     }
 
-    /// What a broker shows to whoever connects.
+    /// Returns the date and certificate that `broker` presents to a connecting client.
     pub async fn handshake(&self, broker: &str) -> Result<Handshake, Error> {
         let call = Call::get("/livez").ask_first(Some(broker.to_owned()));
         let answer = self.call(&call).await?;
         Ok(Handshake { date: answer.date(), certificate: answer.certificate() })
     }
 
-    /// Removes a broker without replicas from the cluster, for good.
+    /// Permanently removes a broker that has no replicas from the cluster.
     pub async fn remove_broker(&self, broker: u64) -> Result<(), Error> {
         let call = Call::new(Method::DELETE, format!("/v1/brokers/{broker}")).timed();
         self.call(&call).await.map(drop)
     }
 
-    /// The moves of replicas that are under way.
+    /// Lists the replica moves that are in progress.
     pub async fn moves(&self) -> Result<Vec<MoveView>, Error> {
         #[derive(Deserialize)]
         struct Moves {
@@ -124,14 +125,14 @@ impl Client {
         Ok(moves)
     }
 
-    /// Has partitions moved to other brokers, or says what would move.
+    /// Starts moving partitions to other brokers. For a dry run, only returns the planned moves.
     pub async fn move_partitions(&self, plan: &MovePlan) -> Result<Vec<PlannedMove>, Error> {
         let call = Call::new(Method::POST, "/v1/moves").json(plan).repeatable().timed();
         let Planned { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 
-    /// Calls a move off, or all of them.
+    /// Cancels the move of one partition, or all moves if `partition` is `None`.
     pub async fn call_off_moves(
         &self,
         partition: Option<(&TopicName, PartitionId)>,
@@ -143,7 +144,7 @@ impl Client {
         Ok(moves)
     }
 
-    /// Gives each partition of a topic more replicas, or fewer.
+    /// Changes the number of replicas of every partition of a topic.
     pub async fn set_replication_factor(
         &self,
         topic: &TopicName,

@@ -1,4 +1,4 @@
-//! One request to whichever broker answers, and its answer.
+//! An HTTP request that can be sent to any broker, and its response.
 
 use super::{Error, ErrorBody};
 use bytes::Bytes;
@@ -10,17 +10,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// The header of a write whose records are appended once, however often it comes.
+/// The request header that lets partitions deduplicate a write that is sent more than once.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// The header of an answer that finds a gap in a producer's sequence.
+/// The response header that reports the expected sequence number after a gap in a producer's sequence.
 const EXPECTED_SEQUENCE: &str = "producer-expected-seq";
 
-/// The most of a plain text that is told.
+/// The maximum number of characters of a plain-text response to include in an error message.
 const TEXT_CHARS_MAX: usize = 200;
-/// The longest time that a broker takes for a request.
+/// The maximum request timeout that a broker accepts.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_mins(2);
 
-/// A request; cheap to send again.
+/// An HTTP request to a broker. It is cheap to clone and to retry.
 #[derive(Debug, Clone)]
 pub struct Call {
     method: Method,
@@ -29,33 +29,33 @@ pub struct Call {
     content_type: Option<&'static str>,
     accept: &'static str,
     body: Bytes,
-    /// Whether asking twice does no more than asking once.
+    /// Whether the request is idempotent, and therefore safe to retry.
     repeatable: bool,
-    /// The offset of the last record, else the write is refused.
+    /// The expected offset of the partition's last record. The broker rejects the write if the offset differs.
     if_last: Option<i64>,
-    /// The broker to ask first.
+    /// The broker to try first.
     first: Option<String>,
-    /// What its records are known by, so that they are appended once.
+    /// The key that partitions use to deduplicate the records of this request.
     idempotency_key: Option<String>,
     deadline: Deadline,
 }
 
-/// Whether a broker learns how long its answer is waited for.
+/// Whether the client passes its timeout to the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Deadline {
-    /// It has a limit of its own.
+    /// The broker applies its own timeout.
     Kept,
-    /// It is named in the request.
+    /// The request carries the timeout in `timeout_ms`.
     Told,
 }
 
 impl Call {
-    /// A read of JSON.
+    /// Creates a `GET` request that accepts a JSON response.
     pub fn get(target: impl Into<String>) -> Self {
         Self::new(Method::GET, target)
     }
 
-    /// Any method without a body.
+    /// Creates a request with the given method and no body.
     pub fn new(method: Method, target: impl Into<String>) -> Self {
         Self {
             repeatable: method.is_safe(),
@@ -71,51 +71,52 @@ impl Call {
         }
     }
 
-    /// A write of records that may be made again: its partitions remember a key of it, and append them once.
+    /// Adds a random idempotency key, which makes a write of records safe to retry. The partitions remember the key and
+    /// append the records only once.
     pub fn once(mut self) -> Self {
         self.idempotency_key = Some(format!("{:032x}", rand::random::<u128>()));
         self.repeatable()
     }
 
-    /// Tells the broker how long its answer is waited for (`timeout_ms`): it gives up a little earlier, so that it is the
-    /// one who says what is missing.
+    /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly before the client, so
+    /// that the client receives the broker's explanation of the failure.
     pub(super) fn timed(mut self) -> Self {
         self.deadline = Deadline::Told;
         self
     }
 
-    /// With a JSON body.
+    /// Sets the request body to `body`, serialized as JSON.
     pub fn json(self, body: &impl Serialize) -> Self {
-        let body = serde_json::to_vec(body).expect("keys are strings, so it can be written");
+        let body = serde_json::to_vec(body).expect("a body with string keys is serializable");
         self.body("application/json", Bytes::from(body))
     }
 
-    /// With a body of any type.
+    /// Sets the request body and its content type.
     pub fn body(mut self, content_type: &'static str, body: Bytes) -> Self {
         self.content_type = Some(content_type);
         self.body = body;
         self
     }
 
-    /// With another type of answer than JSON.
+    /// Sets the `Accept` header, which is `application/json` by default.
     pub fn accept(mut self, accept: &'static str) -> Self {
         self.accept = accept;
         self
     }
 
-    /// A call that does no harm if it is made twice, though it is no read.
+    /// Marks the request as idempotent, so that the client may retry it even though it is not a read.
     pub fn repeatable(mut self) -> Self {
         self.repeatable = true;
         self
     }
 
-    /// Only if the partition's last record has this offset.
+    /// Makes the write conditional on the partition's last record having this offset. `None` sets no condition.
     pub fn only_if_last(mut self, offset: Option<i64>) -> Self {
         self.if_last = offset;
         self
     }
 
-    /// Asks this broker before any other.
+    /// Sends the request to this broker before trying any other.
     pub fn ask_first(mut self, broker: Option<String>) -> Self {
         self.first = broker;
         self
@@ -125,7 +126,8 @@ impl Call {
         self.first.as_deref()
     }
 
-    /// Path and query, for an answer that is waited for so long.
+    /// Returns the path and query. For a timed request, adds a `timeout_ms` derived from the client's timeout,
+    /// `patience`.
     pub(super) fn target(&self, patience: Duration) -> String {
         if self.deadline == Deadline::Kept {
             return self.target.clone();
@@ -134,7 +136,7 @@ impl Call {
         format!("{}{sign}timeout_ms={}", self.target, server_patience(patience).as_millis())
     }
 
-    /// Whether asking twice does no more than asking once.
+    /// Returns whether the request is idempotent, and therefore safe to retry.
     pub(super) fn is_repeatable(&self) -> bool {
         self.repeatable
     }
@@ -159,42 +161,43 @@ impl Call {
     }
 }
 
-/// How long a broker may take whose answer is waited for so long: a little less, so that its own reason arrives.
+/// Returns the timeout to pass to a broker: slightly less than the client's, so that the broker's error arrives in
+/// time.
 pub(super) fn server_patience(ours: Duration) -> Duration {
     (ours / 10 * 9).min(TIMEOUT_MAX)
 }
 
-/// What a broker answered.
+/// An HTTP response from a broker.
 #[derive(Debug, Clone)]
 pub struct Answer {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
-    /// Of an encrypted connection.
+    /// The TLS details of the connection, if it is encrypted.
     tls: Option<TlsInfo>,
 }
 
 impl Answer {
-    /// The time of whoever answered, as HTTP writes it.
+    /// Returns the value of the `Date` header.
     pub(super) fn date(&self) -> Option<String> {
         self.headers.get(DATE)?.to_str().ok().map(str::to_owned)
     }
 
-    /// The certificate of whoever answered, in DER.
+    /// Returns the server's certificate in DER format.
     pub(super) fn certificate(&self) -> Option<Vec<u8>> {
         self.tls.as_ref()?.peer_certificate().map(<[u8]>::to_vec)
     }
 
-    /// The error of an answer that is not a success.
+    /// Converts an unsuccessful response into an error.
     pub(super) fn refusal(&self, broker: &str, call: &Call) -> Error {
         let status = self.status();
         let mut error: ErrorBody = serde_json::from_slice(self.body()).unwrap_or_else(|_| {
-            // To HEAD there is no body, and before a broker there may be a proxy.
+            // A response to HEAD has no body, and a proxy in front of the broker has its own error format.
             ErrorBody {
                 error_code: status.as_u16().into(),
                 message: match self.text() {
-                    Some(text) => format!("{broker} answered {status}: {text}"),
-                    None => format!("{broker} answered {status}"),
+                    Some(text) => format!("{broker} responded with {status}: {text}"),
+                    None => format!("{broker} responded with {status}"),
                 },
                 retriable: matches!(status.as_u16(), 429 | 502 | 503 | 504 | 507),
                 outcome: None,
@@ -212,7 +215,7 @@ impl Answer {
         Error::Refused { status: status.as_u16(), error, retry_after }
     }
 
-    /// The first line of a body that is plain text: a page of a proxy says nothing to whoever reads a message.
+    /// Returns the first line of a plain-text body. Markup, such as a proxy's HTML error page, is useless in a message.
     fn text(&self) -> Option<String> {
         let line = std::str::from_utf8(&self.body).ok()?.trim().lines().next()?;
         let is_plain = !line.starts_with(['<', '{', '[']);
@@ -223,7 +226,7 @@ impl Answer {
         Self { status, headers, body, tls: None }
     }
 
-    /// The same, over a connection that says this of itself.
+    /// Attaches the TLS details of the connection that carried the response.
     pub(super) fn over(self, tls: Option<TlsInfo>) -> Self {
         Self { tls, ..self }
     }
@@ -232,17 +235,17 @@ impl Answer {
         self.status
     }
 
-    /// Whether something was made.
+    /// Returns whether the status is `201 Created`.
     pub fn is_created(&self) -> bool {
         self.status == StatusCode::CREATED
     }
 
-    /// The bytes of the response body.
+    /// Returns the bytes of the response body.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// The body, read as JSON.
+    /// Deserializes the response body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| {
             let start: String = String::from_utf8_lossy(&self.body).chars().take(80).collect();
@@ -250,13 +253,13 @@ impl Answer {
         })
     }
 
-    /// A header that is a number.
+    /// Parses the value of a response header as an unsigned integer.
     pub fn number(&self, name: &'static str) -> Result<u64, Error> {
         let number = self.headers.get(name).and_then(|value| value.to_str().ok()?.parse().ok());
-        number.ok_or_else(|| Error::Unreadable(format!("no header {name} with a number")))
+        number.ok_or_else(|| Error::Unreadable(format!("header {name} is missing or not a number")))
     }
 
-    /// Where the partition's leader is, if the answer tells: `Leader: 2; url="http://…"`.
+    /// Returns the `host:port` of the partition's leader, if the response has a `Leader: 2; url="http://…"` header.
     pub fn leader(&self) -> Option<String> {
         let (_, url) = self.headers.get("leader")?.to_str().ok()?.split_once("url=\"")?;
         let (_, url) = url.split_once("://")?;

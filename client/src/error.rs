@@ -1,14 +1,14 @@
-//! Why a call failed, and what may be done about it.
+//! The client's errors, and whether a failed call can be retried.
 //!
-//! | what happened | a write | may be repeated |
+//! | failure | outcome of a write | safe to retry |
 //! |---|---|---|
 //! | no connection (`NotSent`, `Unreachable`) | not appended | yes |
-//! | sent, and no whole answer (`Lost`) | unknown | a read only |
-//! | refused, retriable, `not_appended` | not appended | yes |
-//! | refused, `unknown` | unknown | no |
-//! | refused otherwise | not appended | no |
-//! | answered with what cannot be read (`Unreadable`) | unknown | no |
-//! | asked for what cannot be (`Invalid`), or too late (`Closed`) | not appended | no |
+//! | sent, but no complete response (`Lost`) | unknown | only idempotent requests |
+//! | rejected as retriable, with outcome `not_appended` | not appended | yes |
+//! | rejected with outcome `unknown` | unknown | no |
+//! | any other rejection | not appended | no |
+//! | malformed response (`Unreadable`) | unknown | no |
+//! | invalid request (`Invalid`), or client already closed (`Closed`) | not appended | no |
 
 use protocol::WriteOutcome;
 use serde::Deserialize;
@@ -16,65 +16,65 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A call without success.
+/// The reason why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Error {
-    /// One broker cannot have got it.
+    /// The request was not sent to the broker, for example because the connection failed.
     NotSent(NoAnswer),
-    /// No broker can have got it.
+    /// No broker could be reached. A request that is not idempotent was certainly not received.
     Unreachable {
-        /// The addresses that the user named.
+        /// The broker addresses that the user specified.
         tried: String,
-        /// Why the last one was not reached.
+        /// The reason why the last attempt failed.
         why: NoAnswer,
     },
-    /// It was sent, and no whole answer came back.
+    /// The request was sent, but no complete response arrived.
     Lost(NoAnswer),
-    /// A broker answered with an error.
+    /// A broker responded with an error.
     Refused {
-        /// The HTTP status of the answer.
+        /// The HTTP status of the response.
         status: u16,
         /// The error as the broker describes it.
         error: ErrorBody,
-        /// When the broker wants to be asked again.
+        /// The delay from the response's `Retry-After` header.
         retry_after: Option<Duration>,
     },
-    /// A broker answered with something that this client cannot read.
+    /// A broker sent a response that this client cannot parse.
     Unreadable(String),
-    /// It cannot be asked for; nothing was sent.
+    /// The request or configuration is invalid. Nothing was sent.
     Invalid(String),
-    /// It was asked for after the end; nothing was sent.
+    /// The producer or consumer was already closed. Nothing was sent.
     Closed,
 }
 
-/// Why a broker gave no answer.
+/// The reason why no response arrived from a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoAnswer {
-    /// The broker and the reason, in words.
+    /// A human-readable description of the broker and the failure.
     pub why: String,
-    /// What is in the way, where that can be told.
+    /// The likely cause, if it can be determined.
     pub obstacle: Option<Obstacle>,
-    /// What a broker had answered to the same call before.
+    /// The error that a broker returned for an earlier attempt of the same call.
     pub before: Option<String>,
 }
 
-/// What is in the way of an answer, as far as a connection shows it: mostly a mistake in how a broker was named.
+/// The likely cause of a connection failure. Most causes point to a mistake in the broker's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The broker's certificate is of an authority that is not believed, is for another name, or has ended.
+    /// The broker's certificate was issued by an untrusted CA, does not match the host name, or has expired.
     Certificate,
-    /// The broker was named by `https://` and does not encrypt.
+    /// The address uses `https://`, but the broker does not use TLS.
     NotEncrypted,
-    /// The connection was ended instead of answered: as by a port that is not for HTTP.
+    /// The connection was closed without a response, as happens on a port that does not serve HTTP.
     NotHttp,
-    /// The broker was reached, and took longer than there was time.
+    /// The broker was reached, but did not respond before the timeout.
     Silence,
-    /// A password would go over a connection that is not encrypted, beyond this machine.
+    /// The request would send a password to a remote host over an unencrypted connection.
     ReadablePassword,
 }
 
 impl Obstacle {
-    /// The one that an error of a connection shows.
+    /// Determines the likely cause of a connection error.
     fn of(error: &reqwest::Error) -> Option<Self> {
         let mut source = std::error::Error::source(error);
         while let Some(inner) = source {
@@ -89,7 +89,8 @@ impl Obstacle {
     }
 }
 
-/// The error of TLS that an error is made of: an `io::Error` leaves it out of the chain of sources, also if it holds another one.
+/// Finds the TLS error wrapped in `error`. An `io::Error` omits its payload from the `source` chain, so this function
+/// unwraps nested `io::Error` values explicitly.
 fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     let mut inner = error;
     loop {
@@ -101,7 +102,7 @@ fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rus
 }
 
 impl NoAnswer {
-    /// Of a broker that was reached.
+    /// Creates the error for a broker that was reached but did not respond in time.
     pub(super) fn silence(why: String) -> Self {
         Self { why, obstacle: Some(Obstacle::Silence), before: None }
     }
@@ -119,29 +120,29 @@ impl fmt::Display for NoAnswer {
     }
 }
 
-/// The body of every error.
+/// The JSON body of a broker's error response.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct ErrorBody {
-    /// The row of the table.
+    /// The numeric error code, as listed in the table of errors.
     pub error_code: u32,
-    /// Names the thing and the limit.
+    /// A human-readable message that names the object and any limit involved.
     pub message: String,
     /// Whether the same request can succeed later.
     #[serde(default)]
     pub retriable: bool,
-    /// What became of a write.
+    /// The outcome of the request, if it was a write.
     pub outcome: Option<WriteOutcome>,
-    /// With an offset out of range: the first offset that can be read.
+    /// The first readable offset. Set if the requested offset is out of range.
     pub log_start_offset: Option<u64>,
-    /// With an offset out of range: the offset after the last committed record.
+    /// The offset after the last committed record. Set if the requested offset is out of range.
     pub high_watermark: Option<u64>,
-    /// With a gap in a producer's sequence: the number that its partition waits for.
+    /// The sequence number that the partition expects next. Set if the producer's sequence has a gap.
     #[serde(skip)]
     pub expected_sequence: Option<i32>,
 }
 
 impl Error {
-    /// A failure of the connection to one broker.
+    /// Converts a failure of the connection to `broker` into an error.
     pub(super) fn of(broker: &str, error: &reqwest::Error) -> Self {
         // The outer messages only repeat the URL; the innermost one names the reason.
         let mut reason = error.to_string();
@@ -159,7 +160,7 @@ impl Error {
         }
     }
 
-    /// Whether the same call may be made again, and might succeed then.
+    /// Returns whether the call is safe to retry and a retry might succeed.
     pub fn worth_repeating(&self) -> bool {
         match self {
             Self::NotSent(why) | Self::Unreachable { why, .. } => {
@@ -172,12 +173,12 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later, where making it twice does no harm.
+    /// Returns whether the error is transient, so that an idempotent call may succeed if it is retried later.
     pub fn is_passing(&self) -> bool {
         self.worth_repeating() || self.may_have_worked()
     }
 
-    /// Whether a write got lost on a way on which the next one may fare better.
+    /// Returns whether the error is transient and the write may have been applied nevertheless.
     pub fn may_have_worked(&self) -> bool {
         match self {
             Self::NotSent(_)
@@ -192,19 +193,19 @@ impl Error {
         }
     }
 
-    /// What became of a write.
+    /// Returns whether a failed write was certainly not appended or has an unknown outcome.
     pub fn outcome(&self) -> WriteOutcome {
         match self {
             Self::NotSent(_) | Self::Unreachable { .. } | Self::Invalid(_) | Self::Closed => {
                 WriteOutcome::NotAppended
             }
             Self::Lost(_) | Self::Unreadable(_) => WriteOutcome::Unknown,
-            // Where a broker says nothing of a write, the worst is assumed.
+            // If the broker does not report the outcome, assume that it is unknown.
             Self::Refused { error, .. } => error.outcome.unwrap_or(WriteOutcome::Unknown),
         }
     }
 
-    /// Whether another broker might have done better.
+    /// Returns whether the failure may be specific to the broker, so that another broker might succeed.
     pub(super) fn speaks_of_the_broker(&self) -> bool {
         match self {
             Self::NotSent(_) | Self::Unreachable { .. } | Self::Lost(_) => true,
@@ -213,8 +214,8 @@ impl Error {
         }
     }
 
-    /// This failure, of a call that was refused before. What a broker said then explains more than that it has not answered
-    /// since.
+    /// Combines this error with the rejection of an earlier attempt of the same call. The broker's earlier error is
+    /// more informative than a later missing response.
     pub(super) fn after(self, refusal: Option<Self>, is_repeatable: bool) -> Self {
         let Some(before @ Self::Refused { .. }) = refusal else { return self };
         match self {
@@ -223,7 +224,7 @@ impl Error {
             Self::Refused { status, mut error, retry_after }
                 if error.outcome == Some(WriteOutcome::Unknown) =>
             {
-                error.message = format!("{before}; asked again: {}", error.message);
+                error.message = format!("{before}; on retry: {}", error.message);
                 Self::Refused { status, error, retry_after }
             }
             Self::NotSent(_)
@@ -235,7 +236,8 @@ impl Error {
         }
     }
 
-    /// Why the broker is passed over, if the same call may go to the next one right away.
+    /// Returns the reason for skipping the broker if the call can go to the next broker immediately, or else the error
+    /// itself.
     pub(super) fn passed_over(self, is_repeatable: bool) -> Result<NoAnswer, Self> {
         match self {
             Self::NotSent(why) => Ok(why),
@@ -249,7 +251,7 @@ impl Error {
         }
     }
 
-    /// What is in the way, if there was no answer and that can be told.
+    /// Returns the likely cause of a missing response, if it can be determined.
     pub fn obstacle(&self) -> Option<Obstacle> {
         match self {
             Self::NotSent(why) | Self::Unreachable { why, .. } | Self::Lost(why) => why.obstacle,
@@ -257,12 +259,13 @@ impl Error {
         }
     }
 
-    /// Whether the records asked for are not in the log (any more).
+    /// Returns whether the requested offset is outside the partition's log, for example because the records were
+    /// removed.
     pub fn is_out_of_range(&self) -> bool {
         matches!(self, Self::Refused { status: 416, .. })
     }
 
-    /// With an offset out of range: the offsets that can be read.
+    /// Returns the range of readable offsets if the requested offset was out of range.
     pub fn range(&self) -> Option<Range<u64>> {
         match self {
             Self::Refused { error, .. } => Some(error.log_start_offset?..error.high_watermark?),
@@ -275,7 +278,7 @@ impl Error {
         }
     }
 
-    /// With a gap in a producer's sequence: the number that its partition waits for.
+    /// Returns the sequence number that the partition expects next if the producer's sequence has a gap.
     pub fn expected_sequence(&self) -> Option<i32> {
         match self {
             Self::Refused { error, .. } => error.expected_sequence,
@@ -288,7 +291,7 @@ impl Error {
         }
     }
 
-    /// The row of the table of errors (`error_code`) that a broker answered with.
+    /// Returns the `error_code` of the broker's error response.
     pub fn code(&self) -> Option<u32> {
         match self {
             Self::Refused { error, .. } => Some(error.error_code),
@@ -301,8 +304,10 @@ impl Error {
         }
     }
 
-    /// When the broker, which has too much to do, wants to be asked again. A broker that waits for a
-    /// leader cannot know when, so that our own pauses serve better.
+    /// Returns the retry delay requested by an overloaded broker (status 429).
+    ///
+    /// The delay is ignored for other statuses: a broker that is waiting for a leader cannot predict how long that
+    /// takes, so the client's own backoff works better.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused { status: 429, retry_after, .. } => *retry_after,
@@ -328,15 +333,15 @@ impl fmt::Display for Error {
             } => write!(f, "{why}"),
             Self::Unreachable { tried, why } => match &why.before {
                 Some(before) => write!(f, "{before} ({why})"),
-                None => write!(f, "no broker answers at {tried} ({why})"),
+                None => write!(f, "no broker is reachable at {tried} ({why})"),
             },
             Self::Lost(why) => match &why.before {
-                Some(before) => write!(f, "{before}; asked again, the answer was lost: {why}"),
-                None => write!(f, "the answer was lost: {why}"),
+                Some(before) => write!(f, "{before}; on retry, the response was lost: {why}"),
+                None => write!(f, "the response was lost: {why}"),
             },
             Self::Refused { error, .. } => f.write_str(&error.message),
-            Self::Unreadable(why) => write!(f, "the answer cannot be read: {why}"),
-            Self::Closed => f.write_str("it was closed before"),
+            Self::Unreadable(why) => write!(f, "cannot parse the response: {why}"),
+            Self::Closed => f.write_str("the producer or consumer is closed"),
         }
     }
 }
@@ -389,9 +394,9 @@ mod tests {
     #[test]
     fn an_answer_that_is_not_ours_names_who_gave_it() {
         let error = refused(Method::POST, 502, "<html>");
-        assert_eq!(error.to_string(), "b:1 answered 502 Bad Gateway");
+        assert_eq!(error.to_string(), "b:1 responded with 502 Bad Gateway");
         let error = refused(Method::POST, 400, "this port speaks https, not http\n");
-        let told = "b:1 answered 400 Bad Request: this port speaks https, not http";
+        let told = "b:1 responded with 400 Bad Request: this port speaks https, not http";
         assert_eq!(error.to_string(), told);
     }
 
@@ -410,14 +415,14 @@ mod tests {
         let told = unknown.after(Some(refusal.clone()), false);
         assert_eq!(
             (told.outcome(), told.to_string().as_str()),
-            (WriteOutcome::Unknown, "m; asked again: m")
+            (WriteOutcome::Unknown, "m; on retry: m")
         );
-        let lost = Error::Lost("b:1 gave no answer in time".to_owned().into());
+        let lost = Error::Lost("b:1 did not respond in time".to_owned().into());
         let told = lost.after(Some(refusal), false);
         assert_eq!(told.outcome(), WriteOutcome::Unknown);
         assert_eq!(
             told.to_string(),
-            "m; asked again, the answer was lost: b:1 gave no answer in time"
+            "m; on retry, the response was lost: b:1 did not respond in time"
         );
     }
 

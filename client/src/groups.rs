@@ -1,4 +1,4 @@
-//! The calls of consumer groups by name.
+//! Low-level calls for consumer group membership and offset commits.
 
 use super::{Call, Client, Error};
 use protocol::TopicPartition;
@@ -8,80 +8,80 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Partitions asked for in one request: they are named in its URL.
+/// The maximum number of partitions per request, which is limited because they are listed in the URL.
 const NAMED_MAX: usize = 20;
 
-/// A member to be, which fetches its records itself.
+/// The settings with which a member joins a group. The member fetches its records itself.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NewMember {
-    /// The topics it wants a share of.
+    /// The topics that the member subscribes to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<BTreeSet<String>>,
-    /// Or a share of every topic whose whole name matches.
+    /// A pattern to subscribe to instead of `topics`. It must match the entire topic name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_pattern: Option<String>,
-    /// And of these not those whose whole name matches this.
+    /// A pattern that excludes topics from `topic_pattern`. It must match the entire topic name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclude_pattern: Option<String>,
-    /// Where the group is to begin where it has committed nothing, so that it is stored when the member
-    /// joins: `earliest`, `latest` or `none`. The member decides, if it says nothing.
+    /// Where the group starts in partitions without a committed offset: `earliest`, `latest` or `none`. The start
+    /// offset is stored when the member joins. If this is unset, the member chooses the offset itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_offset_reset: Option<String>,
     /// The assignor that this member votes for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
-    /// How long it may be silent.
+    /// How long the group waits for a heartbeat before it expels the member, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_timeout_ms: Option<u64>,
-    /// How long it may keep what it is to give away.
+    /// How long the member may take to release revoked partitions, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance_timeout_ms: Option<u64>,
-    /// A name that stays over restarts.
+    /// The instance ID for static membership, which stays the same across restarts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
-    /// What it calls itself.
+    /// The client ID, which identifies the member in descriptions of the group.
     pub client_id: String,
 }
 
-/// What a member has.
+/// The partition assignment of a group member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Share {
-    /// The group's newest generation.
+    /// The group's latest generation.
     pub generation: u32,
-    /// What it may read.
+    /// The partitions that the member may read.
     pub assigned: BTreeSet<TopicPartition>,
-    /// What it is to stop reading.
+    /// The partitions that the member must stop reading.
     pub revoke: BTreeSet<TopicPartition>,
-    /// What it is to have once others have let it go.
+    /// The partitions that the member will receive once other members release them.
     pub awaited: BTreeSet<TopicPartition>,
 }
 
-/// A member that is.
+/// The response to a successful join.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Joined {
-    /// The id that the member has from now on.
+    /// The ID that the group assigned to the member.
     pub member_id: String,
-    /// How often it should be heard.
+    /// The interval at which the member should send heartbeats, in milliseconds.
     pub heartbeat_interval_ms: u64,
-    /// What it has.
+    /// The member's initial assignment.
     #[serde(flatten)]
     pub share: Share,
 }
 
-/// A member's sign of life.
+/// A heartbeat request from a group member.
 #[derive(Debug, Clone, Copy)]
 pub struct Heartbeat<'a> {
     /// The group that the member is in.
     pub group: &'a str,
     /// The member that sends the heartbeat.
     pub member: &'a str,
-    /// What it acknowledges.
+    /// The generation that the member acknowledges, if any.
     pub generation: Option<u32>,
-    /// How long the broker may wait with its answer if there are no news.
+    /// How long the broker may delay its response while the assignment is unchanged.
     pub wait: Duration,
 }
 
-/// How far a group has come in a partition.
+/// An offset to commit for one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Commit {
     /// The partition that the offset belongs to.
@@ -89,11 +89,11 @@ pub struct Commit {
     pub at: TopicPartition,
     /// The next offset to read.
     pub offset: u64,
-    /// Whatever is to be found with it.
+    /// Application-defined metadata to store with the offset.
     pub metadata: String,
 }
 
-/// What a group has committed in a partition.
+/// A group's committed offset for one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Committed {
     /// The partition that the offset belongs to.
@@ -101,7 +101,7 @@ pub struct Committed {
     pub at: TopicPartition,
     /// The next offset to read; `None` if nothing was committed.
     pub offset: Option<u64>,
-    /// What was stored with it.
+    /// The metadata that was stored with the offset.
     #[serde(default)]
     pub metadata: String,
 }
@@ -111,12 +111,12 @@ pub struct Committed {
 pub struct Committer {
     /// The id of the member that commits.
     pub member: String,
-    /// The generation that it has acknowledged.
+    /// The generation that the member has acknowledged.
     pub generation: Option<u32>,
 }
 
 impl Commit {
-    /// Up to an offset, without metadata.
+    /// Creates a commit without metadata. `offset` is the next offset to read.
     pub fn new(at: TopicPartition, offset: u64) -> Self {
         Self { at, offset, metadata: String::new() }
     }
@@ -140,12 +140,13 @@ impl Client {
             member: &'a NewMember,
         }
         let joining = Joining { delivery: "client", member };
-        // A member of which nobody knows is gone after its session: harmless.
+        // A retry is harmless: a member orphaned by a lost response expires after its session timeout.
         let call = Call::new(Method::POST, group_path(group, "/members")).repeatable().timed();
         self.call(&call.json(&joining)).await?.json()
     }
 
-    /// A sign of life; an answer that takes longer than `patience` is lost.
+    /// Sends a heartbeat and returns the member's current assignment. Fails if no response arrives within the timeout
+    /// `patience`.
     pub async fn heartbeat(&self, sign: Heartbeat<'_>, patience: Duration) -> Result<Share, Error> {
         #[derive(Serialize)]
         struct Beat {
@@ -165,7 +166,7 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Commits offsets, all or none; for a partition that a member has, only that member can.
+    /// Commits offsets atomically. Only the member that owns a partition can commit its offset while it is assigned.
     pub async fn commit(
         &self,
         group: &str,
@@ -189,7 +190,7 @@ impl Client {
         self.call(&call.json(&body)).await.map(drop)
     }
 
-    /// What a group has committed in these partitions.
+    /// Returns a group's committed offsets for these partitions.
     pub async fn committed(
         &self,
         group: &str,

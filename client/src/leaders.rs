@@ -1,5 +1,5 @@
-//! What is known of topics: how many partitions each has, and who leads them. Only a hint: any broker
-//! takes any request, the leader answers it without a hop.
+//! A cache of each topic's partition count and partition leaders. The leaders are only a hint: any broker accepts any
+//! request, but sending it to the leader saves a network hop.
 
 use super::{Client, Error};
 use parking_lot::{Mutex, MutexGuard};
@@ -9,31 +9,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After this time a topic is looked up anew: it may have more partitions.
+/// How long a cached topic stays valid. It is then looked up again, because it may have gained partitions.
 pub(super) const KNOWN_FOR: Duration = Duration::from_mins(5);
 
-/// A cache of topics; clones are the same.
+/// A cache of topic metadata. Clones share the same cache.
 #[derive(Debug, Clone)]
 pub(super) struct Leaders {
     client: Client,
     topics: Arc<Mutex<HashMap<TopicName, Known>>>,
 }
 
-/// A topic as it was found.
+/// The cached metadata of one topic.
 #[derive(Debug)]
 struct Known {
-    /// `host:port` of each partition's leader, as far as known.
+    /// The `host:port` of each partition's leader, if known.
     leaders: Vec<Option<String>>,
     found: Instant,
 }
 
 impl Leaders {
-    /// Nothing known yet.
+    /// Creates an empty cache.
     pub(super) fn new(client: Client) -> Self {
         Self { client, topics: Arc::default() }
     }
 
-    /// How many partitions a topic has; looks it up, and all brokers with it, unless it was lately.
+    /// Returns a topic's partition count. If the cache entry is missing or stale, reloads it along with the broker
+    /// list.
     pub(super) async fn partitions(&self, topic: &TopicName) -> Result<u32, Error> {
         if let Some(known) = self.topics().get(topic)
             && known.found.elapsed() < KNOWN_FOR
@@ -50,14 +51,14 @@ impl Leaders {
         Ok(partitions)
     }
 
-    /// The partition's leader, as far as known.
+    /// Returns the cached address of the partition's leader.
     pub(super) fn leader(&self, topic: &TopicName, at: PartitionId) -> Option<String> {
         let topics = self.topics();
         let leaders = &topics.get(topic)?.leaders;
         leaders.get(usize::try_from(at.0).ok()?)?.clone()
     }
 
-    /// An answer told who leads the partition now; `None` after a failure there.
+    /// Records the leader that a response reported. Pass `None` to forget the leader after a failed request.
     pub(super) fn note(&self, topic: &TopicName, at: PartitionId, leader: Option<String>) {
         let mut topics = self.topics();
         let known = topics

@@ -1,4 +1,4 @@
-//! The Rust client of Ottla: producers, consumers and every administrative call, from any program.
+//! The Rust client for Ottla: a producer, a consumer and the complete administrative API.
 //!
 //! ```
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -9,7 +9,7 @@
 //! use client::{Client, Consumer, NewTopic, Producer, TopicName};
 //! use std::time::Duration;
 //!
-//! // `broker` is any broker of the cluster, such as "localhost:8080": the others are learned from it.
+//! // `broker` is any broker of the cluster, such as "localhost:8080". The client discovers the others from it.
 //! let client = Client::new(std::slice::from_ref(&broker), Duration::from_secs(10));
 //! let new = NewTopic { partitions: Some(3), ..NewTopic::default() };
 //! client.create(&TopicName::new("orders")?, &new).await?;
@@ -32,16 +32,16 @@
 //! ```
 //!
 //! ```text
-//!   Producer   records in, offsets out: batches, order, retries, each record once
-//!   Consumer   records out: partitions of its own choice, or a group's share
-//!   Client     every call by name; any broker answers, another is asked when one is down
-//!     ├── call     one request, and what may be done when its answer is lost
-//!     ├── error    why a call failed, and what became of a write: not appended, or unknown
+//!   Producer   writes records, with batching, ordering, retries and deduplication
+//!   Consumer   reads records from manually assigned partitions, or as a member of a group
+//!   Client     a method for each API call; uses any broker, and fails over when one is down
+//!     ├── call     one request, and whether it can be retried if its response is lost
+//!     ├── error    why a call failed, and the outcome of a write: not appended, or unknown
 //!     └── leaders  a cache of each topic's partitions and their leaders
 //! ```
 //!
-//! Invariant: a write that may have reached a broker is sent a second time only where that does no
-//! harm: with a [sequence number](Producer), or where doing it twice has the effect of doing it once.
+//! Invariant: a write that may have reached a broker is retried only if that is safe, because it either has a [sequence
+//! number](Producer) or is idempotent.
 
 mod activity;
 mod address;
@@ -80,31 +80,33 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A broker that does not accept a connection by then is passed over.
+/// The client skips a broker that does not accept a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A broker that has not answered for so long is asked whether it lives; then after twice that time, and so on.
+/// How long a call may be pending before the client sends a liveness probe to its broker. The interval doubles after
+/// each probe.
 const DOUBT_AFTER: Duration = Duration::from_secs(1);
-/// One that has not said so by then hangs.
+/// The default timeout of a liveness probe. A broker that exceeds it is considered hung.
 const ALIVE_WITHIN: Duration = Duration::from_secs(1);
-/// A call that was refused is not made again with less time than that, or a tenth of all: what the broker said would be replaced
-/// by silence.
+/// The minimum time that must remain to retry a rejected call, or a tenth of the call's timeout if that is less. A
+/// later retry would probably replace the broker's error with a timeout.
 const AGAIN_WITHIN_MAX: Duration = Duration::from_secs(1);
-/// Between two rounds over all brokers: doubled from the first to the second.
+/// The initial and maximum delay between two rounds of attempts over all brokers. The delay doubles after each round.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// A connection to a cluster: its calls by name. Clones are the same connection.
+/// A client for a cluster, with a method for each API call. Clones share their connections and their list of brokers.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    /// `host:port` of every broker known, the one that answered last in front.
+    /// The `host:port` of every known broker. The broker that responded most recently comes first.
     brokers: Arc<RwLock<Vec<String>>>,
-    /// What the user named, for messages.
+    /// The addresses as the user specified them, for error messages.
     named: String,
     timeout: Duration,
     security: Security,
     /// `http` or `https`.
     scheme: &'static str,
-    /// Whether all may be sent over any connection: there is no password, it is encrypted, or the user wrote `http://`.
+    /// Whether requests may go to any host: there is no password, connections are encrypted, or the user specified
+    /// `http://`.
     may_be_read: bool,
     /// Why no broker can be verified, on a machine without root certificates. Every call fails with it.
     unverifiable: Option<String>,
@@ -113,15 +115,19 @@ pub struct Client {
 }
 
 impl Client {
-    /// To the cluster of which `servers` are some brokers, see [`address()`]. Connects on first use.
+    /// Creates a client without credentials, which connects on first use.
+    ///
+    /// `servers` lists one or more brokers of the cluster; see [`address()`] for the format. `timeout` limits each
+    /// call, including its retries.
     pub fn new(servers: &[String], timeout: Duration) -> Self {
         let open = Self::secured(servers, timeout, &Security::default());
-        open.expect("no option here can fail without certificates")
+        open.expect("building a client without certificates cannot fail")
     }
 
-    /// The same to a cluster that encrypts, or has its users log in.
+    /// Creates a client for a cluster that requires TLS or authentication.
     ///
-    /// A password goes over encrypted connections and to this machine, to others only if a server is written with `http://`.
+    /// The client sends a password only over TLS or to the local machine, unless an address in `servers` explicitly
+    /// starts with `http://`.
     pub fn secured(
         servers: &[String],
         timeout: Duration,
@@ -145,7 +151,7 @@ impl Client {
             http = security.apply(builder(), false)?.build();
         }
         let http = http.map_err(|error| Error::NotSent(format!("certificates: {error}").into()))?;
-        // What is no address is told when it is asked.
+        // An invalid address is reported when the client first tries to use it.
         let bare = |server: &String| address(server).unwrap_or_else(|_wrong| server.clone());
         Ok(Self {
             http,
@@ -160,12 +166,12 @@ impl Client {
         })
     }
 
-    /// What it shows, and what it believes.
+    /// Returns the client's credentials and trusted CA certificates.
     pub fn security(&self) -> &Security {
         &self.security
     }
 
-    /// The same with other brokers in front, and another patience.
+    /// Returns a copy of this client that uses `brokers` and `timeout`.
     pub fn to(&self, brokers: &[String], timeout: Duration) -> Self {
         let brokers = Arc::new(RwLock::new(brokers.to_vec()));
         Self { brokers, timeout, ..self.clone() }
@@ -184,18 +190,19 @@ impl Client {
         Self { probe_timeout, ..self.clone() }
     }
 
-    /// How long the user wants to wait for anything.
+    /// Returns the timeout of each call, including its retries.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Makes a call, again while a broker says that this helps, until the time is up. A cluster of
-    /// which no broker can be connected fails at once.
+    /// Sends a request, and retries it after retriable errors until the client's timeout expires. Fails immediately if
+    /// it cannot connect to any broker.
     pub async fn call(&self, call: &Call) -> Result<Answer, Error> {
         self.call_within(call, self.timeout).await
     }
 
-    /// The same within another time.
+    /// Sends a request, and retries it after retriable errors until `timeout` expires. Fails immediately if it cannot
+    /// connect to any broker.
     pub async fn call_within(&self, call: &Call, timeout: Duration) -> Result<Answer, Error> {
         let deadline = Instant::now() + timeout;
         let least = AGAIN_WITHIN_MAX.min(timeout / 10);
@@ -216,14 +223,16 @@ impl Client {
         }
     }
 
-    /// Makes a call once; every broker is asked in turn as long as none can have got it. Those that hang are asked again: they
-    /// may only be slow.
+    /// Sends a request without retrying error responses.
+    ///
+    /// Tries each broker in turn while that is safe: either no broker can have received the request, or it is
+    /// idempotent. Brokers that appear hung are tried again until `deadline`, because they may only be slow.
     pub async fn send(&self, call: &Call, deadline: Instant) -> Result<Answer, Error> {
         loop {
             let mut why = NoAnswer::from("no address was given".to_owned());
             let mut one_hangs = false;
             let brokers = self.order(call.first());
-            // Else there is nobody who could answer instead, or the call could be done twice.
+            // Abandon a hung broker only if there is another broker and the request is safe to repeat.
             let may_leave = brokers.len() > 1 && call.is_repeatable();
             for broker in brokers {
                 let asked = self.ask(&broker, call, deadline);
@@ -231,7 +240,7 @@ impl Client {
                     answered = asked => answered,
                     () = self.hangs(&broker), if may_leave => {
                         one_hangs = true;
-                        Err(Error::Lost(NoAnswer::silence(format!("{broker} does not answer"))))
+                        Err(Error::Lost(NoAnswer::silence(format!("{broker} does not respond"))))
                     }
                 };
                 let refusal = match answered {
@@ -255,12 +264,13 @@ impl Client {
         }
     }
 
-    /// Ends once a broker turns out to hang. An answer may take long, and its broker still says that it lives.
+    /// Completes when a liveness probe of `broker` times out. A slow call is not abandoned while its broker responds to
+    /// probes.
     async fn hangs(&self, broker: &str) {
         let mut after = DOUBT_AFTER;
         loop {
             sleep(after).await;
-            // One that must not be asked has been passed over by now.
+            // If the broker has no usable URL, the call has already failed and moved to the next broker.
             let Ok(url) = self.url(broker, "/livez") else { return };
             let asked = self.http.get(url).send();
             if timeout(self.probe_timeout, asked).await.is_err() {
@@ -270,7 +280,7 @@ impl Client {
         }
     }
 
-    /// Makes a call at one broker.
+    /// Sends a request to one broker.
     async fn ask(&self, broker: &str, call: &Call, deadline: Instant) -> Result<Answer, Error> {
         let left = deadline.saturating_duration_since(Instant::now());
         let url = self.url(broker, &call.target(left)).map_err(Error::NotSent)?;
@@ -282,7 +292,7 @@ impl Client {
         };
         match timeout_at(deadline, asked).await {
             Err(_elapsed) => {
-                Err(Error::Lost(NoAnswer::silence(format!("{broker} gave no answer in time"))))
+                Err(Error::Lost(NoAnswer::silence(format!("{broker} did not respond in time"))))
             }
             Ok(Err(error)) => Err(Error::of(broker, &error)),
             Ok(Ok(answer)) if answer.status().is_success() => Ok(answer),
@@ -290,7 +300,8 @@ impl Client {
         }
     }
 
-    /// Where a broker takes a call, if all that goes with it may be sent there.
+    /// Builds the URL of `target` on `broker`. Fails if the address is invalid, or if the request cannot be sent there
+    /// securely.
     fn url(&self, broker: &str, target: &str) -> Result<Url, NoAnswer> {
         let address = address(broker)?;
         if let Some(why) = self.unverifiable.clone() {
@@ -307,7 +318,7 @@ impl Client {
         url.map_err(|error| format!("{broker}: {error}").into())
     }
 
-    /// Adds brokers that the cluster told of.
+    /// Adds broker addresses to the client's list, skipping those that it already has.
     pub fn learn(&self, addresses: impl IntoIterator<Item = String>) {
         let mut brokers = self.brokers.write();
         for address in addresses {
@@ -341,7 +352,7 @@ impl Client {
     }
 }
 
-/// How long to wait before asking again.
+/// An exponential backoff between retries, from 50 ms up to 1 s.
 #[derive(Debug)]
 pub struct Backoff(Duration);
 
@@ -352,7 +363,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The next pause: what the broker asked for, if less than our own longest one.
+    /// Returns the next delay. A delay requested by the broker (`asked`) takes precedence, but is capped at 1 s.
     pub fn next(&mut self, asked: Option<Duration>) -> Duration {
         let own = self.0;
         self.0 = (own * 2).min(BACKOFF.1);
@@ -403,7 +414,7 @@ mod tests {
         let servers = [&hangs, &lives].map(|listener| listener.local_addr().unwrap().to_string());
         let client = Client::new(&servers, Duration::from_mins(5));
         let answering = async {
-            // For a while this one hangs too: it answers neither the call nor whether it lives.
+            // At first this broker hangs too: it responds to neither the call nor the liveness probe.
             let _unanswered = [lives.accept().await.unwrap(), lives.accept().await.unwrap()];
             loop {
                 let (mut socket, _) = lives.accept().await.unwrap();
@@ -418,7 +429,7 @@ mod tests {
             answer = client.call(&call) => assert_eq!(answer.unwrap().body(), "{}"),
             () = answering => {}
         }
-        assert_eq!(client.order(None)[0], servers[1], "it is asked first from now on");
+        assert_eq!(client.order(None)[0], servers[1], "the responding broker is tried first");
     }
 
     async fn listen() -> TcpListener {
@@ -438,7 +449,7 @@ mod tests {
             let length = body.len();
             let answer = format!("HTTP/1.1 503 \r\ncontent-length: {length}\r\n\r\n{body}");
             socket.write_all(answer.as_bytes()).await.unwrap();
-            // The next time it says nothing.
+            // The retry gets no response.
             std::future::pending::<()>().await;
         };
         let call = Call::get("/v1/cluster");
@@ -460,10 +471,10 @@ mod tests {
         assert_eq!(refused.obstacle, Some(Obstacle::ReadablePassword));
         let error = client.call(&Call::get("/v1/cluster")).await.unwrap_err();
         assert_eq!(error.obstacle(), Some(Obstacle::ReadablePassword));
-        assert!(!error.is_passing(), "asking again does not help");
+        assert!(!error.is_passing(), "a retry does not help");
         client.url("localhost:8080", "/livez").unwrap();
         open("http://a.example:8080").url("a.example:8080", "/livez").unwrap();
-        // A cluster that was reached at this machine may name others.
+        // A cluster reached through a loopback address may advertise remote brokers.
         open("127.0.0.1:8080").url("b.example:8080", "/livez").unwrap_err();
     }
 
@@ -491,7 +502,7 @@ mod tests {
         let client = client(&["127.0.0.1:1"]);
         let error = client.call(&Call::get("/v1/cluster")).await.unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
-        assert_eq!(error.obstacle(), None, "nobody listens there");
+        assert_eq!(error.obstacle(), None, "the port is closed");
         assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
     }
 }

@@ -6,32 +6,32 @@ use protocol::path::segment;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-/// Where a group's offsets are to be put, as `/v1/groups/{group}/reset` takes it.
+/// The target of an offset reset, in the format of `/v1/groups/{group}/reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ResetTo {
-    /// To the log start.
+    /// The log start offset.
     Earliest,
-    /// To the end.
+    /// The end of the partition.
     Latest,
-    /// To this offset, or the nearest there is.
+    /// This offset, clamped to the range of available offsets.
     Offset(u64),
-    /// To the first record of this time (ms) or later.
+    /// The first record at or after this time, in milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// So many records on, or back.
+    /// The committed offset, moved forward by this many records, or backward if the number is negative.
     Shift(i64),
-    /// So many records before the end.
+    /// This many records before the end of the partition.
     Last(u64),
 }
 
-/// A reset, or what one would do.
+/// A request to reset a group's offsets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Reset {
-    /// The offsets that the group gets.
+    /// The position to reset the offsets to.
     pub to: ResetTo,
-    /// In these topics; everywhere that something is committed, if there are none.
+    /// The topics to reset. If empty, the reset applies wherever the group has committed offsets.
     pub topics: Vec<String>,
-    /// Computes the offsets and commits nothing.
+    /// Whether to compute the new offsets without committing them.
     pub dry_run: bool,
 }
 
@@ -40,7 +40,7 @@ fn path(group: &str, what: &str) -> String {
 }
 
 impl Client {
-    /// All consumer groups.
+    /// Lists all consumer groups.
     pub async fn groups(&self) -> Result<Vec<GroupSummary>, Error> {
         #[derive(Deserialize)]
         struct Groups {
@@ -50,12 +50,12 @@ impl Client {
         Ok(groups)
     }
 
-    /// A consumer group, whole.
+    /// Returns the full description of a consumer group.
     pub async fn describe_group(&self, group: &str) -> Result<GroupView, Error> {
         self.call(&Call::get(path(group, ""))).await?.json()
     }
 
-    /// Puts a group's offsets elsewhere, or tells what that would do.
+    /// Resets a group's offsets. For a dry run, only returns the offsets that would be committed.
     pub async fn reset_group(&self, group: &str, reset: &Reset) -> Result<Vec<ResetRow>, Error> {
         #[derive(Deserialize)]
         struct Done {

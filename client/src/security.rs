@@ -7,15 +7,15 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, ClientBuilder};
 use std::fmt;
 
-/// What a client shows, and what it believes. Nothing of it is ever printed.
+/// A client's credentials and trusted CA certificates. The `Debug` output omits passwords, keys and certificates.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Security {
-    /// Whose certificates are believed, in PEM: those that the system believes, if none are given. With them all
-    /// connections are encrypted.
+    /// The trusted CA certificates in PEM format, or `None` to use the system's root certificates. Setting this enables
+    /// TLS for all connections.
     pub authority: Option<Vec<u8>>,
-    /// The name and the password to log in with.
+    /// The user name and password to authenticate with.
     pub user: Option<(String, String)>,
-    /// A certificate and its key, in PEM, which name the user in place of a password.
+    /// A client certificate and its private key in PEM format, which authenticate the user instead of a password.
     pub certificate: Option<Vec<u8>>,
 }
 
@@ -31,13 +31,13 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// The user of a line `NAME:PASSWORD`.
+    /// Parses a `NAME:PASSWORD` line into a user name and a password.
     pub fn user_of(line: &str) -> Option<(String, String)> {
         let (name, password) = line.trim_end_matches(['\r', '\n']).split_once(':')?;
         (!name.is_empty()).then(|| (name.to_owned(), password.to_owned()))
     }
 
-    /// Has another client of `reqwest` use it. `is_encrypted`: brokers were named by `https://`.
+    /// Applies these settings to a `reqwest` client builder. Set `is_encrypted` if the client connects with `https://`.
     pub fn apply(
         &self,
         builder: ClientBuilder,
@@ -49,13 +49,13 @@ impl Security {
             Some(pem) => {
                 let certificates = Certificate::from_pem_bundle(pem).map_err(wrong)?;
                 if certificates.is_empty() {
-                    let why = "there is no certificate to believe".to_owned();
+                    let why = "the CA bundle contains no certificate".to_owned();
                     return Err(Error::NotSent(why.into()));
                 }
                 builder.tls_certs_only(certificates)
             }
             None if is_encrypted => builder,
-            // None is needed, and those of the system take a while to read.
+            // Plain HTTP needs no root certificates, and loading those of the system is slow.
             None => builder.tls_certs_only([]),
         };
         let builder = match &self.certificate {
@@ -64,7 +64,7 @@ impl Security {
         };
         let Some((name, password)) = &self.user else { return Ok(builder) };
         let value = format!("Basic {}", BASE64.encode(format!("{name}:{password}")));
-        let mut value = HeaderValue::from_str(&value).expect("base64 has no other characters");
+        let mut value = HeaderValue::from_str(&value).expect("base64 is valid in a header");
         value.set_sensitive(true);
         Ok(builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)])))
     }
@@ -85,17 +85,19 @@ pub fn check_root_certificates() -> Result<(), String> {
     })
 }
 
-/// Has every HTTP client of this process use the implementation of cryptography that this one uses. Clients do so by
-/// themselves; a program calls it that makes a client of `reqwest` before, and has built that without TLS.
+/// Installs this crate's cryptography provider as the process-wide default for `rustls`.
+///
+/// Creating an Ottla client does this automatically. Call it explicitly before creating your own `reqwest` client
+/// first, if `reqwest` was built without a TLS provider.
 #[expect(
     deprecated,
-    reason = "the other one takes twice as long to build; see docs/architecture.md"
+    reason = "the default provider takes twice as long to build; see docs/architecture.md"
 )]
 pub fn prepare_tls() {
     let mut provider = rustls::crypto::ring::default_provider();
     // P-384 comes first by default, and makes a handshake cost both sides several times as much.
     provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
-    // Another part of the program may have chosen one: that is as good.
+    // Another part of the program may have installed a provider already, which is fine.
     drop(provider.install_default());
 }
 

@@ -1,4 +1,4 @@
-//! The tasks of one producer or consumer: told to stop by one token, and joined when it is closed.
+//! The background tasks of one producer or consumer. They share one cancellation token and are joined on close.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,12 +14,12 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// The token that is cancelled when the tasks are to end.
+    /// Returns the token that is cancelled when the tasks must stop.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.stop
     }
 
-    /// Runs a task until it ends by itself or, once the tasks are told to stop, at its next await.
+    /// Spawns a task that runs until it finishes, or until its next await point after cancellation.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.tracker.spawn(async move {
@@ -27,17 +27,17 @@ impl Tasks {
         });
     }
 
-    /// Runs a task to its own end: it watches [`Tasks::stopping`] itself.
+    /// Spawns a task that is not cancelled automatically. It must watch [`Tasks::stopping`] itself.
     pub(crate) fn spawn_to_end(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn(task);
     }
 
-    /// Tells every task to stop and waits for their ends, for `patience` at most.
+    /// Cancels all tasks and waits for them to finish, for at most the timeout `patience`.
     pub(crate) async fn close(&self, patience: Duration) {
         self.stop.cancel();
         self.tracker.close();
         if timeout(patience, self.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tracker.len(), "tasks still run after {patience:?}");
+            tracing::warn!(tasks = self.tracker.len(), "tasks are still running after {patience:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The calls of the cluster, its topics and their records: where each lives, what it takes and gives.
+//! Calls for the cluster, its topics and their records, with their request and response types.
 
 use super::call::server_patience;
 use super::{Call, Client, Error};
@@ -11,76 +11,76 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Batches as they are stored, in both directions.
+/// The media type of record batches in their stored format, for both requests and responses.
 const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
 
-/// How long a look may take that only says more of an error.
+/// The timeout of a lookup that only adds detail to an error.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 
 /// A topic to create.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NewTopic {
-    /// How many partitions.
+    /// The number of partitions, or `None` for the cluster's default.
     pub partitions: Option<u32>,
-    /// How many replicas of each.
+    /// The number of replicas per partition, or `None` for the cluster's default.
     pub replication_factor: Option<u32>,
-    /// Settings that are not the default.
+    /// The topic settings that override the defaults.
     pub config: BTreeMap<String, String>,
 }
 
-/// Settings, as answers have them.
+/// A response that lists settings.
 #[derive(Deserialize)]
 struct Settings {
     config: Vec<SettingView>,
 }
 
-/// Where a batch is to be appended.
+/// The target and options of an append request.
 #[derive(Debug, Clone)]
 pub struct AppendAt<'a> {
     /// The topic to append to.
     pub topic: &'a TopicName,
     /// The partition to append to.
     pub partition: PartitionId,
-    /// When a batch counts as appended.
+    /// The acknowledgement level that the broker waits for.
     pub acks: Acks,
-    /// The partition's leader, as far as known.
+    /// The `host:port` of the partition's leader, if known.
     pub leader: Option<String>,
-    /// Only behind the record with this offset, -1 where no record may be: else
-    /// [refused](protocol::ErrorKind::EndMoved), so that what is sent again is never there twice.
+    /// The expected offset of the partition's last record, or -1 if no record may precede the batch. On a mismatch, the
+    /// append is [rejected](protocol::ErrorKind::EndMoved), so a retry never creates duplicates.
     pub after: Option<i64>,
 }
 
-/// Where a partition is to be read.
+/// The source and options of a fetch request.
 #[derive(Debug, Clone)]
 pub struct FetchAt<'a> {
     /// The topic to read from.
     pub topic: &'a TopicName,
     /// The partition to read from.
     pub partition: PartitionId,
-    /// The first record wanted.
+    /// The offset of the first record to read.
     pub offset: u64,
-    /// Batches are added until this is reached.
+    /// The response size in bytes at which the broker stops adding batches.
     pub bytes_max: u64,
     /// How long the broker may wait for a record.
     pub wait: Duration,
-    /// The partition's leader, as far as known.
+    /// The `host:port` of the partition's leader, if known.
     pub leader: Option<String>,
 }
 
-/// What a fetch found.
+/// The result of a fetch request.
 #[derive(Debug, Clone)]
 pub struct Fetched {
-    /// Whole batches one after the other; the first may begin before the offset that was wanted.
+    /// Complete record batches, concatenated. The first may start before the requested offset.
     pub batches: Bytes,
     /// The first offset that can still be read.
     pub log_start: u64,
-    /// Where to fetch next.
+    /// The offset to fetch next.
     pub next: u64,
-    /// Who leads, if told.
+    /// The `host:port` of the partition's leader, if the response includes it.
     pub leader: Option<String>,
 }
 
-/// The ends of a partition.
+/// The log start offset and high watermark of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ends {
     /// The first offset that can be read.
@@ -90,20 +90,20 @@ pub struct Ends {
     pub high_watermark: u64,
 }
 
-/// When a write is answered.
+/// The acknowledgement level, which determines when the broker responds to a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
-    /// Once a majority of the replicas has it.
+    /// Respond once a majority of the replicas has the records.
     #[default]
     Quorum,
-    /// Once the leader has it: lost if the leader is lost soon after.
+    /// Respond once the leader has the records. They can be lost if the leader fails soon afterwards.
     Leader,
-    /// At once; it may be lost without a word.
+    /// Respond immediately. The records can be lost without any error.
     None,
 }
 
 impl Acks {
-    /// As the broker takes it.
+    /// Returns the value of the `acks` query parameter.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Quorum => "quorum",
@@ -113,12 +113,12 @@ impl Acks {
     }
 }
 
-/// A batch was appended.
+/// The result of a successful append request.
 #[derive(Debug, Clone)]
 pub struct AppendDone {
-    /// The offset of its first record; not told with [`Acks::None`].
+    /// The offset of the batch's first record. It is not reported with [`Acks::None`].
     pub base_offset: Option<u64>,
-    /// Who leads, if told.
+    /// The `host:port` of the partition's leader, if the response includes it.
     pub leader: Option<String>,
 }
 
@@ -127,22 +127,22 @@ fn partition(topic: &TopicName, partition: PartitionId, what: &str) -> String {
 }
 
 impl Client {
-    /// The cluster as the broker that answers knows it.
+    /// Returns a description of the cluster, as seen by the responding broker.
     pub async fn cluster(&self) -> Result<ClusterView, Error> {
         self.call(&Call::get("/v1/cluster")).await?.json()
     }
 
-    /// How the cluster is. An unhealthy cluster is an answer too.
+    /// Returns the cluster's health report. An unhealthy cluster is not an error.
     pub async fn health(&self) -> Result<HealthView, Error> {
         self.call(&Call::get("/v1/cluster/health")).await?.json()
     }
 
-    /// Ends an upgrade: raises the feature level of the cluster to the highest that all brokers support.
+    /// Finalizes an upgrade by raising the cluster's feature level to the highest that all brokers support.
     pub async fn finalize(&self) -> Result<ClusterView, Error> {
         self.call(&Call::new(Method::POST, "/v1/cluster/finalize").timed()).await?.json()
     }
 
-    /// Learns of all brokers, so that any may go down from now on.
+    /// Lists all brokers and adds their addresses to the client, so that it can fail over to any of them.
     pub async fn discover(&self) -> Result<Vec<BrokerView>, Error> {
         #[derive(Deserialize)]
         struct Brokers {
@@ -153,7 +153,7 @@ impl Client {
         Ok(brokers)
     }
 
-    /// A producer's identity, for appends that may be repeated: its id and its epoch.
+    /// Allocates a producer ID and epoch for idempotent appends.
     pub async fn new_producer(&self) -> Result<(i64, i16), Error> {
         #[derive(Deserialize)]
         struct Identity {
@@ -175,12 +175,12 @@ impl Client {
         Ok(topics)
     }
 
-    /// A topic, whole.
+    /// Returns the full description of a topic.
     pub async fn describe(&self, topic: &TopicName) -> Result<TopicView, Error> {
         self.call(&Call::get(format!("/v1/topics/{topic}"))).await?.json()
     }
 
-    /// Creates a topic; `true` if it was not there yet.
+    /// Creates a topic and returns its summary. The flag is `true` if the topic did not exist yet.
     pub async fn create(
         &self,
         topic: &TopicName,
@@ -197,7 +197,7 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Sets (`Some`) and resets (`None`) settings.
+    /// Changes a topic's settings. `Some` sets a value, and `None` restores the default.
     pub async fn alter(
         &self,
         topic: &TopicName,
@@ -208,13 +208,13 @@ impl Client {
         answer.json().map(|Settings { config }| config)
     }
 
-    /// The settings of all brokers that can change while they run.
+    /// Returns the cluster-wide settings that can be changed at run time.
     pub async fn cluster_config(&self) -> Result<Vec<SettingView>, Error> {
         let answer = self.call(&Call::get("/v1/cluster/config")).await?;
         answer.json().map(|Settings { config }| config)
     }
 
-    /// Sets (`Some`) and resets (`None`) such settings.
+    /// Changes cluster-wide settings at run time. `Some` sets a value, and `None` restores the default.
     pub async fn set_cluster_config(
         &self,
         changes: &BTreeMap<String, Option<String>>,
@@ -223,14 +223,14 @@ impl Client {
         self.call(&call.timed()).await?.json().map(|Settings { config }| config)
     }
 
-    /// Grows a topic to so many partitions.
+    /// Increases a topic's partition count to `partitions`.
     pub async fn grow(&self, topic: &TopicName, partitions: u32) -> Result<TopicSummary, Error> {
         let change = serde_json::json!({ "partitions": partitions });
         let call = Call::new(Method::PATCH, format!("/v1/topics/{topic}")).json(&change);
         self.call(&call.timed()).await?.json()
     }
 
-    /// Moves the log start of a partition up.
+    /// Advances a partition's log start offset to `before`, which removes the earlier records.
     pub async fn trim(
         &self,
         topic: &TopicName,
@@ -242,8 +242,8 @@ impl Client {
         self.call(&call.timed()).await?.json()
     }
 
-    /// Appends batches of another log at the offsets that they have there, as [`Client::fetch`] gave them; gives the ends
-    /// of the partition after that. Those that it has are left out.
+    /// Appends batches that [`Client::fetch`] returned from another log, preserving their offsets. Batches that the
+    /// partition already has are skipped. Returns the partition's new log start offset and high watermark.
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -254,7 +254,8 @@ impl Client {
         self.call(&call.body(RECORD_BATCH, batches).repeatable()).await?.json()
     }
 
-    /// The ends of a partition, with everything that was acknowledged before.
+    /// Returns a partition's log start offset and high watermark. The read is linearizable, so it reflects all earlier
+    /// acknowledged writes.
     pub async fn ends(&self, topic: &TopicName, at: PartitionId) -> Result<Ends, Error> {
         let target = partition(topic, at, "?read=linearizable");
         let answer = match self.call(&Call::new(Method::HEAD, target)).await {
@@ -267,8 +268,8 @@ impl Client {
         })
     }
 
-    /// The error of a question for the ends of a partition. Its answer has no body, which could say why: mostly the partition
-    /// has no leader.
+    /// Adds a cause to the error of an `ends` call, whose HEAD response has no body to explain it. The usual cause is
+    /// that the partition has no leader.
     async fn with_reason(&self, mut error: Error, topic: &TopicName, at: PartitionId) -> Error {
         if !error.is_passing() {
             return error;
@@ -282,7 +283,7 @@ impl Client {
         if is_led {
             return error;
         }
-        let why = format!("{topic}-{at} has no leader that a majority of its replicas answers");
+        let why = format!("{topic}-{at} has no leader that can reach a majority of its replicas");
         if let Error::Refused { error, .. } = &mut error {
             error.message = why;
         } else if let Error::Unreachable { why: lost, .. } | Error::Lost(lost) = &mut error {
@@ -291,7 +292,8 @@ impl Client {
         error
     }
 
-    /// The first offset whose record has this timestamp (ms) or a later one; the end if none has.
+    /// Returns the offset of the first record at or after `timestamp` (milliseconds since the Unix epoch), or the end
+    /// of the partition if there is none.
     pub async fn offset_at(
         &self,
         topic: &TopicName,
@@ -315,7 +317,7 @@ impl Client {
         }
     }
 
-    /// Appends one batch, asking once.
+    /// Appends one batch, without retrying.
     pub async fn append(
         &self,
         at: AppendAt<'_>,
@@ -330,7 +332,7 @@ impl Client {
         struct First {
             offset: Option<u64>,
         }
-        // The broker gives up a little earlier than we do, so that it is the one who says what happened.
+        // The broker times out slightly before the client, so that the client receives the broker's error.
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = server_patience(left).as_millis();
         let query = format!("/records?acks={}&timeout_ms={timeout}", at.acks.as_str());
@@ -344,7 +346,7 @@ impl Client {
         Ok(AppendDone { base_offset, leader: answer.leader() })
     }
 
-    /// Reads one partition, asking each broker once.
+    /// Fetches batches from one partition. Fails over to other brokers, but does not retry error responses.
     pub async fn fetch(&self, at: FetchAt<'_>, deadline: Instant) -> Result<Fetched, Error> {
         let (offset, bytes_max, wait) = (at.offset, at.bytes_max, at.wait.as_millis());
         let query = format!("/records?offset={offset}&max_bytes={bytes_max}&wait_ms={wait}");

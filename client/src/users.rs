@@ -1,4 +1,4 @@
-//! The calls about users and access rules.
+//! Calls that manage users, ACLs and quotas.
 
 use super::{Call, Client, Error};
 use protocol::api::UserView;
@@ -6,65 +6,67 @@ use protocol::path::segment;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-/// An access rule, as `/v1/acls` has it.
+/// An ACL entry, in the format of `/v1/acls`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AccessRule {
-    /// Whom it is about: `User:alice`, or `User:*` for all.
+    /// The principal that the ACL applies to: `User:alice`, or `User:*` for all users.
     pub principal: String,
-    /// Where he calls from: an address, a network, or `*`.
+    /// The client host that the ACL applies to: an IP address, a network, or `*`.
     pub host: String,
     /// `allow` or `deny`.
     pub permission: String,
-    /// What he does, such as `read`.
+    /// The operation, such as `read`.
     pub operation: String,
-    /// What he does it to: `topic`, `group`, `cluster` or `transactional-id`.
+    /// The resource type: `topic`, `group`, `cluster` or `transactional-id`.
     pub resource: String,
-    /// The name of that, or `*`.
+    /// The resource name, or `*` for all resources of the type.
     pub name: String,
-    /// Whether that is only how the names begin.
+    /// Whether `name` is matched as a prefix.
     pub is_prefix: bool,
 }
 
-/// Whether something is allowed, and which rules say so.
+/// The result of an authorization check, with the ACLs that determined it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessDecision {
-    /// Whether he may.
+    /// Whether the operation is allowed.
     pub allowed: bool,
-    /// `administrator`, who may do everything; `rules`; or `default`: no rule speaks of it.
+    /// The basis of the decision: `administrator` (the user has all permissions), `rules` (ACLs matched), or `default`
+    /// (no ACL matched).
     pub by: String,
-    /// The rules that decide.
+    /// The ACLs that determined the decision.
     pub rules: Vec<AccessRule>,
 }
 
-/// How much somebody may do in a second, at each broker.
+/// The quota of a user, client ID or IP address. Each broker enforces the rates separately.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedQuota {
-    /// The user; `*` is each that has no quota of his own.
+    /// The user name, or `*` for the default quota of users without their own.
     pub user: Option<String>,
-    /// The client id of Kafka's protocol.
+    /// The client ID, as sent in the Kafka protocol.
     pub client_id: Option<String>,
-    /// In place of them an address that connections come from; `*` is each that has no quota of its own.
+    /// A client IP address, used instead of `user` and `client_id`, or `*` for the default quota of addresses without
+    /// their own.
     pub ip: Option<String>,
-    /// Bytes that he may write.
+    /// The maximum produce rate, in bytes per second.
     pub produce_bytes_per_second: Option<u64>,
-    /// Bytes that he may read.
+    /// The maximum fetch rate, in bytes per second.
     pub fetch_bytes_per_second: Option<u64>,
-    /// How much of one thread's time his requests may take, in percent.
+    /// The maximum request processing time, as a percentage of one thread.
     pub request_percentage: Option<u64>,
-    /// Partitions that he may create or delete.
+    /// The maximum number of partitions created or deleted per second.
     pub controller_mutation_rate: Option<u64>,
-    /// Connections that may come from the address.
+    /// The maximum number of new connections per second from the IP address.
     pub connection_creation_rate: Option<u64>,
 }
 
-/// What a user is to be; what is not said stays.
+/// The desired settings of a user. Fields that are `None` stay unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize)]
 pub struct UserWanted {
     /// The password to set for the user.
     pub password: Option<String>,
-    /// Whether he may do everything.
+    /// Whether the user is an administrator, with all permissions.
     pub admin: Option<bool>,
-    /// All his roles: access rules can be about `Role:NAME`.
+    /// The complete list of the user's roles. ACLs refer to a role as `Role:NAME`.
     pub roles: Option<Vec<String>>,
 }
 
@@ -95,7 +97,7 @@ impl Client {
         Ok(users)
     }
 
-    /// Makes a user, or changes him.
+    /// Creates or updates a user.
     pub async fn set_user(&self, name: &str, wanted: &UserWanted) -> Result<(), Error> {
         let call = Call::new(Method::PUT, format!("/v1/users/{}", segment(name))).json(wanted);
         self.call(&call.repeatable()).await.map(drop)
@@ -115,7 +117,8 @@ impl Client {
         self.call(&call.repeatable()).await.map(drop)
     }
 
-    /// Makes a token for a user, good for so many seconds or for good; gives what it is, which nobody can read again.
+    /// Creates a token for a user that expires after `seconds`, or never if that is `None`. Returns the token's secret,
+    /// which cannot be retrieved later.
     pub async fn make_token(
         &self,
         user: &str,
@@ -140,13 +143,13 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Lists the access rules.
+    /// Lists all ACL entries.
     pub async fn access_rules(&self) -> Result<Vec<AccessRule>, Error> {
         let Rules { rules } = self.call(&Call::get("/v1/acls")).await?.json()?;
         Ok(rules)
     }
 
-    /// Adds access rules and removes others.
+    /// Adds the ACLs in `add` and removes those in `remove`.
     pub async fn change_access_rules(
         &self,
         add: &[AccessRule],
@@ -163,13 +166,13 @@ impl Client {
         Ok(quotas)
     }
 
-    /// Sets a quota, or removes it where it has no limit.
+    /// Sets a quota, or removes it if it has no limits.
     pub async fn set_quota(&self, quota: &OwnedQuota) -> Result<(), Error> {
         let call = Call::new(Method::PUT, "/v1/quotas").json(quota).repeatable();
         self.call(&call).await.map(drop)
     }
 
-    /// Whether a user may do something, and why.
+    /// Checks whether a user may perform an operation on a resource, and returns the reason for the decision.
     pub async fn check_access(
         &self,
         user: &str,

@@ -1,6 +1,6 @@
-//! The cluster of an example: that of `--server host:port,…`, or one of its own inside this process, on
-//! free ports and in a directory that is removed afterwards.
-#![allow(dead_code, reason = "each example uses a part of it")]
+//! The cluster that an example runs against. This is the cluster given by `--server host:port,…`, or else an in-process
+//! cluster on free ports with a temporary data directory.
+#![allow(dead_code, reason = "each example uses only part of this module")]
 
 use client::{Client, NewTopic, TopicName};
 use server::config::{Config, Founder, KafkaListener};
@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A whole example is done by then, or has failed.
+/// The time limit for a whole example.
 const DEADLINE: Duration = Duration::from_mins(2);
-/// How long nodes may take to find each other, and how often they are asked.
+/// The timeout for the cluster to form and for client calls, followed by the interval between readiness checks.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Runs an example to its end.
+/// Runs an example with a time limit and converts its result into an exit code.
 pub(crate) async fn run(example: impl Future<Output = Outcome<()>>) -> ExitCode {
     let done = timeout(DEADLINE, example).await;
     match done.unwrap_or_else(|_late| Err(format!("not done within {DEADLINE:?}").into())) {
@@ -33,14 +33,14 @@ pub(crate) async fn run(example: impl Future<Output = Outcome<()>>) -> ExitCode 
     }
 }
 
-/// What follows a flag on the command line.
+/// Returns the value of a command-line flag.
 pub(crate) fn flag(name: &str) -> Option<String> {
     let mut words = std::env::args().skip_while(|word| word != name);
     words.next()?;
     words.next()
 }
 
-/// A cluster to try things on.
+/// A cluster for an example to use.
 pub(crate) struct Cluster {
     servers: Vec<String>,
     nodes: Vec<Server>,
@@ -49,14 +49,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// The one of `--server`, or one of so many nodes.
+    /// Uses the cluster given by `--server`, or starts an in-process cluster of `nodes` nodes.
     pub(crate) async fn open(nodes: u64) -> Outcome<Self> {
         if let Some(servers) = flag("--server") {
             let servers = servers.split(',').map(str::to_owned).collect();
             return Ok(Self { servers, nodes: Vec::new(), replicas: 1, _data: None });
         }
         let data = tempfile::tempdir()?;
-        // All are held until all are known, so that no two are the same.
+        // Keep every port bound until all are chosen, so that they are distinct.
         let held: Result<Vec<_>, _> = (0..nodes).map(|_| free_port()).collect();
         let founders: Result<Vec<Founder>, std::io::Error> = (1..)
             .zip(held?)
@@ -86,7 +86,7 @@ impl Cluster {
         };
         while !are_ready() {
             if Instant::now() >= deadline {
-                return Err(format!("the nodes did not find each other in {PATIENCE:?}").into());
+                return Err(format!("the nodes did not form a cluster within {PATIENCE:?}").into());
             }
             sleep(LOOK_AGAIN).await;
         }
@@ -95,17 +95,17 @@ impl Cluster {
         Ok(Self { servers, nodes: running, replicas, _data: Some(data) })
     }
 
-    /// `host:port` of its brokers.
+    /// Returns the `host:port` of each broker.
     pub(crate) fn servers(&self) -> Vec<String> {
         self.servers.clone()
     }
 
-    /// A connection to it.
+    /// Creates a client for the cluster.
     pub(crate) fn client(&self) -> Client {
         Client::new(&self.servers, PATIENCE)
     }
 
-    /// Makes a topic of so many partitions, which keeps everything.
+    /// Creates a topic with unlimited retention. Fails if the topic already exists.
     pub(crate) async fn topic(&self, name: &str, partitions: u32) -> Outcome<TopicName> {
         let name = TopicName::new(name)?;
         let new = NewTopic {
@@ -115,12 +115,12 @@ impl Cluster {
         };
         let (is_new, _) = self.client().create(&name, &new).await?;
         if !is_new {
-            return Err(format!("topic {name} exists already: delete it first").into());
+            return Err(format!("topic {name} already exists: delete it first").into());
         }
         Ok(name)
     }
 
-    /// Stops its own nodes.
+    /// Stops the in-process nodes, if there are any.
     pub(crate) async fn stop(self) -> Outcome<()> {
         for node in self.nodes {
             node.shutdown().await?;

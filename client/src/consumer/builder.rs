@@ -9,15 +9,15 @@ use protocol::Assignor;
 use std::fmt;
 use std::time::Duration;
 
-/// Records that one poll gives at most.
+/// The default maximum number of records that one poll returns.
 const RECORDS_MAX: usize = 500;
-/// Bytes that are read ahead, over all partitions.
+/// The default number of bytes to prefetch across all partitions.
 const PREFETCH_BYTES: u64 = 32 * 1024 * 1024;
 const AUTO_COMMIT: Duration = Duration::from_secs(5);
-/// How long a call other than a fetch may take with all attempts.
+/// The default timeout of a call other than a fetch, including retries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a [`Consumer`] is to be.
+/// A builder that configures and creates a [`Consumer`].
 pub struct ConsumerBuilder {
     servers: Vec<String>,
     security: Security,
@@ -46,134 +46,140 @@ impl ConsumerBuilder {
         }
     }
 
-    /// What it shows the cluster, and what it believes: without, connections are not encrypted and nobody logs in.
+    /// Sets the credentials and the trusted CA certificates. By default, connections are neither encrypted nor
+    /// authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
         self.security = security;
         self
     }
 
-    /// Commits for this group; with [`topics`](Self::topics) or [`pattern`](Self::pattern) the
-    /// consumer is a member of it and reads its share.
+    /// Sets the consumer group that offsets are committed to. With [`topics`](Self::topics) or
+    /// [`pattern`](Self::pattern), the consumer also joins the group and reads the partitions assigned to it.
     #[must_use]
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.group = Some(group.into());
         self
     }
 
-    /// Reads a share of these topics.
+    /// Subscribes to these topics. The group assigns their partitions to its members.
     #[must_use]
     pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.wish.topics = Some(topics.into_iter().map(Into::into).collect());
         self
     }
 
-    /// Reads a share of every topic, present or future, whose whole name matches.
+    /// Subscribes to every existing or future topic whose entire name matches `pattern`.
     #[must_use]
     pub fn pattern(mut self, pattern: impl Into<String>) -> Self {
         self.wish.topic_pattern = Some(pattern.into());
         self
     }
 
-    /// Reads nothing of those that match the [`pattern`](Self::pattern) and this one as well.
+    /// Excludes the topics that match this pattern from a [`pattern`](Self::pattern) subscription.
     #[must_use]
     pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
         self.wish.exclude_pattern = Some(pattern.into());
         self
     }
 
-    /// How the group is to share out partitions: a vote, sticky if nobody has one.
+    /// Sets the partition assignor that this member votes for. The group uses the sticky assignor if no member votes.
     #[must_use]
     pub fn assignor(mut self, assignor: Assignor) -> Self {
         self.wish.assignor = Some(assignor.name().to_owned());
         self
     }
 
-    /// A name that stays over restarts: who comes again under it within its session takes over what it
-    /// had, without a rebalance.
+    /// Sets an instance ID for static membership. A consumer that rejoins with the same ID within the session timeout
+    /// gets its previous partitions back without a rebalance.
     #[must_use]
     pub fn instance_id(mut self, instance: impl Into<String>) -> Self {
         self.wish.instance_id = Some(instance.into());
         self
     }
 
-    /// What the consumer calls itself, for people who look at the group.
+    /// Sets the client ID, which identifies the consumer in descriptions of the group.
     #[must_use]
     pub fn client_id(mut self, name: impl Into<String>) -> Self {
         self.wish.client_id = name.into();
         self
     }
 
-    /// How long the group does without a sign of life before others take over; 45 s unless said.
+    /// Sets how long the group waits for a heartbeat before it reassigns this member's partitions. The default is 45 s.
     #[must_use]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.wish.session_timeout_ms = Some(milliseconds(timeout));
         self
     }
 
-    /// How long the consumer may take to give partitions up: poll more often than that. 60 s unless
-    /// said.
+    /// Sets how long the consumer may take to release revoked partitions. The application must poll more often than
+    /// this. The default is 60 s.
     #[must_use]
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.wish.rebalance_timeout_ms = Some(milliseconds(timeout));
         self
     }
 
-    /// Hears of partitions that come and go.
+    /// Sets a listener that is notified when partitions are assigned, revoked or lost.
     #[must_use]
     pub fn on_rebalance(mut self, listener: impl OnRebalance + 'static) -> Self {
         self.listener = Some(Box::new(listener));
         self
     }
 
-    /// Where to begin where nothing was committed, and to go on where records are gone before they
-    /// were read; at the end unless said.
+    /// Sets where to start reading a partition that has no committed offset, like Kafka's `auto.offset.reset`. The
+    /// default is the end of the partition.
+    ///
+    /// This also applies when the position is out of range. If records were removed before they were read, both
+    /// `Begin::Earliest` and `Begin::Latest` resume at the log start offset.
     #[must_use]
     pub const fn begin(mut self, begin: Begin) -> Self {
         self.options.begin = begin;
         self
     }
 
-    /// Commits, at most so often, what was given out before the last poll; every 5 s unless said.
+    /// Commits the offsets of the records returned by earlier polls automatically, at most once per interval `every`.
+    /// The default is 5 s.
     #[must_use]
     pub const fn auto_commit(mut self, every: Duration) -> Self {
         self.options.auto_commit = Some(every);
         self
     }
 
-    /// Commits only what it is told to.
+    /// Disables automatic commits, so that offsets are committed only when the application commits them.
     #[must_use]
     pub const fn manual_commit(mut self) -> Self {
         self.options.auto_commit = None;
         self
     }
 
-    /// Gives at most so many records with one poll; 500 unless said.
+    /// Sets the maximum number of records that one poll returns. The default is 500.
     #[must_use]
     pub const fn records_max(mut self, records: usize) -> Self {
         self.options.records_max = records;
         self
     }
 
-    /// Reads ahead about so many bytes over all partitions, as they are stored; 32 MiB unless said.
+    /// Sets the approximate number of bytes to prefetch across all partitions, counted before decompression. The
+    /// default is 32 MiB.
     #[must_use]
     pub const fn prefetch_bytes(mut self, bytes: u64) -> Self {
         self.options.prefetch_bytes = bytes;
         self
     }
 
-    /// How long a call that is no fetch may take with all attempts; 30 s unless said.
+    /// Sets the timeout of each call other than a fetch, including retries. The default is 30 s.
     #[must_use]
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// The consumer. It joins its group, if it has topics, in the background; without, partitions are
-    /// [assigned](Consumer::assign) to it.
+    /// Creates the consumer. If it has a subscription, it joins its group in the background. Otherwise,
+    /// [assign](Consumer::assign) partitions to it.
     ///
     /// # Errors
-    /// [`Error::Invalid`] names what does not fit together.
+    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(self) -> Result<Consumer, Error> {
         self.check().map_err(|why| Error::Invalid(why.to_owned()))?;
         self.servers
@@ -192,16 +198,16 @@ impl ConsumerBuilder {
             return Err("no server was given");
         }
         if self.wish.topics.is_some() && self.wish.topic_pattern.is_some() {
-            return Err("topics and pattern: a member wants the one or the other");
+            return Err("topics and pattern are mutually exclusive");
         }
         if self.wish.exclude_pattern.is_some() && self.wish.topic_pattern.is_none() {
-            return Err("exclude without pattern: topics by name are simply not named");
+            return Err("exclude requires pattern; to exclude a named topic, omit it from topics");
         }
         if subscribes && self.group.is_none() {
-            return Err("topics or pattern without group: assign partitions, or name a group");
+            return Err("topics or pattern requires a group; set a group, or assign partitions");
         }
         if self.options.records_max == 0 {
-            return Err("records_max 0: at least 1 is taken");
+            return Err("records_max is 0, but must be at least 1");
         }
         Ok(())
     }

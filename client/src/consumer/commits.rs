@@ -1,5 +1,5 @@
-//! The way of commits to the group's coordinator: one after the other, so that offsets never go back
-//! because a request overtook another.
+//! Sends offset commits to the group coordinator one at a time, so that a reordered request never moves an offset
+//! backwards.
 
 use crate::groups::{Commit, Committer};
 use crate::{Client, Error};
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
 
-/// Commits that wait for those before them; who comes then waits for room.
+/// The capacity of the commit queue. When it is full, callers wait for free space.
 pub(super) const WAITING_MAX: usize = 16;
 
-/// What a consumer commits with. Clones are the same.
+/// A handle for committing a consumer's offsets. Clones share the same commit queue.
 #[derive(Debug, Clone)]
 pub struct Commits {
     queue: mpsc::Sender<Job>,
@@ -25,7 +25,7 @@ pub(super) struct Job {
     done: oneshot::Sender<Result<(), Error>>,
 }
 
-/// The end of a commit. It happens whether this is awaited or not.
+/// A future that resolves to the result of a commit. The commit proceeds even if the future is not awaited.
 #[derive(Debug)]
 pub struct Committing(oneshot::Receiver<Result<(), Error>>);
 
@@ -44,48 +44,49 @@ impl Commits {
         (Self { queue }, jobs)
     }
 
-    /// Commits offsets, all or none, and waits for the answer.
+    /// Commits offsets atomically and waits for the response.
     ///
     /// # Errors
-    /// A partition may have gone to another member; that one goes on at what was committed before.
+    /// Fails if, for example, a partition was reassigned to another member. That member resumes at the previously
+    /// committed offset.
     pub async fn commit(&self, offsets: Vec<Commit>) -> Result<(), Error> {
         self.begin(offsets).await?.await
     }
 
-    /// Begins to commit offsets; waits only for room among the commits that wait.
+    /// Queues a commit and returns a future for its result. Waits only if the commit queue is full.
     ///
     /// # Errors
-    /// [`Error::Closed`] after the consumer's end.
+    /// Returns [`Error::Closed`] if the consumer was closed or dropped.
     pub async fn begin(&self, offsets: Vec<Commit>) -> Result<Committing, Error> {
         let (done, committing) = oneshot::channel();
         let sent = self.queue.send(Job { offsets, done }).await;
         sent.map(|()| Committing(committing)).map_err(|_closed| Error::Closed)
     }
 
-    /// Begins to commit if there is room.
+    /// Queues a commit unless the queue is full. Returns whether it was queued.
     pub(super) fn offer(&self, offsets: Vec<Commit>) -> bool {
         let (done, _unheard) = oneshot::channel();
         self.queue.try_send(Job { offsets, done }).is_ok()
     }
 }
 
-/// Makes the commits, until nobody can ask for one.
+/// The task that sends queued commits. It runs until every `Commits` handle is dropped.
 pub(super) struct CommitTask {
     pub(super) client: Client,
     pub(super) group: String,
-    /// Who the consumer is in its group, if it is a member.
+    /// The consumer's identity in its group, if it is a member.
     pub(super) member: Member,
     pub(super) jobs: mpsc::Receiver<Job>,
 }
 
-/// The member that a consumer is, while it is one.
+/// The consumer's current member identity, shared between its tasks. It is empty while the consumer is not a member.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member(Arc<Mutex<Option<Committer>>>);
 
 impl Member {
     pub(super) fn set(&self, member: Option<String>) {
-        // A member commits what it owns; which generation it has acknowledged adds nothing to that,
-        // and may not be known here where an answer was lost.
+        // The coordinator checks that the member owns the partitions, so the acknowledged generation adds nothing. It
+        // may also be unknown here after a lost response.
         let committer = member.map(|member| Committer { member, generation: None });
         *self.0.lock() = committer;
     }
@@ -104,7 +105,7 @@ impl CommitTask {
                 self.client.commit(&self.group, self.member.get().as_ref(), &offsets).await
             };
             if let Err(Err(error)) = done.send(committed) {
-                tracing::warn!(group = self.group, %error, "offsets were not committed");
+                tracing::warn!(group = self.group, %error, "failed to commit offsets");
             }
         }
     }

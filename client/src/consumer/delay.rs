@@ -1,6 +1,6 @@
-//! The reasons why a consumer is delayed: its tasks retry without limit, and note the cause here.
+//! Tracks why a consumer is delayed. Its tasks retry indefinitely and record the cause of each failure here.
 //!
-//! Invariant: a task has at most one note, and none once it has ended.
+//! Invariant: a task has at most one entry, and none after it has ended.
 
 use crate::Error;
 use parking_lot::Mutex;
@@ -8,48 +8,48 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Why a consumer does not get on, although it goes on trying.
+/// The reason why a consumer makes no progress while it keeps retrying.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delay {
-    /// When the first attempt began that failed, with none that succeeded since.
+    /// The start time of the first failed attempt since the last success.
     pub since: Instant,
-    /// The last failure.
+    /// The error of the most recent attempt.
     pub error: Error,
 }
 
-/// The notes of all tasks of a consumer; clones are the same.
+/// The current delays of all tasks of a consumer. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Delays(Arc<Mutex<BTreeMap<u64, Delay>>>);
 
-/// The note of one task, which goes with it.
+/// A handle to one task's entry in `Delays`. Dropping it removes the entry.
 #[derive(Debug)]
 pub(super) struct TaskDelay {
     all: Delays,
-    /// Which task it is.
+    /// The ID of the task.
     task: u64,
 }
 
 impl Delays {
-    /// The note of a task, by a number that no other has.
+    /// Returns the handle for a task. `task` must be unique within the consumer.
     pub(super) fn of(&self, task: u64) -> TaskDelay {
         TaskDelay { all: self.clone(), task }
     }
 
-    /// The longest delay.
+    /// Returns the delay that started first.
     pub(super) fn longest(&self) -> Option<Delay> {
         self.0.lock().values().min_by_key(|delay| delay.since).cloned()
     }
 }
 
 impl TaskDelay {
-    /// An attempt that began then has failed.
+    /// Records the failure of an attempt that started at `began`.
     pub(super) fn failed(&self, began: Instant, error: &Error) {
         let mut all = self.all.0.lock();
         let since = all.get(&self.task).map_or(began, |delay| delay.since);
         all.insert(self.task, Delay { since, error: error.clone() });
     }
 
-    /// An attempt has succeeded.
+    /// Clears the delay after a successful attempt.
     pub(super) fn ended(&self) {
         self.all.0.lock().remove(&self.task);
     }

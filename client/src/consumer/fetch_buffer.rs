@@ -1,6 +1,7 @@
-//! The partitions that a consumer reads, and the pages of them that wait to be taken: pure.
+//! The partitions assigned to a consumer and their fetched pages that have not been consumed yet. This module does no
+//! I/O.
 //!
-//! Invariant: a partition's position is the offset of the next record that will be given out.
+//! Invariant: a partition's position is the offset of the next record to return to the application.
 
 use super::fetcher::{Event, Page, What};
 use super::record::Record;
@@ -11,45 +12,46 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio_util::sync::DropGuard;
 
-/// What a batch may inflate to.
+/// The maximum decompressed size of a batch.
 const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// All partitions that are read.
+/// The read state of all assigned partitions.
 #[derive(Debug, Default)]
 pub(super) struct FetchBuffer {
     readings: BTreeMap<Arc<TopicPartition>, Reading>,
-    /// The partition that gave out last: the others come first.
+    /// The partition that returned records most recently. It comes last in the next round-robin pass.
     turn: Option<Arc<TopicPartition>>,
 }
 
-/// Whether a partition's records are given out.
+/// Whether a partition's records are returned to the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// The records are given out.
+    /// The records are returned.
     Given,
-    /// They are kept: it is paused.
+    /// The partition is paused, and its records stay buffered.
     Held,
 }
 
-/// A partition that is read.
+/// The read state of one partition.
 #[derive(Debug)]
 pub(super) struct Reading {
     round: u64,
-    /// The next record to give out; unknown until its place is found.
+    /// The offset of the next record to return, or `None` until the start offset is resolved.
     position: Option<u64>,
     flow: Flow,
-    /// Whether the position is another one than at the last commit.
+    /// Whether the position has changed since the last commit.
     has_moved: bool,
-    /// Inflated, and not given out.
+    /// Decompressed records that have not been returned yet.
     records: VecDeque<Record>,
     page: Option<Page>,
     failed: Option<Error>,
-    /// The fetcher's end.
+    /// Cancels the partition's fetcher when dropped.
     fetching: Option<DropGuard>,
 }
 
 impl FetchBuffer {
-    /// Begins to read a partition, anew if it was read.
+    /// Starts reading a partition. Discards any earlier position and buffered records, but keeps the partition paused
+    /// if it was.
     pub(super) fn begin(
         &mut self,
         at: Arc<TopicPartition>,
@@ -70,52 +72,52 @@ impl FetchBuffer {
         self.readings.insert(at, reading);
     }
 
-    /// Reads a partition no more; gives its position.
+    /// Stops reading a partition and returns its position.
     pub(super) fn end(&mut self, at: &TopicPartition) -> Option<u64> {
         self.readings.remove(at)?.position
     }
 
-    /// The partitions that the consumer reads.
+    /// Returns the partitions that the consumer reads.
     pub(super) fn partitions(&self) -> impl Iterator<Item = &Arc<TopicPartition>> {
         self.readings.keys()
     }
 
-    /// The positions that are known.
+    /// Returns the position of every partition whose start offset is resolved.
     pub(super) fn positions(&self) -> impl Iterator<Item = (&Arc<TopicPartition>, u64)> {
         self.readings.iter().filter_map(|(at, reading)| Some((at, reading.position?)))
     }
 
-    /// Those that are others than at the last commit.
+    /// Returns the positions that have changed since the last commit.
     pub(super) fn moved(&self) -> impl Iterator<Item = (&Arc<TopicPartition>, u64)> {
         let moved = self.readings.iter().filter(|(_, reading)| reading.has_moved);
         moved.filter_map(|(at, reading)| Some((at, reading.position?)))
     }
 
-    /// Whether there are such.
+    /// Returns whether any position has changed since the last commit.
     pub(super) fn has_moved(&self) -> bool {
         self.readings.values().any(|reading| reading.has_moved)
     }
 
-    /// All positions are committed.
+    /// Marks all positions as committed.
     pub(super) fn committed(&mut self) {
         for reading in self.readings.values_mut() {
             reading.has_moved = false;
         }
     }
 
-    /// A partition's position.
+    /// Returns a partition's position.
     pub(super) fn position(&self, at: &TopicPartition) -> Option<u64> {
         self.readings.get(at)?.position
     }
 
-    /// Gives out records of a partition or not; whether it is read at all.
+    /// Pauses or resumes a partition. Returns `false` if the partition is not assigned.
     pub(super) fn set_flow(&mut self, at: &TopicPartition, flow: Flow) -> bool {
         let Some(reading) = self.readings.get_mut(at) else { return false };
         reading.flow = flow;
         true
     }
 
-    /// Takes what a fetcher tells.
+    /// Applies an event from a fetcher, unless that fetcher has been replaced.
     pub(super) fn hear(&mut self, event: Event) {
         let Event { at, round, what } = event;
         let Some(reading) = self.readings.get_mut(&at).filter(|reading| reading.round == round)
@@ -125,12 +127,12 @@ impl FetchBuffer {
         match what {
             What::Begins(offset) => {
                 reading.position = Some(offset);
-                // Committed like what was given out, as Kafka's consumers do: the group's lag counts from here, and who
-                // comes next begins here too.
+                // The start offset is committed even if no record is returned, as in Kafka's consumers. The group's lag
+                // is measured from it, and the partition's next owner starts there too.
                 reading.has_moved = true;
             }
             What::Page(page) => {
-                // Where the fetcher had to go on elsewhere, so does the position.
+                // If the fetcher had to reset its offset, the position follows it.
                 reading.position = Some(page.from);
                 reading.page = Some(page);
             }
@@ -141,10 +143,10 @@ impl FetchBuffer {
         }
     }
 
-    /// Gives out at most so many records: of one partition as many as are there, then of the next; a
-    /// batch that was begun is gone on with. A partition's error comes once, after its records.
+    /// Returns up to `records_max` records, draining one partition before moving to the next. A partly consumed batch
+    /// is continued first if it can fill the request. A partition's error is returned once, after its buffered records.
     pub(super) fn take(&mut self, records_max: usize) -> Result<Vec<Record>, Error> {
-        // What is inflated already costs no look at all the others.
+        // Fast path: enough records are already decompressed, so the other partitions need not be scanned.
         if let Some(turn) = &self.turn
             && let Some(reading) = self.readings.get_mut(turn)
             && reading.flow == Flow::Given
@@ -167,7 +169,7 @@ impl FetchBuffer {
             }
             match result {
                 Ok(()) => {}
-                // It comes with the next call, so that these records are not lost.
+                // Defer the error to the next call, so that the records collected so far are not lost.
                 Err(error) if taken.is_empty() => return Err(error),
                 Err(error) => reading.failed = Some(error),
             }
@@ -178,7 +180,7 @@ impl FetchBuffer {
         Ok(taken)
     }
 
-    /// All partitions, those behind the last one first.
+    /// Returns all partitions in round-robin order, starting after the one that returned records last.
     fn order(&self) -> Vec<Arc<TopicPartition>> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let Some(turn) = &self.turn else { return self.readings.keys().cloned().collect() };
@@ -208,7 +210,7 @@ impl Reading {
             if let Some(batch) = page.batches.pop_front() {
                 self.records = inflate(at, &batch, page.from)?;
             } else {
-                // At its end a page may have offsets without records.
+                // A page may end with offsets that have no records.
                 self.position = Some(page.next);
                 self.page = None;
             }
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(reader.0.position(&at(0)), None);
         reader.hear(0, 0, What::Begins(3));
         assert_eq!(reader.0.position(&at(0)), Some(3));
-        assert_eq!(reader.0.moved().count(), 1, "where it begins is committed too");
+        assert_eq!(reader.0.moved().count(), 1, "the start offset is committed too");
         reader.hear(0, 0, page(3, vec![batch(2, 3), batch(5, 2)], 9));
         assert_eq!(reader.take(3), [(0, 3), (0, 4), (0, 5)]);
         assert_eq!(reader.0.position(&at(0)), Some(6));
@@ -308,7 +310,7 @@ mod tests {
             reader.hear(partition, 0, page(0, vec![batch(0, 4)], 4));
         }
         assert_eq!(reader.take(2), [(0, 0), (0, 1)]);
-        assert_eq!(reader.take(2), [(0, 2), (0, 3)], "a batch that was begun");
+        assert_eq!(reader.take(2), [(0, 2), (0, 3)], "a partly consumed batch is continued");
         assert_eq!(reader.take(3), [(1, 0), (1, 1), (1, 2)]);
         assert_eq!(reader.take(5), [(2, 0), (2, 1), (2, 2), (2, 3), (1, 3)]);
     }

@@ -1,5 +1,5 @@
-//! One partition, read ahead: a task that asks the partition's leader for page after page, follows it
-//! when it moves, and holds back when its pages are not taken.
+//! The task that prefetches one partition. It fetches consecutive pages from the partition's leader, follows leader
+//! changes, and pauses while its pages are not consumed.
 
 use super::delay::TaskDelay;
 use super::place::{Begin, Place};
@@ -14,47 +14,47 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
-/// How long a broker may wait for a record before it answers with none.
+/// How long a broker may wait for a record before it returns an empty response.
 const FETCH_WAIT: Duration = Duration::from_secs(5);
-/// How much longer than that an answer may take, before another broker is asked.
+/// How long to wait for a response beyond `FETCH_WAIT` before trying another broker.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 
-/// What happens to a partition.
+/// A message from a partition's fetcher to the consumer.
 #[derive(Debug)]
 pub(super) struct Event {
     /// The partition that was read.
     pub(super) at: Arc<TopicPartition>,
-    /// Which of its fetchers tells: those before the last seek are not heard.
+    /// The ID of the fetcher. Events from fetchers started before the last seek are ignored.
     pub(super) round: u64,
-    /// What the read gave.
+    /// The payload of the event.
     pub(super) what: What,
 }
 
-/// What a fetcher tells.
+/// The payload of a fetcher's event.
 #[derive(Debug)]
 pub(super) enum What {
-    /// Where it begins.
+    /// The resolved start offset.
     Begins(u64),
     /// A page with records.
     Page(Page),
-    /// It cannot be read; the fetcher has ended.
+    /// The partition cannot be read, and the fetcher has stopped.
     Failed(Error),
 }
 
-/// Batches of a partition, not empty.
+/// A non-empty sequence of batches fetched from one partition.
 #[derive(Debug)]
 pub(super) struct Page {
-    /// The first offset wanted: the first batch may begin before it.
+    /// The first requested offset. The first batch may start before it.
     pub(super) from: u64,
-    /// Its batches, by offset.
+    /// The batches, in offset order.
     pub(super) batches: VecDeque<RecordBatch>,
-    /// Where the next page begins.
+    /// The offset at which the next page starts.
     pub(super) next: u64,
-    /// Kept until the page is read: the next but one is not fetched before.
+    /// The permit held until this page is consumed. It limits the fetcher to one further page in the meantime.
     pub(super) _slot: OwnedSemaphorePermit,
 }
 
-/// A partition to be read.
+/// The state of the task that fetches one partition.
 #[derive(Debug)]
 pub(super) struct Fetcher {
     pub(super) client: Client,
@@ -64,16 +64,16 @@ pub(super) struct Fetcher {
     pub(super) place: Place,
     pub(super) begin: Begin,
     pub(super) group: Option<String>,
-    /// Bytes asked for at once; changes with the number of partitions.
+    /// The number of bytes to request per fetch. It changes with the number of assigned partitions.
     pub(super) page_bytes: Arc<AtomicU64>,
-    /// Bounded by one slot a partition.
+    /// The channel to the consumer. In practice it is bounded by one page permit per partition.
     pub(super) events: mpsc::UnboundedSender<Event>,
-    /// What holds it up.
+    /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
 }
 
 impl Fetcher {
-    /// Reads until it fails, or nobody listens.
+    /// Fetches until a non-retriable error occurs or the consumer is dropped.
     pub(super) async fn run(self) {
         if let Err(error) = self.read().await {
             self.tell(What::Failed(error));
@@ -111,10 +111,10 @@ impl Fetcher {
         }
     }
 
-    /// Where to go on when `next` cannot be read.
+    /// Returns where to resume when the offset `next` is out of range.
     fn elsewhere(&self, next: u64, error: &Error) -> Place {
         match (self.begin, error.range()) {
-            // What is gone is gone; nothing that is left is passed over.
+            // The records were removed. Resume at the log start offset, so that no remaining record is skipped.
             (Begin::Earliest | Begin::Latest, Some(range)) if next < range.start => {
                 Place::Offset(range.start)
             }
@@ -123,7 +123,7 @@ impl Fetcher {
         }
     }
 
-    /// The offset of a place, asked for until there is an answer.
+    /// Resolves `place` to an offset, retrying transient errors indefinitely.
     async fn first(&self, place: Place) -> Result<u64, Error> {
         let mut backoff = Backoff::default();
         loop {
@@ -143,7 +143,8 @@ impl Fetcher {
         }
     }
 
-    /// Asks until there is an answer; gives what is from `next` on, and the offset after it.
+    /// Fetches from offset `next`, retrying transient errors indefinitely. Returns the batches and the next offset to
+    /// fetch.
     async fn fetch(&self, next: u64) -> Result<(VecDeque<RecordBatch>, u64), Error> {
         let mut backoff = Backoff::default();
         loop {
@@ -174,26 +175,26 @@ impl Fetcher {
             }
             self.delay.failed(asked, &error);
             self.leaders.note(topic, *partition, None);
-            tracing::debug!(partition = %self.at, %error, "asked again");
+            tracing::debug!(partition = %self.at, %error, "retrying fetch");
             sleep(backoff.next(error.retry_after())).await;
         }
     }
 
-    /// Whether anybody listens.
+    /// Sends an event to the consumer. Returns `false` if the consumer was dropped.
     fn tell(&self, what: What) -> bool {
         let event = Event { at: Arc::clone(&self.at), round: self.round, what };
         self.events.send(event).is_ok()
     }
 }
 
-/// What is said where reading cannot go on at an offset, but at another one.
+/// Formats the warning for an offset reset from `next` to `after`.
 fn passed_over(next: u64, after: u64, error: &Error) -> String {
     match after.checked_sub(next).filter(|missed| *missed > 0) {
         Some(1) => format!("1 record (offset {next}) was removed before it was read"),
         Some(missed) => {
             format!("{missed} records (offsets {next}..{after}) were removed before they were read")
         }
-        None => format!("reading goes on at offset {after}: {error}"),
+        None => format!("resuming at offset {after}: {error}"),
     }
 }
 
@@ -209,7 +210,7 @@ mod tests {
             "500 records (offsets 1000..1500) were removed before they were read"
         );
         assert!(passed_over(7, 8, &error).starts_with("1 record (offset 7) was removed"));
-        let back = "reading goes on at offset 5: offset 9 is not in 2..=5";
+        let back = "resuming at offset 5: offset 9 is not in 2..=5";
         assert_eq!(passed_over(9, 5, &error), back);
     }
 }

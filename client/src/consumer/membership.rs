@@ -1,10 +1,10 @@
 //! A consumer's group membership: joins, sends heartbeats, reports assigned and revoked partitions, and rejoins after
-//! being expelled. A task of its own, so that the member lives while records are worked on.
+//! being expelled. It runs as a separate task, so that heartbeats continue while the application processes records.
 //!
 //! ```text
-//!   join ── share ──► revoked? told, and waited for (heard meanwhile) ──► assigned? told
-//!             ▲                                                              │
-//!             └──── heartbeat: "I have done what generation g asks" ◄────────┘
+//!   join ── assignment ──► report revoked, await release (with heartbeats) ──► report assigned
+//!               ▲                                                                     │
+//!               └──── heartbeat that acknowledges generation g ◄──────────────────────┘
 //! ```
 
 use super::commits::Member;
@@ -18,38 +18,39 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long leaving may take.
+/// The timeout for leaving the group.
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a member is told.
+/// A notification from the membership task to the consumer.
 #[derive(Debug)]
 pub(super) enum News {
-    /// To read from now on.
+    /// Partitions that the consumer must start reading.
     Assigned(BTreeSet<TopicPartition>),
-    /// To be given up; the answer says that it is.
+    /// Partitions that the consumer must release. It confirms the release through the channel.
     Revoked(BTreeSet<TopicPartition>, oneshot::Sender<()>),
     /// Partitions that the member lost.
     Lost(BTreeSet<TopicPartition>),
-    /// The consumer cannot be a member.
+    /// Membership failed with a non-retriable error.
     Failed(Error),
 }
 
-/// A consumer's place in its group.
+/// The state of the task that maintains a consumer's group membership.
 pub(super) struct Membership {
     pub(super) client: Client,
     pub(super) group: String,
     pub(super) wish: NewMember,
     /// The member whose offsets are committed.
     pub(super) member: Member,
-    /// Bounded by what can come and go: a revocation waits for its answer.
+    /// The channel to the consumer. In practice it is bounded, because each revocation waits for its confirmation.
     pub(super) news: mpsc::UnboundedSender<News>,
-    /// What holds it up.
+    /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
     pub(super) stopping: CancellationToken,
 }
 
 impl Membership {
-    /// Runs until it is told to stop, then leaves; a member with a name of its own stays, to come back.
+    /// Runs until cancelled, then leaves the group. A static member does not leave, so that it can rejoin with its
+    /// partitions.
     pub(super) async fn run(self) {
         let mut joined = None;
         let stopping = self.stopping.clone();
@@ -57,7 +58,7 @@ impl Membership {
         if let (Some(member), None) = (joined, &self.wish.instance_id) {
             let left = timeout(LEAVE_PATIENCE, self.client.leave_group(&self.group, &member)).await;
             if !matches!(left, Ok(Ok(()))) {
-                tracing::debug!(group = self.group, member, "did not leave; its session ends");
+                tracing::debug!(group = self.group, member, "failed to leave the group; the session will expire");
             }
         }
     }
@@ -85,16 +86,17 @@ impl Membership {
             if !is_expelled(&error) {
                 return self.tell(News::Failed(error));
             }
-            tracing::warn!(group = self.group, %error, "joins again");
+            tracing::warn!(group = self.group, %error, "rejoining the group");
             self.tell(News::Lost(held));
         }
     }
 
-    /// Heartbeats until that fails; `held` is what the consumer reads.
+    /// Sends heartbeats and applies assignment changes until a heartbeat fails. `held` tracks the consumer's
+    /// partitions.
     async fn live(&self, joined: Joined, held: &mut BTreeSet<TopicPartition>) -> Error {
         let Joined { member_id, heartbeat_interval_ms, mut share } = joined;
         let every = Duration::from_millis(heartbeat_interval_ms);
-        // Until the first answer to it, the generation of the join is not acknowledged.
+        // The generation returned by the join is unacknowledged until the first heartbeat succeeds.
         let mut acknowledged = None;
         loop {
             let revoked: BTreeSet<_> = held.difference(&share.assigned).cloned().collect();
@@ -109,7 +111,7 @@ impl Membership {
                 held.extend(assigned.iter().cloned());
                 self.tell(News::Assigned(assigned));
             }
-            // What is new is acknowledged at once, which may bring more.
+            // Acknowledge a new generation without waiting, because that may trigger further assignments.
             let wait = if acknowledged == Some(share.generation) { every } else { Duration::ZERO };
             let said = share.generation;
             share = match self.beat(&member_id, Some(said), wait, every).await {
@@ -120,7 +122,8 @@ impl Membership {
         }
     }
 
-    /// Waits until partitions are given up; is heard meanwhile, without acknowledging anything.
+    /// Waits until the consumer releases the revoked partitions. Meanwhile, sends heartbeats that acknowledge no
+    /// generation.
     async fn revoke(
         &self,
         revoked: BTreeSet<TopicPartition>,
@@ -139,7 +142,7 @@ impl Membership {
         }
     }
 
-    /// One heartbeat, made again until it is answered or refused.
+    /// Sends one heartbeat, retrying until it succeeds or fails with a non-retriable error.
     async fn beat(
         &self,
         member: &str,
@@ -164,13 +167,13 @@ impl Membership {
         }
     }
 
-    /// If nobody listens, the consumer is gone, and this soon is.
+    /// Notifies the consumer. A closed channel is ignored: the consumer was dropped, so this task is about to stop.
     fn tell(&self, news: News) {
         self.news.send(news).ok();
     }
 }
 
-/// Whether the member is gone, so that another can be made.
+/// Returns whether the error means that the group no longer has this member, so that the consumer must rejoin.
 fn is_expelled(error: &Error) -> bool {
     [ErrorKind::UnknownMember, ErrorKind::UnknownGroup, ErrorKind::StaleGeneration]
         .iter()

@@ -1,17 +1,17 @@
-//! Reading records: partitions that are assigned, or a group's share of topics.
+//! A consumer that reads manually assigned partitions, or subscribes to topics as a member of a consumer group.
 //!
 //! ```text
-//!   leaders ── fetcher (a task a partition, a page ahead) ── buffer ── poll, next, stream
-//!   group   ── membership (a task: heartbeats)  ── news ──┘    │
-//!           ── commits (a task: commits in their order) ◄────────┘
+//!   leaders ── fetcher (a task per partition, prefetches a page) ── buffer ── poll, next, stream
+//!   group   ── membership (a task that sends heartbeats) ── changes ──┘         │
+//!           ── commits (a task that sends commits in order) ◄───────────────────┘
 //! ```
 //!
 //! Invariants:
-//! - a position moves only when a record is given out; whatever happens to brokers, each record of a
-//!   partition comes once and in order, until its partition goes to another member;
-//! - what is committed automatically was given out by an earlier call: at least once;
-//! - what is read ahead has about [`ConsumerBuilder::prefetch_bytes`], at least two pages of
-//!   `FETCH_BYTES_MIN` a partition.
+//! - A position advances past a record only when that record is returned. Regardless of broker failures, each record of
+//!   a partition is returned once and in order, until the partition is reassigned to another member.
+//! - Automatic commits cover only records returned by an earlier call, which gives at-least-once delivery.
+//! - Prefetched data takes about [`ConsumerBuilder::prefetch_bytes`], with a minimum of two pages of `FETCH_BYTES_MIN`
+//!   per partition.
 
 mod builder;
 mod commits;
@@ -49,15 +49,15 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep_until};
 
-/// Bytes of a page at least and at most.
+/// The minimum and maximum size of a page, in bytes.
 const FETCH_BYTES_MIN: u64 = 16 * 1024;
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
-/// The number of the membership among the tasks that note delays: fetchers are counted from 1.
+/// The task ID of the membership task in `Delays`. Fetcher IDs start at 1.
 const MEMBERSHIP: u64 = 0;
-/// How long the tasks may take to end.
+/// How long closing the consumer waits for its tasks to stop.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How a consumer reads.
+/// The settings that control fetching and committing.
 #[derive(Debug, Clone, Copy)]
 struct Options {
     begin: Begin,
@@ -66,7 +66,10 @@ struct Options {
     auto_commit: Option<Duration>,
 }
 
-/// Reads records. Dropping it leaves its group in the background and commits nothing; [`Consumer::close`] commits and waits.
+/// A client that reads records from partitions.
+///
+/// Dropping the consumer leaves its group in the background and commits nothing. Call [`Consumer::close`] to commit and
+/// wait for the shutdown.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -105,26 +108,26 @@ pub struct Consumer {
     options: Options,
     fetch_buffer: FetchBuffer,
     events: (UnboundedSender<Event>, UnboundedReceiver<Event>),
-    /// Counts the fetchers.
+    /// The number of fetchers started so far, which is also the ID of the latest one.
     rounds: u64,
-    /// What holds its tasks up.
+    /// The reasons why the consumer's tasks are delayed.
     delays: Delays,
-    /// Bytes of a page, by how many partitions there are.
+    /// The page size in bytes, derived from the number of assigned partitions.
     page_bytes: Arc<AtomicU64>,
-    /// Who it is in its group.
+    /// The consumer's identity in its group.
     member: Member,
     commits: Option<Commits>,
     commit_due: Instant,
     listener: Option<Box<dyn OnRebalance>>,
-    /// Of a member.
+    /// Notifications from the membership task, if the consumer has a subscription.
     news: Option<UnboundedReceiver<News>>,
-    /// What was heard and not done yet.
+    /// A notification that was received but has not been fully handled yet.
     pending: Option<News>,
     tasks: Tasks,
 }
 
 impl Consumer {
-    /// A consumer for the cluster of which `servers` (`host:port`) are some brokers.
+    /// Returns a builder for a consumer. `servers` lists one or more brokers of the cluster as `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ConsumerBuilder {
         ConsumerBuilder::new(servers.into_iter().map(Into::into).collect())
     }
@@ -176,15 +179,15 @@ impl Consumer {
         }
     }
 
-    /// The connection, for other calls.
+    /// Returns the underlying client, for making other calls.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Reads these partitions and no others, each from its place on.
+    /// Replaces the current assignment with these partitions, each starting at the given position.
     ///
     /// # Errors
-    /// A member of a group reads what the group assigns.
+    /// Fails if the consumer has a subscription, because its group then assigns the partitions.
     pub fn assign(
         &mut self,
         partitions: impl IntoIterator<Item = (TopicPartition, Place)>,
@@ -197,10 +200,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads all partitions that a topic has now, too; gives how many there are.
+    /// Adds all current partitions of a topic to the assignment, starting at `place`. Returns the number of partitions.
     ///
     /// # Errors
-    /// There is no such topic, it cannot be looked up, or the consumer is a member of a group.
+    /// Fails if the topic does not exist or cannot be looked up, or if the consumer has a subscription.
     pub async fn assign_topic(&mut self, topic: &str, place: Place) -> Result<u32, Error> {
         self.check_unsubscribed()?;
         let topic = TopicName::new(topic).map_err(|error| Error::Invalid(error.message))?;
@@ -211,21 +214,24 @@ impl Consumer {
         Ok(partitions)
     }
 
-    /// The next records, at most as many as [`ConsumerBuilder::records_max`] says. Waits until there
-    /// are some, at most for `timeout`; with [`Duration::ZERO`] not at all.
+    /// Returns the next records, at most [`ConsumerBuilder::records_max`] of them.
+    ///
+    /// Waits up to `timeout` for records to arrive, and returns an empty list if none do. With [`Duration::ZERO`], it
+    /// does not wait.
     ///
     /// # Errors
-    /// A partition cannot be read (deleted, damaged, or out of range where that is not to be mended):
-    /// it is read again after a [`seek`](Self::seek). Or the consumer cannot be a member.
+    /// Fails if a partition cannot be read because it was deleted, its data is corrupt, or its position is out of range
+    /// and resets are disabled. Call [`seek`](Self::seek) to resume reading that partition. Also fails if the consumer
+    /// cannot join or stay in its group.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<Record>, Error> {
         let until = Instant::now().checked_add(timeout);
         self.gather(self.options.records_max, until).await
     }
 
-    /// The next record, waited for as long as it takes.
+    /// Returns the next record, waiting indefinitely for one to arrive.
     ///
     /// # Errors
-    /// Those of [`poll`](Self::poll).
+    /// Returns the same errors as [`poll`](Self::poll).
     pub async fn next(&mut self) -> Result<Record, Error> {
         loop {
             if let Some(record) = self.gather(1, None).await?.pop() {
@@ -234,37 +240,41 @@ impl Consumer {
         }
     }
 
-    /// All records from here on, without end. It may be dropped and begun again.
+    /// Returns an endless stream of records from the current positions. It is safe to drop the stream and create a new
+    /// one.
     pub fn stream(&mut self) -> impl Stream<Item = Result<Record, Error>> + Send + '_ {
         futures::stream::unfold(self, async |consumer| Some((consumer.next().await, consumer)))
     }
 
-    /// The id by which the group knows the consumer; `None` while it is no member.
+    /// Returns the consumer's member ID in its group, or `None` while it is not a member.
     pub fn member_id(&self) -> Option<String> {
         self.member.get().map(|committer| committer.member)
     }
 
-    /// What holds the consumer up, if something does: no leader, no coordinator of its group, no broker that answers. It goes
-    /// on by itself once that is over, and waits for that as long as it takes; a program may not want to.
+    /// Returns the reason why the consumer is stalled, if it is: a partition has no leader, the group has no
+    /// coordinator, or no broker responds.
+    ///
+    /// The consumer retries indefinitely and resumes automatically. An application can use this method to apply its own
+    /// timeout.
     pub fn delay(&self) -> Option<Delay> {
         self.delays.longest()
     }
 
-    /// The partitions that are read.
+    /// Returns the partitions currently assigned to the consumer.
     pub fn partitions(&self) -> Vec<Arc<TopicPartition>> {
         self.fetch_buffer.partitions().cloned().collect()
     }
 
-    /// The offset of the next record of a partition; `None` while its place is looked for, or if it is
-    /// not read.
+    /// Returns the offset of the next record of a partition, or `None` if the partition is not assigned or its start
+    /// offset is still being resolved.
     pub fn position(&self, at: &TopicPartition) -> Option<u64> {
         self.fetch_buffer.position(at)
     }
 
-    /// Goes on elsewhere in a partition.
+    /// Moves the consumer's position in a partition to `place`.
     ///
     /// # Errors
-    /// The partition is not read.
+    /// Fails if the partition is not assigned to this consumer.
     pub fn seek(&mut self, at: &TopicPartition, place: Place) -> Result<(), Error> {
         let found = self.fetch_buffer.partitions().find(|known| ***known == *at).cloned();
         let at = found.ok_or_else(|| not_read(at))?;
@@ -272,26 +282,27 @@ impl Consumer {
         Ok(())
     }
 
-    /// Gives out no records of a partition until [`resume`](Self::resume); its place is kept.
+    /// Stops returning records from a partition until [`resume`](Self::resume) is called. The position is kept.
     ///
     /// # Errors
-    /// The partition is not read.
+    /// Fails if the partition is not assigned to this consumer.
     pub fn pause(&mut self, at: &TopicPartition) -> Result<(), Error> {
         self.fetch_buffer.set_flow(at, Flow::Held).then_some(()).ok_or_else(|| not_read(at))
     }
 
-    /// Gives out records of a partition again.
+    /// Resumes returning records from a paused partition.
     ///
     /// # Errors
-    /// The partition is not read.
+    /// Fails if the partition is not assigned to this consumer.
     pub fn resume(&mut self, at: &TopicPartition) -> Result<(), Error> {
         self.fetch_buffer.set_flow(at, Flow::Given).then_some(()).ok_or_else(|| not_read(at))
     }
 
-    /// Commits that everything given out so far is done, and waits for the answer.
+    /// Commits the offsets of all records returned so far, and waits for the response.
     ///
     /// # Errors
-    /// There is no group, or a partition has gone to another member: nothing is committed then.
+    /// Fails without committing anything if the consumer has no group, or if a partition was reassigned to another
+    /// member.
     pub async fn commit(&mut self) -> Result<(), Error> {
         let positions = self.positions();
         self.commits()?.commit(positions).await?;
@@ -299,10 +310,11 @@ impl Consumer {
         Ok(())
     }
 
-    /// The same without waiting for the answer, which the future gives if it is awaited.
+    /// Queues a commit of the offsets of all records returned so far, without waiting for the response. Await the
+    /// returned future to get the result.
     ///
     /// # Errors
-    /// There is no group.
+    /// Fails if the consumer has no group.
     pub async fn commit_async(&mut self) -> Result<Committing, Error> {
         let positions = self.positions();
         let committing = self.commits()?.begin(positions).await?;
@@ -310,30 +322,31 @@ impl Consumer {
         Ok(committing)
     }
 
-    /// Commits these offsets, with metadata if they have some.
+    /// Commits the given offsets and their metadata, and waits for the response.
     ///
     /// # Errors
-    /// Those of [`commit`](Self::commit).
+    /// Returns the same errors as [`commit`](Self::commit).
     pub async fn commit_offsets(&self, offsets: Vec<Commit>) -> Result<(), Error> {
         self.commits()?.commit(offsets).await
     }
 
-    /// What the group has committed in these partitions.
+    /// Returns the group's committed offsets for these partitions.
     ///
     /// # Errors
-    /// There is no group, or its coordinator cannot be asked.
+    /// Fails if the consumer has no group, or if the group coordinator is unreachable.
     pub async fn committed(&self, partitions: &[TopicPartition]) -> Result<Vec<Committed>, Error> {
         let group = self.group.as_deref().ok_or_else(no_group)?;
         self.client.committed(group, partitions).await
     }
 
-    /// Commits what is to be committed automatically, waits for all commits, leaves the group, ends.
+    /// Makes a final commit if automatic commits are enabled, waits for all pending commits, leaves the group, and
+    /// stops the consumer.
     ///
     /// With automatic commits, this includes every record of the last poll. If processing them failed, call
     /// [`close_without_commit`](Self::close_without_commit) instead.
     ///
     /// # Errors
-    /// The last commit's.
+    /// Returns the error of the final commit, if it fails.
     pub async fn close(self) -> Result<(), Error> {
         let offsets = if self.options.auto_commit.is_some() { self.moved() } else { Vec::new() };
         self.close_at(offsets).await
@@ -391,8 +404,8 @@ impl Consumer {
         }
     }
 
-    /// Does what the group asks for. If this is dropped in the middle, it is done from its beginning
-    /// with the next call.
+    /// Handles pending notifications from the membership task. If the future is dropped midway, the next call handles
+    /// the interrupted notification again from the start.
     async fn hear_news(&mut self) -> Result<(), Error> {
         loop {
             if self.pending.is_none() {
@@ -422,13 +435,14 @@ impl Consumer {
                 Rebalance::Lost(partitions) => self.end(&partitions),
             }
             if let Some(News::Revoked(_, done)) = self.pending.take() {
-                // If it is not waited for any more, the member was expelled meanwhile.
+                // The receiver is gone if the member was expelled in the meantime.
                 done.send(()).ok();
             }
         }
     }
 
-    /// Commits what goes, if that is automatic; and whatever was to be committed before.
+    /// Releases revoked partitions. First waits for pending commits and, with automatic commits, commits their
+    /// positions.
     async fn give_up(&mut self, partitions: &[Arc<TopicPartition>]) {
         let mut offsets = self.moved();
         offsets.retain(|commit| partitions.iter().any(|at| **at == commit.at));
@@ -438,7 +452,7 @@ impl Consumer {
         if let Some(commits) = &self.commits
             && let Err(error) = commits.commit(offsets).await
         {
-            tracing::warn!(%error, "what goes to another member was not committed");
+            tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
         }
         self.end(partitions);
     }
@@ -450,7 +464,7 @@ impl Consumer {
         self.share();
     }
 
-    /// Begins to commit what was given out, if it is time.
+    /// Queues a commit of the changed positions if the automatic commit interval has elapsed.
     fn auto_commit(&mut self) {
         let (Some(commits), Some(every)) = (&self.commits, self.options.auto_commit) else {
             return;
@@ -462,7 +476,7 @@ impl Consumer {
         }
     }
 
-    /// Reads a partition from a place on.
+    /// Starts a fetcher that reads a partition from `place`.
     fn begin(&mut self, at: Arc<TopicPartition>, place: Place) {
         self.rounds += 1;
         let fetcher = Fetcher {
@@ -486,7 +500,7 @@ impl Consumer {
         self.share();
     }
 
-    /// One page of each partition is in the buffer, another on its way.
+    /// Divides the prefetch budget into two pages per partition: one in the buffer and one in flight.
     fn share(&self) {
         let pages = u64::try_from(self.fetch_buffer.partitions().count()).unwrap_or(u64::MAX);
         let bytes = self.options.prefetch_bytes / (2 * pages.max(1));
@@ -512,7 +526,7 @@ impl Consumer {
     fn check_unsubscribed(&self) -> Result<(), Error> {
         match self.news {
             None => Ok(()),
-            Some(_) => Err(Error::Invalid("a member reads what its group assigns".to_owned())),
+            Some(_) => Err(Error::Invalid("cannot assign partitions to a consumer that has a subscription".to_owned())),
         }
     }
 }
@@ -538,14 +552,14 @@ fn shared(partitions: &BTreeSet<TopicPartition>) -> Vec<Arc<TopicPartition>> {
 }
 
 fn not_read(at: &TopicPartition) -> Error {
-    Error::Invalid(format!("{at} is not read by this consumer"))
+    Error::Invalid(format!("{at} is not assigned to this consumer"))
 }
 
 fn no_group() -> Error {
     Error::Invalid("this consumer has no group".to_owned())
 }
 
-/// Waits; for ever if there is nothing to wait for.
+/// Sleeps until `at`, or forever if it is `None`.
 async fn due(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,

@@ -1,26 +1,26 @@
-//! Where reading begins.
+//! Start positions and the offset reset policy of a consumer.
 
 use crate::{Client, Error};
 use protocol::TopicPartition;
 
-/// A place in a partition.
+/// A position in a partition at which to start reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// The first record that is there.
+    /// The log start offset, which is the oldest available record.
     Earliest,
-    /// After the last one.
+    /// The high watermark, just after the last committed record.
     Latest,
     /// The record at this offset.
     Offset(u64),
-    /// The first record with this timestamp (milliseconds since the Unix epoch) or a later one.
+    /// The first record whose timestamp is at or after this time, in milliseconds since the Unix epoch.
     Since(i64),
-    /// What the group has committed, or the consumer's
-    /// [`begin`](super::ConsumerBuilder::begin) if it has not.
+    /// The group's committed offset. If there is none, the consumer's [`begin`](super::ConsumerBuilder::begin) setting
+    /// applies.
     Committed,
 }
 
 impl Place {
-    /// The offset it stands for; `group` and `begin` serve [`Place::Committed`].
+    /// Resolves the position to an offset. `group` and `begin` are used only for [`Place::Committed`].
     pub(super) async fn resolve(
         self,
         client: &Client,
@@ -48,20 +48,21 @@ impl Place {
     }
 }
 
-/// Where to begin, and to go on, where there is no other place.
+/// The policy for a partition that has no committed offset or whose position is out of range, like Kafka's
+/// `auto.offset.reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Begin {
-    /// At the first record that is there.
+    /// Start at the oldest available record.
     Earliest,
-    /// After the last one (Kafka's default).
+    /// Start after the last committed record (Kafka's default).
     #[default]
     Latest,
-    /// Nowhere: it is an error.
+    /// Return an error instead of choosing an offset.
     Nowhere,
 }
 
 impl Begin {
-    /// As Kafka writes it.
+    /// Returns the corresponding value of Kafka's `auto.offset.reset`.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Earliest => "earliest",
@@ -76,7 +77,7 @@ impl Begin {
             Self::Earliest => Ok(ends.log_start),
             Self::Latest => Ok(ends.high_watermark),
             Self::Nowhere => {
-                Err(Error::Invalid(format!("{at}: no place to begin at, and none was to be taken")))
+                Err(Error::Invalid(format!("{at}: no committed offset, and offset reset is disabled")))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a member of a group is told when partitions come and go.
+//! Notifications that a group member receives when its assignment changes.
 
 use super::commits::Commits;
 use futures::FutureExt as _;
@@ -6,22 +6,24 @@ use futures::future::{BoxFuture, ready};
 use protocol::TopicPartition;
 use std::sync::Arc;
 
-/// Partitions come or go.
+/// A change to the partitions assigned to a group member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rebalance {
-    /// They are read from now on.
+    /// The consumer starts reading these partitions.
     Assigned(Vec<Arc<TopicPartition>>),
-    /// They go to other members once this was heard. What was given out of them can still be
-    /// committed; with automatic commits it is, right after.
+    /// These partitions move to other members after the listener returns. The listener can still commit their offsets.
+    /// With automatic commits, the consumer commits them right after the listener returns.
     Revoked(Vec<Arc<TopicPartition>>),
-    /// They have gone to other members: this one was silent too long. Nothing can be committed.
+    /// The member was expelled, typically because its session expired, and no longer owns these partitions. Their
+    /// offsets cannot be committed.
     Lost(Vec<Arc<TopicPartition>>),
 }
 
-/// Hears of partitions that come and go, inside of a call of [`poll`](super::Consumer::poll) or
-/// [`next`](super::Consumer::next). A closure of the event is one.
+/// A listener for assignment changes, called from within [`poll`](super::Consumer::poll) or
+/// [`next`](super::Consumer::next). Any `FnMut(&Rebalance) + Send` closure implements this trait.
 pub trait OnRebalance: Send {
-    /// Something changes; it waits for the end of this, so within the rebalance timeout.
+    /// Handles an assignment change. The change waits for the returned future, which must therefore complete within the
+    /// rebalance timeout.
     fn rebalance<'a>(&'a mut self, event: &'a Rebalance, commits: &'a Commits)
     -> BoxFuture<'a, ()>;
 }

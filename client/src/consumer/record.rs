@@ -1,24 +1,24 @@
-//! A record as a consumer returns it.
+//! The record type that a consumer returns.
 
 use bytes::Bytes;
 use protocol::batch::{RecordHeader, RecordRef};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::sync::Arc;
 
-/// A record that was read. Key, value and headers share the memory of their batch.
+/// A consumed record. Its key, value and headers share the memory of their batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The partition that it was read from.
+    /// The topic and partition that the record was read from.
     pub at: Arc<TopicPartition>,
-    /// Its offset there.
+    /// The record's offset in its partition.
     pub offset: u64,
-    /// Milliseconds since the Unix epoch.
+    /// The record's timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The record's key, if it has one.
     pub key: Option<Bytes>,
-    /// The value; `None` is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Headers in order, names may come twice.
+    /// The record's headers, in order. Names may repeat.
     pub headers: Vec<RecordHeader>,
 }
 
@@ -30,22 +30,22 @@ impl Record {
         Some(Self { at: Arc::clone(at), offset, timestamp, key, value, headers })
     }
 
-    /// The topic that it was read from.
+    /// Returns the topic that the record was read from.
     pub fn topic(&self) -> &TopicName {
         &self.at.topic
     }
 
-    /// Its partition's number.
+    /// Returns the number of the partition that the record was read from.
     pub fn partition(&self) -> PartitionId {
         self.at.partition
     }
 
-    /// The key as text; empty without one, with what is not UTF-8 replaced.
+    /// Returns the key as text, or an empty string if there is no key. Invalid UTF-8 is replaced with U+FFFD.
     pub fn key_text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self.key.as_deref().unwrap_or_default())
     }
 
-    /// The value as text; empty for a tombstone, with what is not UTF-8 replaced.
+    /// Returns the value as text, or an empty string for a tombstone. Invalid UTF-8 is replaced with U+FFFD.
     pub fn text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self.value.as_deref().unwrap_or_default())
     }

@@ -12,19 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Most batches of a partition under way at a time: so many a partition remembers of a producer.
+/// The maximum number of in-flight batches per partition. A partition remembers this many batches of each producer.
 pub const IN_FLIGHT_MAX: usize = 5;
-/// Bytes of a batch before compression.
+/// The default batch size in bytes, before compression.
 const BATCH_BYTES: usize = 128 * 1024;
-/// A batch of more is refused by any topic.
+/// The largest batch size that any topic can accept.
 const BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 const LINGER: Duration = Duration::from_millis(5);
-/// Bytes of everything that is not acknowledged.
+/// The default limit on the total bytes of unacknowledged records.
 const BUFFER_BYTES: usize = 32 * 1024 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const DELIVERY_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// How a [`Producer`] is to be.
+/// A builder that configures and creates a [`Producer`].
 #[derive(Clone)]
 pub struct ProducerBuilder {
     servers: Vec<String>,
@@ -57,38 +57,39 @@ impl ProducerBuilder {
         }
     }
 
-    /// What it shows the cluster, and what it believes: without, connections are not encrypted and nobody logs in.
+    /// Sets the credentials and the trusted CA certificates. By default, connections are neither encrypted nor
+    /// authenticated.
     #[must_use]
     pub fn security(mut self, security: Security) -> Self {
         self.security = security;
         self
     }
 
-    /// Chooses the partition of records with a key, instead of murmur2 as Kafka's clients have it.
-    /// A closure of the key and the number of partitions is a partitioner too.
+    /// Sets the partitioner for records that have a key. The default is murmur2, as in Kafka's clients. A closure that
+    /// takes the key and the partition count also works as a partitioner.
     #[must_use]
     pub fn partitioner(mut self, partitioner: impl Partitioner) -> Self {
         self.partitioner = Arc::new(partitioner);
         self
     }
 
-    /// Sends a batch so long after its first record; 5 ms unless said.
+    /// Sets how long a batch waits for more records after its first one. The default is 5 ms.
     #[must_use]
     pub const fn linger(mut self, linger: Duration) -> Self {
         self.limits.linger = linger;
         self
     }
 
-    /// Sends a batch at so many bytes, counted before compression; 128 KiB unless said. A record may
-    /// be larger, and is a batch of its own then.
+    /// Sets the size in bytes, before compression, at which a batch is sent. The default is 128 KiB. A larger record is
+    /// sent in a batch of its own.
     #[must_use]
     pub const fn batch_bytes(mut self, bytes: usize) -> Self {
         self.limits.batch_bytes = bytes;
         self
     }
 
-    /// Holds at most so many bytes of records that are not acknowledged; 32 MiB unless said. Beyond
-    /// it [`Producer::send`] waits.
+    /// Sets the maximum total bytes of unacknowledged records. When the buffer is full, [`Producer::send`] waits. The
+    /// default is 32 MiB.
     #[must_use]
     pub const fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.buffer_bytes = bytes;
@@ -102,47 +103,48 @@ impl ProducerBuilder {
         self
     }
 
-    /// Whether a record is in the log once, whatever has to be sent again; yes unless said. Without
-    /// it, what may have been appended is not sent again but told.
+    /// Enables or disables idempotence, which prevents retries from creating duplicates. It is enabled by default.
+    ///
+    /// Without idempotence, a batch that may have been appended is not retried, and fails with an unknown outcome.
     #[must_use]
     pub const fn idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent = idempotent;
         self
     }
 
-    /// How many batches of a partition are under way at a time: 5 unless said, 1 if the producer is
-    /// not idempotent (more would not stay in order).
+    /// Sets the maximum number of in-flight batches per partition. The default is 5. A producer that is not idempotent
+    /// is limited to 1, because retries could reorder its batches.
     #[must_use]
     pub const fn in_flight(mut self, batches: usize) -> Self {
         self.in_flight = Some(batches);
         self
     }
 
-    /// When a record counts as sent.
+    /// Sets the acknowledgement level at which a record counts as sent. The default is `Acks::Quorum`.
     #[must_use]
     pub const fn acks(mut self, acks: Acks) -> Self {
         self.sending.acks = acks;
         self
     }
 
-    /// How long one request may take; 30 s unless said.
+    /// Sets the timeout of a single request. The default is 30 s.
     #[must_use]
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
         self.sending.request_timeout = timeout;
         self
     }
 
-    /// How long a record may take with all attempts; 2 minutes unless said.
+    /// Sets the total time allowed for delivering a record, including retries. The default is 2 minutes.
     #[must_use]
     pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.sending.delivery_timeout = timeout;
         self
     }
 
-    /// The producer. It connects with its first record.
+    /// Creates the producer, which connects when the first record is sent.
     ///
     /// # Errors
-    /// [`Error::Invalid`] names the settings that do not fit together.
+    /// Returns [`Error::Invalid`] if a setting is invalid or conflicts with another. The message names the settings.
     pub fn build(mut self) -> Result<Producer, Error> {
         self.sending.in_flight_max = self.check().map_err(Error::Invalid)?;
         self.servers
@@ -161,18 +163,18 @@ impl ProducerBuilder {
         ))
     }
 
-    /// Gives how many batches may be under way.
+    /// Validates the settings and returns the maximum number of in-flight batches.
     fn check(&self) -> Result<usize, String> {
         let Self { buffer_bytes, limits: Limits { batch_bytes, .. }, idempotent, .. } = *self;
         if self.servers.is_empty() {
             return Err("no server was given".to_owned());
         }
         if batch_bytes > BATCH_BYTES_MAX {
-            return Err(format!("batch_bytes {batch_bytes}: at most {BATCH_BYTES_MAX} is taken"));
+            return Err(format!("batch_bytes {batch_bytes} exceeds the maximum of {BATCH_BYTES_MAX}"));
         }
         if buffer_bytes < batch_bytes || buffer_bytes > Semaphore::MAX_PERMITS {
             return Err(format!(
-                "buffer_bytes {buffer_bytes}: at least batch_bytes, {batch_bytes}, is taken"
+                "buffer_bytes {buffer_bytes} must be at least batch_bytes ({batch_bytes})"
             ));
         }
         let Sending { request_timeout, delivery_timeout, acks, .. } = self.sending;
@@ -187,22 +189,22 @@ impl ProducerBuilder {
             Acks::Leader if !idempotent => {}
             Acks::Leader => {
                 return Err(
-                    "acks leader with idempotent: what a leader loses leaves a gap in the \
-                            sequences; say idempotent(false)"
+                    "acks leader requires idempotent(false), because records lost by a leader \
+                     would leave a gap in the sequence numbers"
                         .to_owned(),
                 );
             }
             Acks::None => {
-                return Err("acks none: a producer tells the offset of each record".to_owned());
+                return Err("acks none is not supported: a producer reports the offset of each record".to_owned());
             }
         }
         let in_flight = self.in_flight.unwrap_or(if idempotent { IN_FLIGHT_MAX } else { 1 });
         match in_flight {
             2.. if !idempotent => Err(format!(
-                "in_flight {in_flight} without idempotent: what is sent again would come out of order"
+                "in_flight {in_flight} requires an idempotent producer, because retries could reorder batches"
             )),
             1..=IN_FLIGHT_MAX => Ok(in_flight),
-            _ => Err(format!("in_flight {in_flight}: 1 to {IN_FLIGHT_MAX} is taken")),
+            _ => Err(format!("in_flight {in_flight} must be from 1 to {IN_FLIGHT_MAX}")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a record after it was handed over.
+//! The delivery result of a record that was passed to a producer.
 
 use crate::Error;
 use futures::FutureExt as _;
@@ -10,19 +10,19 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
-/// Where a record is.
+/// The partition and offset of an acknowledged record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
-    /// The partition that has the record.
+    /// The partition that the record was appended to.
     pub partition: PartitionId,
-    /// Its offset there.
+    /// The record's offset in that partition.
     pub offset: u64,
 }
 
-/// A record was not acknowledged.
+/// The error for a record that was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SendError {
-    /// What became of it, over all attempts: certainly not in the log, or unknown.
+    /// The outcome across all attempts: certainly not appended, or unknown.
     pub outcome: WriteOutcome,
     /// Why the last attempt failed.
     pub error: Error,
@@ -32,7 +32,7 @@ impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.outcome {
             WriteOutcome::NotAppended => "not appended",
-            WriteOutcome::Unknown => "may be appended or not",
+            WriteOutcome::Unknown => "may or may not have been appended",
         };
         write!(f, "{what}: {}", self.error)
     }
@@ -40,36 +40,36 @@ impl fmt::Display for SendError {
 
 impl std::error::Error for SendError {}
 
-/// An error of the first and only attempt.
+/// Converts the error of a record's only attempt.
 impl From<Error> for SendError {
     fn from(error: Error) -> Self {
         Self { outcome: error.outcome(), error }
     }
 }
 
-/// The base offset of a batch, once it is known.
+/// The base offset of an appended batch, or the reason why it failed.
 pub(super) type Outcome = Result<u64, SendError>;
-/// The future of a batch, shared by its records.
+/// A future for the outcome of a batch, shared by its records.
 pub(super) type OutcomeFuture = Shared<oneshot::Receiver<Outcome>>;
 
-/// A batch's fate, and the way to seal it.
+/// Creates the sender and the shared future for the outcome of a batch.
 pub(super) fn fate() -> (oneshot::Sender<Outcome>, OutcomeFuture) {
     let (tell, told) = oneshot::channel();
     (tell, told.shared())
 }
 
-/// The future of a record that a producer took: where it is, or why it is not. Dropping it changes
-/// nothing for the record.
+/// A future that resolves to the partition and offset of a buffered record, or to the reason why it failed. Dropping
+/// the future does not cancel the send.
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub(super) fate: OutcomeFuture,
     pub(super) partition: PartitionId,
-    /// Its place in its batch.
+    /// The record's index in its batch.
     pub(super) place: u32,
 }
 
 impl Delivery {
-    /// The partition it goes to.
+    /// Returns the partition that the record is sent to.
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
@@ -81,7 +81,7 @@ impl Future for Delivery {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let base_offset = match ready!(self.fate.poll_unpin(context)) {
             Ok(outcome) => outcome?,
-            // The producer was dropped, perhaps while the batch was under way.
+            // The producer was dropped, possibly while the batch was in flight.
             Err(_dropped) => {
                 let (outcome, error) = (WriteOutcome::Unknown, Error::Closed);
                 return Poll::Ready(Err(SendError { outcome, error }));

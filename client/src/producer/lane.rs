@@ -1,5 +1,5 @@
-//! The way of one partition's batches to its leader: a task that moves them from the queue into the
-//! window, makes the requests, and tells what became of them.
+//! The task that sends one partition's batches to its leader. It moves batches from the queue into the in-flight
+//! window, sends the requests, and reports their outcomes.
 
 use super::delivery::SendError;
 use super::queue::{Batch, Queue};
@@ -16,22 +16,22 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-/// How batches are sent.
+/// The settings for sending batches.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sending {
-    /// When one counts as sent.
+    /// The acknowledgement level at which a batch counts as sent.
     pub(super) acks: Acks,
     /// The codec that batches are compressed with.
     pub(super) compression: Compression,
-    /// How many of a partition are under way at a time.
+    /// The maximum number of in-flight batches per partition.
     pub(super) in_flight_max: usize,
-    /// How long one request may take.
+    /// The timeout of a single request.
     pub(super) request_timeout: Duration,
     /// How long a batch may take, from its first record to its acknowledgement.
     pub(super) delivery_timeout: Duration,
 }
 
-/// What all lanes of a producer share.
+/// The state shared by all partition tasks of a producer.
 #[derive(Debug)]
 pub(super) struct Sender {
     pub(super) client: Client,
@@ -41,21 +41,21 @@ pub(super) struct Sender {
     pub(super) failed: Mutex<Option<SendError>>,
 }
 
-/// One partition's way.
+/// The state of the task that sends one partition's batches.
 pub(super) struct Lane {
     pub(super) sender: Arc<Sender>,
     pub(super) topic: TopicName,
     pub(super) partition: PartitionId,
     pub(super) queue: Arc<Queue>,
-    /// What batches carry, if they are to be there once whatever is lost.
+    /// The producer ID, epoch and sequence number for the batches, if the producer is idempotent.
     pub(super) session: Option<Session>,
 }
 
-/// What is given back with a batch.
+/// The outcome sender and buffer permit of a batch, which the window returns when the batch completes.
 type Load = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphorePermit);
 
 impl Lane {
-    /// Runs until it is dropped.
+    /// Sends batches until the future is dropped.
     pub(super) async fn run(self) {
         let mut window = Window::new(self.sender.sending.in_flight_max, self.session);
         let mut requests = FuturesUnordered::new();
@@ -112,12 +112,12 @@ impl Lane {
         }
         let answer = answer.and_then(|appended| {
             let told = appended.base_offset;
-            told.ok_or_else(|| Error::Unreadable("an append without an offset".to_owned()))
+            told.ok_or_else(|| Error::Unreadable("the append response has no offset".to_owned()))
         });
         (number, answer)
     }
 
-    /// When something is to be done without an answer.
+    /// Returns when the next timer is due: the end of a linger period, a retry, or a delivery timeout.
     fn due(&self, window: &Window<Load>) -> Option<Instant> {
         let queued = if window.has_room() {
             self.queue.due()
@@ -127,7 +127,7 @@ impl Lane {
         [queued, window.due()].into_iter().flatten().min()
     }
 
-    /// Fails what waited too long behind others.
+    /// Fails the batches whose delivery timeout expired while they were still queued.
     fn give_up(&self, now: Instant) {
         let timeout = self.sender.sending.delivery_timeout;
         let Some(than) = now.checked_sub(timeout) else { return };
@@ -148,13 +148,13 @@ impl Lane {
             let mut failed = self.sender.failed.lock();
             failed.get_or_insert_with(|| error.clone());
         }
-        // The queue holds a fate for each batch, so somebody listens.
+        // The queue holds an outcome future for each batch, so the receiver is still alive.
         tell.send(outcome).ok();
         self.queue.told(number);
     }
 }
 
-/// Waits; for ever if there is nothing to wait for.
+/// Sleeps until `due`, or forever if it is `None`.
 async fn until(due: Option<Instant>) {
     match due {
         Some(due) => sleep_until(due).await,

@@ -1,19 +1,19 @@
-//! Sending records: gathered into batches, straight to the partitions' leaders, each record once.
+//! A producer that batches records and sends them directly to the partition leaders, without duplicates.
 //!
 //! ```text
-//!   send ── room in the buffer ── partitioner ── queue (one a partition) ── lane ── leader
-//!                                                batches by size and linger  │
-//!                                                                   window: at most 5 under way
+//!   send ── buffer space ── partitioner ── queue (one per partition) ── send task ── leader
+//!                                          batches by size and linger       │
+//!                                                               window: at most 5 in flight
 //! ```
 //!
 //! Invariants:
-//! - what is not acknowledged has at most [`ProducerBuilder::buffer_bytes`] in all: beyond it `send`
-//!   waits;
-//! - records of one partition are in the log in the order in which they were handed over, except that
-//!   one that failed is missing;
-//! - with idempotence a record is in the log at most once, whatever was sent again; without it, what
-//!   may have been appended is not sent again;
-//! - a failure says what is known of the record: not appended, or unknown.
+//! - Unacknowledged records take at most [`ProducerBuilder::buffer_bytes`] in total. When the buffer is full, `send`
+//!   waits.
+//! - The records of a partition are appended in the order in which they were passed to the producer, except that failed
+//!   records are missing.
+//! - With idempotence, a record is appended at most once, regardless of retries. Without it, a record that may have
+//!   been appended is not retried.
+//! - Every failure reports the outcome of the record: not appended, or unknown.
 
 mod builder;
 mod delivery;
@@ -45,12 +45,12 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use topic::Topic;
 use window::Session;
 
-/// What a record takes of the buffer beyond its own bytes.
+/// The buffer space charged for each record in addition to its contents.
 const RECORD_BYTES: usize = 64;
-/// How long the lanes may take to end once everything is told.
+/// How long closing the producer waits for its partition tasks to stop after the flush.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Sends records. Clones are the same producer.
+/// A client that sends records to topics. Clones share the same buffer and connections.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -65,11 +65,11 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 ///
 /// let producer = Producer::builder([address]).build()?;
 ///
-/// // The first wait is for room in the producer's buffer, the second for the acknowledgement.
+/// // The first await waits for space in the producer's buffer, the second for the acknowledgement.
 /// let sent = producer.send("orders", "ada", "tea").await?.await?;
 /// println!("partition {} offset {}", sent.partition, sent.offset);
 ///
-/// // Without the second wait records are sent together.
+/// // Omit the second await to let the producer batch the records.
 /// for cups in 1..=3_u8 {
 ///     let count = cups.to_string();
 ///     let record = NewRecord::to("orders").key("ada").value(&count).header("source", "web");
@@ -93,13 +93,13 @@ struct Inner {
     room: Arc<Semaphore>,
     topics: RwLock<HashMap<String, Arc<Topic>>>,
     idempotent: bool,
-    /// Asked for before the first record is taken.
+    /// The producer ID and epoch, requested before the first record is accepted.
     identity: OnceCell<(i64, i16)>,
     tasks: Tasks,
 }
 
 impl Producer {
-    /// A producer for the cluster of which `servers` (`host:port`) are some brokers.
+    /// Returns a builder for a producer. `servers` lists one or more brokers of the cluster as `host:port`.
     pub fn builder(servers: impl IntoIterator<Item = impl Into<String>>) -> ProducerBuilder {
         ProducerBuilder::new(servers.into_iter().map(Into::into).collect())
     }
@@ -129,13 +129,13 @@ impl Producer {
 
     /// Sends a record with a key and a value.
     ///
-    /// Waits until the record is in the producer's buffer, which has room for
-    /// [`ProducerBuilder::buffer_bytes`]; then gives the future of its partition and offset. Records
-    /// that were taken one after the other are in the log in that order.
+    /// Waits until the record fits in the producer's buffer of [`ProducerBuilder::buffer_bytes`], and then returns a
+    /// future for its partition and offset. The records of a partition are appended in the order in which they were
+    /// buffered.
     ///
     /// # Errors
-    /// Nothing was sent: the topic does not exist, cannot be looked up, or the record is larger than
-    /// the buffer.
+    /// Fails without sending anything if the topic does not exist or cannot be looked up, or if the record is larger
+    /// than the buffer.
     pub async fn send(
         &self,
         topic: &str,
@@ -149,7 +149,7 @@ impl Producer {
     /// Sends a record, as [`Producer::send`] does.
     ///
     /// # Errors
-    /// Those of [`Producer::send`].
+    /// Returns the same errors as [`Producer::send`].
     pub async fn send_record(&self, record: NewRecord<'_>) -> Result<Delivery, SendError> {
         let room = self.room(record.bytes() + RECORD_BYTES).await?;
         let topic = self.topic(record.topic).await?;
@@ -159,11 +159,11 @@ impl Producer {
         Ok(queue.push(&record, now, room))
     }
 
-    /// Sends at once what still lingers, and waits until everything that was taken before is
-    /// acknowledged or has failed.
+    /// Sends all buffered records without waiting for the linger period, and waits until each of them is acknowledged
+    /// or has failed.
     ///
     /// # Errors
-    /// The first failure since the last flush.
+    /// Returns the first delivery failure since the last flush.
     pub async fn flush(&self) -> Result<(), SendError> {
         let topics: Vec<Arc<Topic>> = {
             let topics = self.inner.topics.read();
@@ -175,10 +175,10 @@ impl Producer {
         failed.take().map_or(Ok(()), Err)
     }
 
-    /// Takes no records any more, flushes, and ends.
+    /// Stops accepting records, flushes the buffer, and stops the producer's tasks.
     ///
     /// # Errors
-    /// The first failure since the last flush.
+    /// Returns the first delivery failure since the last flush.
     pub async fn close(&self) -> Result<(), SendError> {
         self.inner.room.close();
         let flushed = self.flush().await;
@@ -186,17 +186,17 @@ impl Producer {
         flushed
     }
 
-    /// Waits for room in the buffer.
+    /// Reserves `bytes` in the buffer, waiting for free space if necessary.
     async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
         let all = self.inner.buffer_bytes;
         let permits = u32::try_from(bytes).ok().filter(|_| bytes <= all).ok_or_else(|| {
-            Error::Invalid(format!("a record takes {bytes} bytes; the buffer has {all}"))
+            Error::Invalid(format!("the record needs {bytes} bytes, but the buffer has only {all}"))
         })?;
         let room = Arc::clone(&self.inner.room).acquire_many_owned(permits).await;
         room.map_err(|_closed| Error::Closed)
     }
 
-    /// The topic, looked up if it is new or was looked up long ago.
+    /// Returns the state of a topic, looking up its metadata if the topic is new or the cached entry is stale.
     async fn topic(&self, name: &str) -> Result<Arc<Topic>, Error> {
         let inner = &*self.inner;
         let known = inner.topics.read().get(name).cloned();
@@ -211,7 +211,7 @@ impl Producer {
         let name = TopicName::new(name).map_err(|error| Error::Invalid(error.message))?;
         let partitions = match (inner.sender.leaders.partitions(&name).await, known) {
             (Ok(partitions), _) => partitions,
-            // It will be looked up again; what is known serves until then.
+            // Use the stale entry for now. The next send repeats the lookup.
             (Err(_), Some(known)) => return Ok(known),
             (Err(error), None) => return Err(error),
         };
@@ -227,7 +227,7 @@ impl Producer {
         Ok(topic)
     }
 
-    /// A queue, and the task that empties it.
+    /// Creates a partition's queue and spawns the task that drains it.
     fn open(&self, topic: &TopicName, partition: PartitionId) -> Arc<Queue> {
         let queue = Arc::new(Queue::new(partition, self.inner.limits));
         let identity = self.inner.identity.get();

@@ -1,13 +1,13 @@
-//! The records of one partition that were not sent yet, gathered into batches. Filled by those who
-//! send, emptied by the partition's [`Lane`](super::lane::Lane).
+//! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue, and the partition's
+//! [`Lane`](super::lane::Lane) drains it.
 //!
 //! | the open batch | is closed |
 //! |---|---|
-//! | has `batch_bytes`, or would with the next record | at once |
-//! | is as old as `linger` | when the lane has room |
-//! | is flushed | when the lane has room |
+//! | reaches `batch_bytes`, or the next record would exceed it | immediately |
+//! | is as old as `linger` | when the in-flight window has capacity |
+//! | is flushed | when the in-flight window has capacity |
 //!
-//! While the lane has no room batches grow, so that a slow cluster gets fewer and larger requests.
+//! Batches keep growing while the window is full, so a slow cluster receives fewer, larger requests.
 
 use super::delivery::{Delivery, Outcome, OutcomeFuture, fate};
 use super::record::NewRecord;
@@ -19,37 +19,37 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-/// When a batch is closed.
+/// The limits at which a batch is closed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// At so many bytes before compression; one record may be larger.
+    /// The batch size in bytes, before compression. A single record may exceed it.
     pub(super) batch_bytes: usize,
-    /// So long after its first record.
+    /// How long a batch waits for more records after its first one.
     pub(super) linger: Duration,
 }
 
-/// Records that will be one request.
+/// Records that are sent in one request.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// Counts the batches of the partition.
+    /// The batch's serial number within the partition.
     pub(super) number: u64,
     /// The records gathered into this batch.
     pub(super) records: BatchBuilder,
-    /// When the first was sent.
+    /// The time at which the first record was added.
     pub(super) since: Instant,
-    /// Told what became of it.
+    /// The channel that reports the batch's outcome.
     pub(super) tell: oneshot::Sender<Outcome>,
-    /// What it takes of the producer's buffer, given back with it.
+    /// The batch's share of the producer's buffer, released when the batch completes.
     pub(super) room: OwnedSemaphorePermit,
 }
 
-/// The batches of a partition that were not sent.
+/// The unsent batches of a partition.
 #[derive(Debug)]
 pub(super) struct Queue {
     partition: PartitionId,
     limits: Limits,
     gathered: Mutex<Gathered>,
-    /// There is a new batch, or an old one is to be sent now.
+    /// Notified when a batch is opened, closed or flushed.
     pub(super) changed: Notify,
 }
 
@@ -57,20 +57,21 @@ pub(super) struct Queue {
 struct Gathered {
     open: Option<Batch>,
     full: VecDeque<Batch>,
-    /// The open batch does not linger.
+    /// Whether the open batch was flushed and skips its linger period.
     flushed: bool,
     next_number: u64,
-    /// Of every batch that is not told yet.
+    /// The outcome futures of all incomplete batches, by batch number.
     fates: BTreeMap<u64, OutcomeFuture>,
 }
 
 impl Queue {
-    /// Nothing in it.
+    /// Creates an empty queue.
     pub(super) fn new(partition: PartitionId, limits: Limits) -> Self {
         Self { partition, limits, gathered: Mutex::default(), changed: Notify::new() }
     }
 
-    /// Whether the open batch takes a record of so many bytes. One that has no room for it is closed.
+    /// Returns whether there is an open batch with space for a record of this size. Closes the open batch if the record
+    /// does not fit.
     pub(super) fn joins(&self, bytes: usize) -> bool {
         let mut gathered = self.gathered();
         let closed = gathered.close_unless_fits(bytes, self.limits);
@@ -82,7 +83,7 @@ impl Queue {
         joins
     }
 
-    /// Takes a record.
+    /// Adds a record to the open batch, starting a new batch if necessary.
     pub(super) fn push(
         &self,
         record: &NewRecord<'_>,
@@ -107,7 +108,7 @@ impl Queue {
         batch.records.push(timestamp, record.key, record.value, record.headers.iter().copied());
         let (number, is_full) =
             (batch.number, batch.records.len_bytes() >= self.limits.batch_bytes);
-        let fate = gathered.fates.get(&number).expect("told only after it was taken").clone();
+        let fate = gathered.fates.get(&number).expect("a queued batch has an outcome future").clone();
         if is_full {
             gathered.close();
             closed = true;
@@ -119,7 +120,7 @@ impl Queue {
         Delivery { fate, partition: self.partition, place }
     }
 
-    /// The next batch that is to be sent.
+    /// Removes and returns the next batch that is ready to be sent.
     pub(super) fn take(&self, now: Instant) -> Option<Batch> {
         let mut gathered = self.gathered();
         if gathered.full.is_empty() {
@@ -132,7 +133,7 @@ impl Queue {
         gathered.full.pop_front()
     }
 
-    /// When [`Queue::take`] will have something.
+    /// Returns when [`Queue::take`] will next return a batch.
     pub(super) fn due(&self) -> Option<Instant> {
         let gathered = self.gathered();
         match (gathered.full.front(), &gathered.open) {
@@ -143,13 +144,13 @@ impl Queue {
         }
     }
 
-    /// When the oldest batch began.
+    /// Returns the creation time of the oldest batch.
     pub(super) fn oldest(&self) -> Option<Instant> {
         let gathered = self.gathered();
         gathered.full.front().or(gathered.open.as_ref()).map(|batch| batch.since)
     }
 
-    /// The oldest batch, however new, if it began before.
+    /// Removes and returns the oldest batch, open or closed, if it was created no later than `than`.
     pub(super) fn take_older(&self, than: Instant) -> Option<Batch> {
         let mut gathered = self.gathered();
         if gathered.full.is_empty() && gathered.open.as_ref().is_some_and(|b| b.since <= than) {
@@ -158,12 +159,12 @@ impl Queue {
         gathered.full.pop_front_if(|batch| batch.since <= than)
     }
 
-    /// A batch was told what became of it.
+    /// Forgets a batch whose outcome has been reported.
     pub(super) fn told(&self, number: u64) {
         self.gathered().fates.remove(&number);
     }
 
-    /// Lets nothing linger; gives the fates of everything that is not told yet.
+    /// Ends the linger period of the open batch, and returns the outcome futures of all incomplete batches.
     pub(super) fn flush(&self) -> Vec<OutcomeFuture> {
         let mut gathered = self.gathered();
         gathered.flushed = gathered.open.is_some();
@@ -179,7 +180,7 @@ impl Queue {
 }
 
 impl Gathered {
-    /// Closes the open batch if so many bytes more are too many; says whether it did.
+    /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the batch.
     fn close_unless_fits(&mut self, bytes: usize, limits: Limits) -> bool {
         let is_full = |open: &Batch| open.records.len_bytes() + bytes > limits.batch_bytes;
         let closes = self.open.as_ref().is_some_and(is_full);
@@ -259,7 +260,7 @@ mod tests {
         assert!(pushing.queue.take(Instant::now()).is_some());
         pushing.push(1);
         assert!(pushing.queue.take(Instant::now()).is_none());
-        assert_eq!(pushing.queue.flush().len(), 2, "the first is not told yet");
+        assert_eq!(pushing.queue.flush().len(), 2, "the first batch has no outcome yet");
         pushing.queue.told(0);
         assert_eq!(pushing.queue.flush().len(), 1);
     }

@@ -1,4 +1,4 @@
-//! A record to produce: it borrows its contents, since a producer copies it into a batch.
+//! The record type that a producer accepts. It borrows its contents, because the producer copies them into a batch.
 
 use protocol::PartitionId;
 
@@ -17,18 +17,18 @@ pub struct NewRecord<'a> {
     pub topic: &'a str,
     /// The partition; `None` lets the partitioner choose.
     pub partition: Option<PartitionId>,
-    /// Milliseconds since the Unix epoch; `None` is when it is sent.
+    /// The timestamp in milliseconds since the Unix epoch, or `None` to use the time of sending.
     pub timestamp: Option<i64>,
     /// The record's key, if it has one.
     pub key: Option<&'a [u8]>,
-    /// The value; `None` is a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Headers in order; names may come twice.
+    /// The record's headers, in order. Names may repeat.
     pub headers: Vec<(&'a str, Option<&'a [u8]>)>,
 }
 
 impl<'a> NewRecord<'a> {
-    /// A record with nothing in it.
+    /// Creates a record for `topic` with no key, value or headers.
     pub const fn to(topic: &'a str) -> Self {
         Self {
             topic,
@@ -40,42 +40,42 @@ impl<'a> NewRecord<'a> {
         }
     }
 
-    /// With a key: records of one key go to one partition.
+    /// Sets the key. Records with the same key go to the same partition.
     #[must_use]
     pub fn key(mut self, key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.key = Some(key.as_ref());
         self
     }
 
-    /// With a value.
+    /// Sets the record's value.
     #[must_use]
     pub fn value(mut self, value: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.value = Some(value.as_ref());
         self
     }
 
-    /// With one header more.
+    /// Adds a header to the record.
     #[must_use]
     pub fn header(mut self, name: &'a str, value: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.headers.push((name, Some(value.as_ref())));
         self
     }
 
-    /// To this partition, whatever its key.
+    /// Sends the record to this partition, regardless of its key.
     #[must_use]
     pub const fn partition(mut self, partition: PartitionId) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// With a timestamp of its own, in milliseconds since the Unix epoch.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn timestamp(mut self, timestamp: i64) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// Bytes of key, value and headers.
+    /// Returns the total size of the key, value and headers in bytes.
     pub fn bytes(&self) -> usize {
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));

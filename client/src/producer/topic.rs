@@ -1,4 +1,4 @@
-//! A topic as a producer fills it: one queue a partition, made when its first record comes.
+//! A producer's state for one topic. Each partition has a queue, which is created for its first record.
 
 use super::queue::Queue;
 use super::record::NewRecord;
@@ -10,28 +10,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::Instant;
 
-/// A topic that was looked up.
+/// A topic's cached partition count and its partition queues.
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) name: TopicName,
-    /// When it was looked up.
+    /// The time of the metadata lookup.
     pub(super) found: Instant,
-    /// How many partitions it has.
+    /// The number of partitions.
     partitions: u32,
-    /// Counts the batches of records without a key: each goes to the next partition.
+    /// The counter of the sticky partitioner, which sends each batch of keyless records to the next partition.
     turn: AtomicU32,
     queues: Mutex<Vec<Option<Arc<Queue>>>>,
 }
 
 impl Topic {
-    /// A topic of so many partitions, at least one.
+    /// Creates the state of a topic with at least one partition, keeping the queues of the previous state, `before`.
     pub(super) fn new(name: TopicName, partitions: u32, before: Option<&Self>) -> Self {
         let queues = before.map(|before| before.queues().clone()).unwrap_or_default();
         let turn = AtomicU32::new(rand::random_range(0..partitions.max(1)));
         Self { name, found: Instant::now(), partitions, turn, queues: Mutex::new(queues) }
     }
 
-    /// Where a record goes.
+    /// Chooses the partition for a record.
     pub(super) fn choose(
         &self,
         record: &NewRecord<'_>,
@@ -49,7 +49,8 @@ impl Topic {
         Err(Error::Invalid(format!("topic {name} has no partition {partition}: it has {has}")))
     }
 
-    /// Where records without a key go: to one partition while its open batch takes them, then to the next.
+    /// Chooses the partition for a keyless record. Stays on one partition while its open batch has space, then moves to
+    /// the next.
     fn turn(&self, bytes: usize) -> PartitionId {
         let at = |turn: u32| PartitionId(turn % self.partitions.max(1));
         let turn = self.turn.load(Ordering::Relaxed);
@@ -58,12 +59,12 @@ impl Topic {
             return at(turn);
         }
         let next = turn.wrapping_add(1);
-        // Of two callers that find the batch closed one moves on, and the other goes with it.
+        // If two callers find the batch closed, only one advances the counter, and both use the same partition.
         self.turn.compare_exchange(turn, next, Ordering::Relaxed, Ordering::Relaxed).ok();
         at(next)
     }
 
-    /// The partition's queue.
+    /// Returns the partition's queue, creating it with `make` if necessary.
     pub(super) fn queue(
         &self,
         partition: PartitionId,
@@ -74,11 +75,11 @@ impl Topic {
         if queues.len() <= at {
             queues.resize(at + 1, None);
         }
-        let slot = queues.get_mut(at).expect("made long enough");
+        let slot = queues.get_mut(at).expect("the vector was just resized");
         Arc::clone(slot.get_or_insert_with(make))
     }
 
-    /// All queues that there are.
+    /// Returns all queues created so far.
     pub(super) fn open(&self) -> Vec<Arc<Queue>> {
         self.queues().iter().flatten().cloned().collect()
     }

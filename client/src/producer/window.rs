@@ -1,24 +1,24 @@
-//! The batches of one partition that are under way, in their order: pure, with the time passed in.
+//! The in-flight batches of one partition, in order. This module does no I/O, and the caller passes in the time.
 //!
-//! Each batch of an idempotent producer carries the sequence number of its first record. The partition
-//! takes them in order only, each once, so several may be under way at a time: one that overtakes its
-//! predecessor is refused for the gap, and one that is sent again answers with its first offset.
+//! Each batch of an idempotent producer carries the sequence number of its first record. The partition accepts batches
+//! only in order and only once, so several can be in flight at a time. It rejects a batch that overtakes its
+//! predecessor with a sequence gap error, and it responds to a duplicate with the original offset.
 //!
-//! | an attempt ends with | then the batch |
+//! | result of an attempt | action |
 //! |---|---|
-//! | appended | is done |
-//! | not appended, a retry may help | is sent again |
-//! | unknown, and it has a sequence | is sent again with the same one |
-//! | unknown, and it has none | fails as unknown |
-//! | a gap, others before it or still under way | is sent again |
-//! | a gap, and no other explains it | begins a new epoch, with all behind it |
-//! | any other refusal, or too late | fails; what is said is certain only if all attempts were |
+//! | appended | complete the batch |
+//! | not appended, retriable | retry |
+//! | unknown, with a sequence number | retry with the same sequence number |
+//! | unknown, without a sequence number | fail with an unknown outcome |
+//! | sequence gap, while other batches precede it or are in flight | retry |
+//! | sequence gap that no other batch explains | start a new epoch for this batch and all later ones |
+//! | any other rejection, or delivery timeout | fail; the outcome is unknown if that of any attempt was |
 //!
 //! Invariants:
-//! - what is sent again is sent alone, once it is the first; until then nothing new is sent: so
-//!   batches stay in order, also without sequences if only one may be under way;
-//! - the first batch of an epoch is sent alone: a partition that does not know a producer takes any
-//!   sequence as its first.
+//! - A batch is retried alone, once it is first in the window, and no new batch is sent until then. This keeps batches
+//!   in order, even without sequence numbers if only one may be in flight.
+//! - The first batch of an epoch is sent alone, because a partition accepts any initial sequence number from an unknown
+//!   producer.
 
 use crate::{Backoff, Error};
 use protocol::WriteOutcome;
@@ -37,12 +37,12 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// A new producer.
+    /// Creates a session that starts at sequence number 0.
     pub(super) const fn new(id: i64, epoch: i16) -> Self {
         Self { id, epoch, next: 0, known: false }
     }
 
-    /// The sequence of a batch's first record. It counts records, and begins at 0 after `i32::MAX`.
+    /// Allocates sequence numbers for a batch and returns the first. They count records and wrap to 0 after `i32::MAX`.
     fn take(&mut self, records: u32) -> i32 {
         let sequence = self.next;
         let next = sequence.cast_unsigned().wrapping_add(records) & i32::MAX.cast_unsigned();
@@ -56,70 +56,70 @@ impl Session {
 struct Flight<T> {
     number: u64,
     batch: RecordBatch,
-    /// Given up then.
+    /// The time at which the delivery timeout expires.
     deadline: Instant,
     state: State,
-    /// Whether an attempt may have worked.
+    /// Whether any attempt had an unknown outcome.
     doubtful: bool,
     backoff: Backoff,
-    /// What is handed back at the end.
+    /// The caller's data, returned when the batch completes.
     load: T,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
-    /// A request is under way.
+    /// A request is in flight.
     UnderWay,
-    /// It failed, and is sent again then.
+    /// The last attempt failed with this error, and the batch is retried at this time.
     Waiting(Instant, Error),
 }
 
-/// A request to be made.
+/// An append request that the caller must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Attempt {
     /// The number of the batch in the window.
     pub(super) number: u64,
     /// The batch, ready to be sent.
     pub(super) batch: RecordBatch,
-    /// When it is too late.
+    /// The time at which the delivery timeout expires.
     pub(super) deadline: Instant,
 }
 
-/// The end of a batch.
+/// The final result of a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Done<T> {
     /// The number of the batch in the window.
     pub(super) number: u64,
-    /// Its base offset, or what is known of it with the last error.
+    /// The base offset, or the write outcome and the last error.
     pub(super) result: Result<u64, (WriteOutcome, Error)>,
-    /// What came with it.
+    /// The caller's data that was admitted with the batch.
     pub(super) load: T,
 }
 
-/// The batches under way.
+/// The batches that are in flight or waiting for a retry.
 #[derive(Debug)]
 pub(super) struct Window<T> {
     size: usize,
     session: Option<Session>,
     flights: VecDeque<Flight<T>>,
-    /// Whether a batch of this epoch was given up that may still come.
+    /// Whether a batch of this epoch failed with an unknown outcome, and may therefore still reach the partition.
     doubtful: bool,
 }
 
 impl<T> Window<T> {
-    /// For at most `size` batches at a time, which have sequences if there is a session.
+    /// Creates a window for at most `size` batches. Batches get sequence numbers if there is a session.
     pub(super) const fn new(size: usize, session: Option<Session>) -> Self {
         Self { size, session, flights: VecDeque::new(), doubtful: false }
     }
 
-    /// Whether a further batch may be sent now.
+    /// Returns whether another batch may be sent now.
     pub(super) fn has_room(&self) -> bool {
         let size = if self.session.is_none_or(|session| session.known) { self.size } else { 1 };
         let waits = self.flights.iter().any(|flight| flight.state != State::UnderWay);
         self.flights.len() < size && !waits
     }
 
-    /// Takes a batch, and gives the request to be made.
+    /// Adds a batch to the window and returns the request to send.
     pub(super) fn admit(
         &mut self,
         number: u64,
@@ -147,7 +147,7 @@ impl<T> Window<T> {
         attempt
     }
 
-    /// A batch that is to be sent again now.
+    /// Returns the request for the first batch if its retry is due.
     pub(super) fn again(&mut self, now: Instant) -> Option<Attempt> {
         let first = self.flights.front_mut()?;
         match first.state {
@@ -159,7 +159,7 @@ impl<T> Window<T> {
         Some(Attempt { number, batch: first.batch.clone(), deadline })
     }
 
-    /// When [`Window::again`] or [`Window::late`] will have something.
+    /// Returns when [`Window::again`] or [`Window::late`] will next return a batch.
     pub(super) fn due(&self) -> Option<Instant> {
         let first = self.flights.front()?;
         match first.state {
@@ -168,7 +168,7 @@ impl<T> Window<T> {
         }
     }
 
-    /// A batch that waits and is too late.
+    /// Fails the first batch if its deadline passed while it was waiting for a retry.
     pub(super) fn late(&mut self, now: Instant) -> Option<Done<T>> {
         let first = self.flights.front()?;
         match &first.state {
@@ -180,7 +180,7 @@ impl<T> Window<T> {
         }
     }
 
-    /// Takes the end of a request.
+    /// Handles the result of a request. Returns the final result if the batch is complete.
     pub(super) fn answered(
         &mut self,
         number: u64,
@@ -214,14 +214,15 @@ impl<T> Window<T> {
         self.fail(at, error)
     }
 
-    /// The first batch met a gap: a batch before it failed. All that are left get new sequences.
+    /// Starts a new epoch and renumbers the remaining batches, after the first one hit a gap left by an earlier failed
+    /// batch.
     fn begin_epoch(&mut self, error: Error, now: Instant) -> Option<Done<T>> {
         let session = self.session.as_mut()?;
         let may_still_come = self.doubtful && self.flights.front()?.doubtful;
         let (false, Some(epoch)) = (may_still_come, session.epoch.checked_add(1)) else {
             return self.fail(0, error);
         };
-        // Refused by the partition for the new epoch: whatever of the old one is still on its way.
+        // The new epoch makes the partition reject any batch of the old epoch that is still in transit.
         *session = Session::new(session.id, epoch);
         self.doubtful = false;
         for flight in &mut self.flights {
@@ -290,13 +291,13 @@ mod tests {
             Self { window: Window::new(SIZE, session), now: Instant::now() }
         }
 
-        /// With a session that the partition knows.
+        /// Creates a window whose session already has an acknowledged batch.
         fn known() -> Self {
             let session = Session { known: true, ..Session::new(7, 0) };
             Self::new(Some(session))
         }
 
-        /// A batch of so many records; gives its producer fields.
+        /// Admits a batch of `records` records and returns its producer ID, epoch and base sequence.
         fn admit(&mut self, number: u64, records: u32) -> (i64, i16, i32) {
             assert!(self.window.has_room());
             let mut builder = BatchBuilder::new();
@@ -312,7 +313,7 @@ mod tests {
             self.window.answered(number, answer, self.now).map(|done| done.result)
         }
 
-        /// What is sent again, once its time has come.
+        /// Advances the clock past the backoff and returns the number, epoch and sequence of the retried batch.
         fn again(&mut self) -> Option<(u64, i16, i32)> {
             self.now += Duration::from_secs(1);
             let attempt = self.window.again(self.now)?;
@@ -356,14 +357,14 @@ mod tests {
             flying.admit(number, 2);
         }
         assert_eq!(flying.answer(1, Err(lost())), None);
-        assert_eq!(flying.again(), None, "one before it is under way");
+        assert_eq!(flying.again(), None, "an earlier batch is in flight");
         assert_eq!(flying.answer(0, Err(again())), None);
         assert_eq!(flying.answer(2, Err(gap())), None);
         assert!(!flying.window.has_room());
         for number in 0..3 {
             let sequence = i32::try_from(number).unwrap() * 2;
             assert_eq!(flying.again(), Some((number, 0, sequence)));
-            assert_eq!(flying.again(), None, "it is under way");
+            assert_eq!(flying.again(), None, "the retry is in flight");
             assert_eq!(flying.answer(number, Ok(number)), Some(Ok(number)));
         }
         assert!(flying.window.has_room());
@@ -399,7 +400,7 @@ mod tests {
         assert_eq!(told, Some(Err((WriteOutcome::NotAppended, never()))));
         assert_eq!(flying.answer(1, Err(gap())), None);
         assert_eq!(flying.answer(2, Err(gap())), None);
-        assert_eq!(flying.again(), Some((1, 0, 2)), "with the sequence it had");
+        assert_eq!(flying.again(), Some((1, 0, 2)), "the retry keeps its sequence number");
         assert_eq!(flying.answer(1, Err(gap())), None, "now nothing else explains the gap");
         assert_eq!(flying.again(), Some((1, 1, 0)));
         flying.answer(1, Ok(10));
