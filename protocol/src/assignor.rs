@@ -1,21 +1,22 @@
-//! The ways in which a consumer group shares its partitions, by name.
+//! The partition assignment strategies of consumer groups, and their names.
 
 use crate::{ErrorKind, InvalidValue};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A way to share partitions among the members of a group. The order decides between equal votes.
+/// A strategy for assigning partitions to the members of a group. If the members' votes are tied, the order of the
+/// variants decides.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub enum Assignor {
-    /// What a member has it keeps, as far as that is even.
+    /// Lets members keep their partitions as far as a balanced assignment allows.
     #[default]
     Sticky,
-    /// All partitions in turn.
+    /// Assigns all partitions to the members in round-robin order.
     RoundRobin,
-    /// Each topic in contiguous ranges.
+    /// Splits the partitions of each topic into contiguous ranges.
     Range,
 }
 
@@ -23,7 +24,7 @@ impl Assignor {
     /// The list of all assignors.
     pub const ALL: &'static [Self] = &[Self::Sticky, Self::RoundRobin, Self::Range];
 
-    /// Its name, as callers say it.
+    /// Returns the name by which clients specify the assignor.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sticky => "sticky",

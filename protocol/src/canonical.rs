@@ -1,29 +1,29 @@
-//! One spelling of JSON that becomes a key or a value: without blanks between its tokens, and with no escapes in
-//! its strings but those that must be there. So `"\u00e9"` and `"é"` are one key, and so are `{"a": 1}` and
-//! `{"a":1}`. The order of fields and the digits of numbers stay as they were sent.
+//! The canonical form of JSON that is stored as a record key or value: no whitespace between tokens, and only the
+//! required escapes in strings. `"\u00e9"` and `"é"` are therefore the same key, as are `{"a": 1}` and `{"a":1}`. The
+//! order of fields and the digits of numbers are preserved.
 
 use std::borrow::Cow;
 
-/// Valid JSON in its one spelling. A string that is no text (half of a surrogate pair) is an error.
+/// Returns the canonical form of `json`, which must be valid JSON. Fails if a string contains an unpaired surrogate.
 pub fn spelled(json: &str) -> serde_json::Result<Cow<'_, str>> {
     if !look(json).is_loose {
         return Ok(Cow::Borrowed(json));
     }
     let mut to = Vec::with_capacity(json.len());
     write(json, &mut to)?;
-    Ok(Cow::Owned(String::from_utf8(to).expect("text without some of its blanks is text")))
+    Ok(Cow::Owned(String::from_utf8(to).expect("canonical JSON is valid UTF-8")))
 }
 
-/// What one look at valid JSON tells.
+/// The result of scanning valid JSON once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
-    /// How deep it is nested.
+    /// The maximum nesting depth.
     pub depth: usize,
-    /// Whether it may be spelled otherwise.
+    /// Whether the JSON has whitespace between tokens or escapes, and so may not be canonical.
     pub is_loose: bool,
 }
 
-/// Looks at valid JSON.
+/// Scans valid JSON for its nesting depth and for syntax that may not be canonical.
 pub fn look(json: &str) -> Look {
     let (mut depth, mut deepest, mut is_loose) = (0_usize, 0, false);
     let (mut in_string, mut escaped) = (false, false);
@@ -45,7 +45,8 @@ pub fn look(json: &str) -> Look {
     Look { depth: deepest, is_loose }
 }
 
-/// Writes valid JSON in its one spelling. A string that is no text (half of a surrogate pair) is an error.
+/// Appends the canonical form of `json`, which must be valid JSON, to `to`. Fails if a string contains an unpaired
+/// surrogate.
 pub fn write(json: &str, to: &mut Vec<u8>) -> serde_json::Result<()> {
     let mut rest = json;
     while let Some(start) = rest.find('"') {
@@ -64,7 +65,7 @@ pub fn write(json: &str, to: &mut Vec<u8>) -> serde_json::Result<()> {
     Ok(())
 }
 
-/// Where the string ends that begins here.
+/// Returns the position after the closing quote of the string that begins at `start`.
 fn string_end(json: &str, start: usize) -> usize {
     let mut escaped = false;
     for (at, byte) in json.bytes().enumerate().skip(start + 1) {
@@ -78,7 +79,7 @@ fn string_end(json: &str, start: usize) -> usize {
     json.len()
 }
 
-/// What stands between strings, without the blanks.
+/// Appends the tokens between two strings, without whitespace.
 fn put_tokens(tokens: &str, to: &mut Vec<u8>) {
     to.extend(tokens.bytes().filter(|byte| !byte.is_ascii_whitespace()));
 }
@@ -107,7 +108,7 @@ mod tests {
             ("{\r\n\t\"a\" : [ 1 , 2 ]\n}", r#"{"a":[1,2]}"#),
             (r#"{"\u0061":"a b"}"#, r#"{"a":"a b"}"#),
             (r#""\/\"\\\n\u001F\ud83d\ude00""#, r#""/\"\\\n\u001f😀""#),
-            // Numbers are digits, which may say more than a machine's number does.
+            // Numbers keep their digits, which may exceed the precision of any machine type.
             ("100000000000000000000001", "100000000000000000000001"),
             ("1.0e2", "1.0e2"),
             (r#"{"b":1,"a":"","b":2}"#, r#"{"b":1,"a":"","b":2}"#),
@@ -126,7 +127,7 @@ mod tests {
         }
     }
 
-    /// As languages write it that keep to ASCII.
+    /// Escapes all non-ASCII characters, as the JSON encoders of some languages do.
     fn escaped(json: &str) -> String {
         let mut to = String::new();
         for c in json.chars() {

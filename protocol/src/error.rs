@@ -1,46 +1,46 @@
-//! Every error a caller can see: one row each. The status, the code (REST Proxy v2's where it has one),
-//! Kafka's name, whether a retry can help, and what became of a write.
+//! The table of all errors that a client can receive. Each row has the HTTP status, the error code (that of REST Proxy
+//! v2, if it defines one), the Kafka error name, whether the error is retriable, and the outcome of a write.
 
 use crate::batch::BatchError;
 use serde::{Deserialize, Serialize};
 
-/// What an error says of the write that met it.
+/// The outcome of a write that failed with an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum WriteOutcome {
-    /// Certainly not in the log, and never will be.
+    /// The write is definitely not in the log and never will be.
     NotAppended,
-    /// May be, or may become, committed.
+    /// The write may have been committed, or may still be committed later.
     Unknown,
 }
 
-/// One row of the table.
+/// The client-visible properties of an error kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Row {
     /// The HTTP status of the error.
     pub status: u16,
-    /// `error_code` of the body; the status in front where it is above 999.
+    /// The `error_code` in the response body. A code above 999 starts with the HTTP status.
     pub code: u32,
-    /// Kafka's name of it.
+    /// The name of the corresponding Kafka error.
     pub kafka: &'static str,
     /// Whether the same request can succeed later.
     pub retriable: bool,
-    /// What became of a write.
+    /// The outcome of a write that fails with this error.
     pub outcome: WriteOutcome,
 }
 
 macro_rules! rows {
     ($($(#[$doc:meta])* $kind:ident = $status:literal $code:literal $kafka:ident $retriable:ident $outcome:ident;)*) => {
-        /// The kinds of error; [`ErrorKind::row`] gives what the caller sees.
+        /// The kind of an error. [`ErrorKind::row`] returns its client-visible properties.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum ErrorKind { $($(#[$doc])* $kind,)* }
 
         impl ErrorKind {
-            /// Every kind, in the table's order.
+            /// All error kinds, in table order.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
 
-            /// What the caller sees of it.
+            /// Returns the client-visible properties of this error kind.
             pub const fn row(self) -> Row {
                 match self {
                     $(Self::$kind => Row {
@@ -74,133 +74,135 @@ impl From<&BatchError> for ErrorKind {
 }
 
 rows! {
-    /// A parameter or header that cannot be read.
+    /// A request parameter or header is invalid.
     InvalidRequest     = 400 40001 INVALID_REQUEST final NotAppended;
-    /// Partitions, replication factor or configuration out of bounds.
+    /// The partition count, replication factor or configuration is out of range.
     InvalidSettings    = 400 40002 INVALID_CONFIG final NotAppended;
-    /// A body that is not the JSON it should be; the message gives line and column.
+    /// The body is not the expected JSON. The message includes the line and column.
     MalformedJson      = 400 40003 INVALID_REQUEST final NotAppended;
-    /// A record batch that is damaged or not one.
+    /// A record batch is corrupt or malformed.
     CorruptBatch       = 400 40004 CORRUPT_MESSAGE final NotAppended;
-    /// A topic name that is not allowed.
+    /// The topic name is invalid.
     InvalidTopic       = 400 40005 INVALID_TOPIC_EXCEPTION final NotAppended;
-    /// A name of a group, member or instance that is not allowed.
+    /// The group name, member id or instance id is invalid.
     InvalidGroup       = 400 40006 INVALID_GROUP_ID final NotAppended;
-    /// A later epoch of this idempotent producer has written; the answer says which.
+    /// The idempotent producer was fenced by a higher epoch, which the response includes.
     ProducerFenced     = 403 40347 INVALID_PRODUCER_EPOCH final NotAppended;
-    /// A page of another origin would change something.
+    /// A web page from another origin sent a request that would modify state.
     ForeignOrigin      = 403 40302 INVALID_REQUEST final NotAppended;
-    /// No such route.
+    /// The route does not exist.
     NotFound           = 404 404   NONE final NotAppended;
-    /// No such topic.
+    /// The topic does not exist.
     UnknownTopic       = 404 40401 UNKNOWN_TOPIC_OR_PARTITION final NotAppended;
-    /// No such partition of the topic.
+    /// The partition does not exist in the topic.
     UnknownPartition   = 404 40402 UNKNOWN_TOPIC_OR_PARTITION final NotAppended;
-    /// No such member of the group, or no longer.
+    /// The member is not, or is no longer, in the group.
     UnknownMember      = 404 40403 UNKNOWN_MEMBER_ID final NotAppended;
-    /// No such group.
+    /// The consumer group does not exist.
     UnknownGroup       = 404 40405 GROUP_ID_NOT_FOUND final NotAppended;
-    /// No such broker.
+    /// The broker does not exist.
     UnknownBroker      = 404 40406 BROKER_NOT_AVAILABLE final NotAppended;
-    /// No such cluster.
+    /// The cluster id is unknown.
     UnknownCluster     = 404 40407 INVALID_REQUEST final NotAppended;
-    /// No such setting.
+    /// The setting does not exist.
     UnknownSetting     = 404 40408 INVALID_CONFIG final NotAppended;
-    /// The route exists, the method does not.
+    /// The route does not support the HTTP method.
     MethodNotAllowed   = 405 405   INVALID_REQUEST final NotAppended;
-    /// None of the types the caller accepts.
+    /// The server cannot produce any of the media types that the client accepts.
     NotAcceptable      = 406 40601 INVALID_REQUEST final NotAppended;
     /// The request did not arrive in time.
     SlowRequest        = 408 40802 REQUEST_TIMED_OUT retriable NotAppended;
-    /// The group has a member of that id.
+    /// The group already has a member with this id.
     MemberExists       = 409 40902 INVALID_REQUEST final NotAppended;
-    /// What a consumer instance was told does not go together: subscribed and assigned, or neither.
+    /// The consumer instance is in the wrong state: it would be both subscribed and manually assigned, or is neither.
     IllegalState       = 409 40903 INVALID_REQUEST final NotAppended;
-    /// The topic exists with other settings.
+    /// The topic already exists with different settings.
     TopicExists        = 409 40904 TOPIC_ALREADY_EXISTS final NotAppended;
-    /// The member's generation is not the one the coordinator knows it by.
+    /// The member's generation does not match the one that the coordinator has recorded for it.
     StaleGeneration    = 409 40905 ILLEGAL_GENERATION final NotAppended;
-    /// Another process took the static member's place.
+    /// The static member was fenced by another process with the same instance id.
     FencedInstance     = 409 40906 FENCED_INSTANCE_ID final NotAppended;
-    /// The partition does not belong to who commits it.
+    /// The partition is not assigned to the member that commits the offset.
     NotOwner           = 409 40907 STALE_MEMBER_EPOCH final NotAppended;
-    /// The group has members.
+    /// The group still has members.
     GroupNotEmpty      = 409 40908 NON_EMPTY_GROUP final NotAppended;
-    /// The topic's cleanup policy says otherwise.
+    /// The topic's cleanup policy does not allow the operation.
     PolicyViolation    = 409 40909 POLICY_VIOLATION final NotAppended;
-    /// Not the next batch of this idempotent producer, nor one of its last; the answer says what is due.
+    /// The batch is neither the idempotent producer's next batch nor a retry of a recent one. The response includes the
+    /// expected sequence number.
     OutOfOrderSequence = 409 40945 OUT_OF_ORDER_SEQUENCE_NUMBER final NotAppended;
-    /// A conditional append found another end of the log.
+    /// A conditional append failed because the log end offset is not the expected one.
     EndMoved           = 412 41201 INVALID_REQUEST final NotAppended;
     /// The body is larger than the limit.
     BodyTooLarge       = 413 41301 MESSAGE_TOO_LARGE final NotAppended;
     /// A record or batch is larger than the topic allows.
     RecordTooLarge     = 413 41302 MESSAGE_TOO_LARGE final NotAppended;
-    /// The body inflates to more than the limit.
+    /// The decompressed body is larger than the limit.
     InflatedTooLarge   = 413 41303 MESSAGE_TOO_LARGE final NotAppended;
-    /// A content type or encoding that is not taken here.
+    /// The route does not support the content type or content encoding.
     UnsupportedType    = 415 41501 INVALID_REQUEST final NotAppended;
-    /// Outside the valid range, which the message and the headers give.
+    /// The offset is outside the valid range, which the message and the response headers specify.
     OffsetOutOfRange   = 416 41601 OFFSET_OUT_OF_RANGE final NotAppended;
-    /// The host that the request names is not this node.
+    /// The host specified in the request is not this node.
     WrongHost          = 421 42101 INVALID_REQUEST final NotAppended;
-    /// A value that is not what its format says (not base64, not JSON).
+    /// A value is not valid in its declared format, such as base64 or JSON.
     NotConvertible     = 422 42203 INVALID_RECORD final NotAppended;
-    /// An option of a consumer instance that cannot be.
+    /// An option of a consumer instance is invalid.
     InvalidConsumer    = 422 42204 INVALID_CONFIG final NotAppended;
-    /// A record that its topic does not take: one without a key, where the topic is compacted.
+    /// The topic rejects the record, because the topic is compacted and the record has no key.
     InvalidRecord      = 422 42206 INVALID_RECORD final NotAppended;
-    /// An `Idempotency-Key` that belongs to another request.
+    /// The `Idempotency-Key` was already used for a different request.
     KeyReused          = 422 42209 INVALID_REQUEST final NotAppended;
-    /// Too many requests, or too many bytes waiting.
+    /// Too many requests or bytes are pending.
     Busy               = 429 42901 THROTTLING_QUOTA_EXCEEDED retriable NotAppended;
-    /// A group or its coordinator holds as much as it can; the message names the limit.
+    /// A group or its coordinator has reached a capacity limit, which the message specifies.
     GroupFull          = 429 42902 GROUP_MAX_SIZE_REACHED retriable NotAppended;
-    /// Header fields beyond the limit.
+    /// The request headers exceed the limit.
     HeadersTooLarge    = 431 43101 INVALID_REQUEST final NotAppended;
-    /// A bug of ours.
+    /// An internal error occurred, which indicates a bug in Ottla.
     Internal           = 500 50001 UNKNOWN_SERVER_ERROR final Unknown;
     /// The partition has no leader right now.
     NoLeader           = 503 50301 LEADER_NOT_AVAILABLE retriable NotAppended;
-    /// A broker that is needed cannot be reached.
+    /// A broker required for the request is unreachable.
     BrokerUnavailable  = 503 50302 BROKER_NOT_AVAILABLE retriable NotAppended;
     /// This node is shutting down.
     ShuttingDown       = 503 50303 BROKER_NOT_AVAILABLE retriable NotAppended;
-    /// The partition's only replica has stopped, or what is asked for cannot be read from it: its disk failed,
-    /// or its log is damaged.
+    /// The partition's only replica has stopped, or cannot read the requested data, because its disk failed or its log
+    /// is corrupt.
     PartitionBroken    = 500 50004 KAFKA_STORAGE_ERROR final NotAppended;
-    /// The cluster has no metadata leader right now, or the node has not joined yet.
+    /// The cluster currently has no controller, or the node has not joined the cluster yet.
     NotReady           = 503 50305 COORDINATOR_NOT_AVAILABLE retriable NotAppended;
-    /// Fewer replicas are in sync than the topic asks for.
+    /// The partition has fewer in-sync replicas than the topic requires.
     NotEnoughReplicas  = 503 50306 NOT_ENOUGH_REPLICAS retriable NotAppended;
-    /// It may have been done, or not: leadership was lost, or time ran out.
+    /// The operation may or may not have been applied, because leadership was lost or the request timed out.
     OutcomeUnknown     = 504 50401 REQUEST_TIMED_OUT retriable Unknown;
-    /// A read could not be confirmed or answered in time.
+    /// A read could not be confirmed or served before its deadline.
     ReadTimedOut       = 504 50402 REQUEST_TIMED_OUT retriable NotAppended;
-    /// The disk of the partition's leader is full, or those of most replicas are; what makes room still works.
+    /// The disk is full on the partition's leader or on a majority of its replicas. Operations that free space still
+    /// work.
     DiskFull           = 507 50701 KAFKA_STORAGE_ERROR retriable NotAppended;
-    /// A record whose timestamp is further from now than its topic allows.
+    /// A record's timestamp differs from the current time by more than the topic allows.
     InvalidTimestamp   = 400 40007 INVALID_TIMESTAMP final NotAppended;
-    /// A replication factor other than 1, 3 or 5, or one above the number of brokers.
+    /// The replication factor is not 1, 3 or 5, or exceeds the number of brokers.
     InvalidReplicationFactor = 400 40008 INVALID_REPLICATION_FACTOR final NotAppended;
-    /// The caller has not said who he is, or not proved it.
+    /// The request has missing or invalid credentials.
     Unauthenticated    = 401 40101 SASL_AUTHENTICATION_FAILED final NotAppended;
-    /// The caller may not do that.
+    /// The principal does not have permission for the operation.
     NotAllowed         = 403 40301 TOPIC_AUTHORIZATION_FAILED final NotAppended;
 }
 
-/// A value that cannot be, such as a topic name with a blank in it; the message names the value and the rule.
+/// The error for an invalid value, such as a topic name that contains a space.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct InvalidValue {
-    /// The row of the table that it is answered with.
+    /// The error kind that is returned to the client.
     pub kind: ErrorKind,
-    /// The value and the rule that it breaks.
+    /// A message that specifies the value and the rule that it violates.
     pub message: String,
 }
 
 impl InvalidValue {
-    /// The refusal of a value.
+    /// Creates an error of the given kind.
     pub(crate) fn new(kind: ErrorKind, message: String) -> Self {
         Self { kind, message }
     }

@@ -1,20 +1,20 @@
-//! What goes over Ottla's wires, and nothing that runs. Server, client and command line share these values, so that
-//! none of them can read what another did not mean.
+//! Ottla's wire formats and data types. The server, the client and the CLI share these definitions, so they always
+//! interpret a message in the same way.
 //!
 //! ```text
 //!   batch        Kafka's RecordBatch v2: view, builder, records, compression
-//!   topic        names of topics, partitions, and the two together
-//!   partitioner  which partition a key belongs to
-//!   assignor     the ways in which a group shares its partitions
-//!   error        every error that a caller can see: status, code, Kafka's name, what became of a write
-//!   api          the JSON shapes that the server answers with
-//!   kafka        the messages of Kafka's protocol, in all their versions
-//!   canonical    one spelling of JSON that becomes a key
-//!   timestamp    times as text
-//!   path         any text as one segment of a URL's path
+//!   topic        topic names, partition ids and topic-partition pairs
+//!   partitioner  maps a record key to a partition
+//!   assignor     the partition assignment strategies of consumer groups
+//!   error        every client-visible error: status, code, Kafka name, write outcome
+//!   api          the JSON response types of the HTTP API
+//!   kafka        the messages of the Kafka protocol, in all supported versions
+//!   canonical    the canonical form of JSON that is used as a key
+//!   timestamp    parses and formats timestamps
+//!   path         percent-encodes a URL path segment
 //! ```
 //!
-//! No module here knows a socket, a disk or a clock.
+//! No module in this crate uses the network, the disk or a clock.
 
 pub mod api;
 mod assignor;

@@ -1,15 +1,15 @@
-//! Which partition a record goes to: by its key as Kafka's Java client does it.
-//! (`Utils.murmur2`, `BuiltInPartitioner.partitionForKey`.)
+//! Maps a record key to a partition in the same way as Kafka's Java client (`Utils.murmur2`,
+//! `BuiltInPartitioner.partitionForKey`).
 
 use crate::PartitionId;
 
-/// Chooses the partition of a record with a key. The seam for partitioning of another kind.
+/// A strategy that chooses the partition of a keyed record. Implement it for custom partitioning.
 pub trait Partitioner: Send + Sync + 'static {
-    /// The partition, below `partitions`; `partitions` is at least 1.
+    /// Returns the partition for `key`, which must be less than `partitions`. `partitions` is at least 1.
     fn partition(&self, key: &[u8], partitions: u32) -> PartitionId;
 }
 
-/// A closure of a key and the number of partitions is a partitioner.
+/// Any closure that takes a key and the partition count is a partitioner.
 impl<F: Fn(&[u8], u32) -> PartitionId + Send + Sync + 'static> Partitioner for F {
     fn partition(&self, key: &[u8], partitions: u32) -> PartitionId {
         self(key, partitions)
@@ -27,7 +27,7 @@ impl Partitioner for Murmur2 {
     }
 }
 
-/// Murmur2, 32 bits, with Kafka's seed. Its i32 in Java is the same bits.
+/// Computes the 32-bit Murmur2 hash with Kafka's seed. The result has the same bits as Java's `int`.
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;

@@ -1,11 +1,11 @@
-//! Paths of URLs: any text as one segment of one (RFC 3986, 3.3).
+//! Percent-encoding of URL path segments (RFC 3986, section 3.3).
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 /// All but the unreserved characters.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Text as one segment of a path: what has a meaning there is escaped.
+/// Encodes `text` as a single path segment, escaping all but the unreserved characters.
 pub fn segment(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, ESCAPED)
 }

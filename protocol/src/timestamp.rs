@@ -1,23 +1,23 @@
-//! Times of records as text. A time is milliseconds since the Unix epoch; as text it is that number, or a date
-//! with a time as RFC 3339 and ISO 8601 write them, in every year up to 9999.
+//! Parses and formats record timestamps. A timestamp is in milliseconds since the Unix epoch. Its text form is either
+//! that number or an RFC 3339 / ISO 8601 date and time, for years up to 9999.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-/// How long a date is that a blank can follow.
+/// The length of a `YYYY-MM-DD` date, after which a space may replace the `T`.
 const DATE_BYTES: usize = 10;
 
-/// Reads a time.
+/// Parses a timestamp into milliseconds since the Unix epoch.
 ///
-/// | text | which |
+/// | text | meaning |
 /// |---|---|
-/// | `1795248000000`, `1795248000000.25` | so many milliseconds after the Unix epoch |
-/// | `2026-11-21T09:00:00+01:00` | that; `T` may be a blank, and fractions and zones are as long as they like |
-/// | `2026-11-21` | the beginning of that day, UTC |
+/// | `1795248000000`, `1795248000000.25` | milliseconds since the Unix epoch |
+/// | `2026-11-21T09:00:00+01:00` | that instant; a space may replace the `T`, and the precision of the fraction and of the UTC offset may vary |
+/// | `2026-11-21` | the start of that day in UTC |
 ///
-/// A time without a zone is refused with the reason: it may be anybody's.
+/// A time without a time zone is ambiguous, and is rejected with an explanatory message.
 pub fn parse(text: &str) -> Result<i64, &'static str> {
     const NO_TIME: &str = "neither milliseconds nor an RFC 3339 time";
     if let Some(ms) = milliseconds(text) {
@@ -27,7 +27,7 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
     if text.as_bytes().get(DATE_BYTES) == Some(&b' ') {
         text.replace_range(DATE_BYTES..=DATE_BYTES, "T");
     }
-    // A `+` of a zone that was not escaped in a URL arrives as a blank.
+    // An unescaped `+` in the UTC offset arrives as a space when the text comes from a URL.
     let text = text.replace(' ', "+");
     let pieces = Pieces::parse(&text).map_err(|_invalid| NO_TIME)?;
     let zone = match (pieces.time(), pieces.to_numeric_offset()) {
@@ -42,13 +42,13 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
     i64::try_from(since.as_millis()).map_err(|_beyond| NO_TIME)
 }
 
-/// A time as RFC 3339 writes it in UTC; none of a year that has more than four digits.
+/// Formats a timestamp as RFC 3339 in UTC. Returns `None` if the year is negative or has more than four digits.
 pub fn format(ms: i64) -> Option<String> {
     let clock = EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()?;
     (clock.year() >= 0).then(|| format!("{clock}Z"))
 }
 
-/// A number, without the part of a millisecond that some languages give with it.
+/// Parses a number of milliseconds, discarding the fractional part that some languages produce.
 fn milliseconds(text: &str) -> Option<i64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let has_digits_only = part.bytes().all(|byte| byte.is_ascii_digit());

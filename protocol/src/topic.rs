@@ -1,12 +1,12 @@
-//! Topics and their partitions by name: plain values, checked where they are made.
+//! Identifiers of topics and partitions. They are plain values, validated on construction.
 
 use crate::{ErrorKind, InvalidValue};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Most partitions a topic can have.
+/// The maximum number of partitions in a topic.
 pub const PARTITIONS_MAX: u32 = 1000;
-/// Longest topic name in bytes (Kafka's limit).
+/// The maximum length of a topic name in bytes (Kafka's limit).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A topic's name: `[a-zA-Z0-9._-]{1,249}`, neither `.` nor `..` (Kafka's rule).
@@ -15,7 +15,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub struct TopicName(String);
 
 impl TopicName {
-    /// Checks a name.
+    /// Validates `name` and creates a topic name from it.
     pub fn new(name: &str) -> Result<Self, InvalidValue> {
         let why = if name.is_empty() {
             "is empty".to_owned()
@@ -34,7 +34,7 @@ impl TopicName {
         Err(InvalidValue::new(ErrorKind::InvalidTopic, format!("topic name {shown:?} {why}")))
     }
 
-    /// The name as a string slice.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -59,7 +59,7 @@ impl From<TopicName> for String {
     }
 }
 
-/// A partition of a topic, from 0.
+/// The number of a partition within its topic, starting at 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(transparent)]
@@ -81,7 +81,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// The partition `partition` of `topic`.
+    /// Creates the identifier of `partition` in `topic`.
     pub const fn new(topic: TopicName, partition: PartitionId) -> Self {
         Self { topic, partition }
     }

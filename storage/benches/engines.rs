@@ -1,14 +1,15 @@
-//! How fast the engines make entries durable, as a fraction of what the disk itself does.
+//! Measures the durable write throughput of each engine as a fraction of the raw disk's throughput.
 //!
 //! ```text
 //! cargo bench -p storage --bench engines
 //! OTTLA_BENCH_DIR=/mnt/data cargo bench -p storage --bench engines     another file system
 //! ```
 //!
-//! Each cell writes groups of entries over a number of logs, one barrier after each group; the raw
-//! file writes the same bytes per barrier to one file with `pwrite` and `fdatasync`. Raw file and
-//! engines take turns within each repetition, and the median counts: a shared disk wanders. Memory is
-//! touched before, or a machine that gives its free pages back measures page faults.
+//! Each benchmark case writes groups of entries across several logs, with one barrier after each group. The baseline
+//! writes the same bytes per barrier to a single file with `pwrite` and `fdatasync`. Because the speed of a shared disk
+//! varies over time, the baseline and the engines alternate within each repetition, and the median is reported. Memory
+//! is touched beforehand; otherwise, on a machine that returns free pages to its host, the benchmark would measure page
+//! faults.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -36,11 +37,11 @@ use storage::{EntryKind, GroupId, Header, Index, Offset, Position, Term};
 
 const SEGMENT_BYTES: u64 = 64 << 20;
 const REPETITIONS: usize = 7;
-/// Payload of one run of one cell.
+/// The maximum payload written in one run of a case.
 const RUN_BYTES_MAX: usize = 96 << 20;
-/// A slow engine stops here.
+/// The time limit of one run, which stops a slow engine early.
 const RUN_TIME_MAX: Duration = Duration::from_millis(700);
-/// Touched before each repetition.
+/// The amount of memory that is touched before each repetition.
 const WARM_BYTES: usize = 256 << 20;
 
 struct Cell {
@@ -72,7 +73,7 @@ fn open_sled(dir: &Path) -> Box<dyn Engine> {
 }
 
 fn main() -> io::Result<()> {
-    // `cargo test --benches` runs this too, to see that it starts.
+    // `cargo test --benches` also runs this binary, only to check that it starts.
     if !std::env::args().any(|arg| arg == "--bench") {
         return Ok(());
     }
@@ -89,7 +90,7 @@ fn main() -> io::Result<()> {
         let (logs, entry, barrier) = (cell.logs, size(cell.entry_bytes), size(group_bytes));
         write!(out, "{logs:>5} {entry:>9} {barrier:>8} {:>10.0}", median(&raw))?;
         for speeds in engines {
-            // Each repetition's own fraction: neighbours in time met the same disk.
+            // Compute the ratio per repetition, because adjacent runs see similar disk conditions.
             let fractions: Vec<f64> =
                 speeds.iter().zip(&raw).map(|(engine, raw)| engine / raw).collect();
             write!(out, " {:>13.0} {:>6.2}", median(&speeds), median(&fractions))?;
@@ -100,7 +101,7 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-/// MB/s of the raw file and of each engine, one figure per repetition.
+/// Returns the throughput in MB/s of the raw file and of each engine, with one value per repetition.
 fn measure(cell: &Cell, root: &Path) -> (Vec<f64>, Vec<Vec<f64>>) {
     let payload = incompressible(cell.entry_bytes);
     let (mut raw, mut engines) = (Vec::new(), vec![Vec::new(); ENGINES.len()]);
@@ -144,7 +145,7 @@ fn run_engine(cell: &Cell, payload: &Bytes, engine: &dyn Engine) -> f64 {
     })
 }
 
-/// Calls `group` until enough bytes or time have passed; MB/s.
+/// Calls `group` until the byte limit or the time limit is reached, and returns the throughput in MB/s.
 fn timed(group_bytes: usize, mut group: impl FnMut()) -> f64 {
     let start = Instant::now();
     let mut bytes = 0;
@@ -155,7 +156,7 @@ fn timed(group_bytes: usize, mut group: impl FnMut()) -> f64 {
     bytes as f64 / 1e6 / start.elapsed().as_secs_f64()
 }
 
-/// What the log above an engine does, and no more.
+/// A minimal stand-in for the log layer above an engine.
 struct BenchLog {
     segment: SegmentId,
     next: Index,
@@ -205,7 +206,7 @@ fn incompressible(len: usize) -> Bytes {
     bytes.into()
 }
 
-/// Has the machine's free memory at hand.
+/// Touches free memory, so that its pages are resident before the measurement.
 fn warm() {
     let mut memory = vec![0_u8; WARM_BYTES];
     memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);

@@ -1,4 +1,4 @@
-//! The parts that all logs of a node share: one engine, one state, one queue to the commit thread.
+//! The resources that all logs of a node share: the engine, the state store and the commit queue.
 
 use crate::commit::{Queue, Stepped};
 use crate::counters::{Counters, Totals};
@@ -14,19 +14,19 @@ pub(crate) struct Backing {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) state: State,
     pub(crate) queue: Queue,
-    /// Who runs the commit cycles, if no thread does.
+    /// The driver that runs commit cycles when there is no commit thread.
     pub(crate) stepped: OnceLock<Weak<Stepped>>,
     pub(crate) totals: Totals,
     pub(crate) clock: Clock,
-    /// What the tail caches of all logs share.
+    /// The memory budget shared by the tail caches of all logs.
     pub(crate) budget: Arc<Budget>,
-    /// A segment is sealed when the next entry would take it beyond this.
+    /// The segment size limit. A segment is sealed when the next entry would exceed it.
     pub(crate) segment_bytes: u64,
-    /// How full the disk is.
+    /// The tracker of free disk space.
     pub(crate) space: Arc<Space>,
-    /// Why the commit thread stopped, if it did.
+    /// The failure that stopped the commit thread, if any.
     failure: OnceLock<(Fault, String)>,
-    /// Unlocked when the last handle is gone: until then sled may still write.
+    /// The data directory lock. It is held until the last handle is dropped, because sled may write until then.
     _directory: Directory,
 }
 
@@ -51,26 +51,27 @@ impl Backing {
         }
     }
 
-    /// Notes why the node cannot commit any more; the first reason stays.
+    /// Records the failure that prevents the node from committing. Only the first failure is kept.
     pub(crate) fn fail(&self, fault: Fault, why: String) {
         if self.failure.set((fault, why)).is_ok() {
             self.totals.fault(fault);
         }
     }
 
-    /// Why the node cannot commit any more.
+    /// Returns the failure that prevents the node from committing, if any.
     pub(crate) fn failure(&self) -> Option<&(Fault, String)> {
         self.failure.get()
     }
 
-    /// To be called before this thread waits for the commit thread: runs the cycles that it waits for, if there is none.
+    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on a
+    /// commit.
     pub(crate) fn work_off(&self) {
         if let Some(stepped) = self.stepped.get().and_then(Weak::upgrade) {
             stepped.work_off();
         }
     }
 
-    /// Waits until `bytes` more may be queued, see [`Queue::reserve`].
+    /// Waits until the queue has capacity for `bytes` more bytes. See [`Queue::reserve`].
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
         if self.queue.is_full_for(bytes) {
             self.work_off();
@@ -82,7 +83,7 @@ impl Backing {
         self.failure().map_or(Ok(()), |(fault, why)| Err(fault.error(why)))
     }
 
-    /// The counters, gauges included.
+    /// Returns a snapshot of the counters and gauges.
     pub(crate) fn counters(&self) -> Counters {
         let (depth, bytes) = self.queue.load();
         Counters {
@@ -96,18 +97,18 @@ impl Backing {
 }
 
 impl Backing {
-    /// The memory that its caches and queues take.
+    /// Returns the memory usage of the caches and queues.
     pub(crate) fn memory(&self) -> Vec<MemoryPart> {
         vec![self.budget.memory(), self.queue.memory(), self.engine.memory(), self.state.memory()]
     }
 }
 
-/// The key of a group's only row in a table; also the prefix of its rows where it has many.
+/// Returns the key of a group's row in a table, or the key prefix in tables with several rows per group.
 pub(crate) fn group_key(group: GroupId) -> [u8; 8] {
     group.get().to_be_bytes()
 }
 
-/// An error about the log of that name.
+/// Prefixes `error` with the name of the log that it concerns.
 pub(crate) fn about(name: &str, error: &io::Error) -> io::Error {
     fault::named(error, format!("log of {name}: {error}"))
 }

@@ -1,16 +1,16 @@
-//! The time of day of a node, by which records are stamped and age.
+//! A node's wall clock, which is used for record timestamps and retention.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The machine's clock. The nodes of a simulation share one, and each can be set apart from it.
+/// The system clock plus an adjustable skew. Simulated nodes share the system clock, but each has its own skew.
 #[derive(Debug, Default)]
 pub struct Clock {
     skew_ms: AtomicI64,
 }
 
 impl Clock {
-    /// Milliseconds since 1970.
+    /// Returns the current time in milliseconds since the Unix epoch.
     #[expect(clippy::disallowed_methods, reason = "nothing that replicas agree on depends on it")]
     pub fn now_ms(&self) -> i64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -18,7 +18,7 @@ impl Clock {
         now.saturating_add(self.skew_ms.load(Ordering::Relaxed))
     }
 
-    /// Has it be so many milliseconds ahead of the machine, or behind.
+    /// Sets the skew from the system clock, in milliseconds. A negative value puts this clock behind.
     pub fn set_skew(&self, ms: i64) {
         self.skew_ms.store(ms, Ordering::Relaxed);
     }

@@ -1,24 +1,24 @@
-//! The one place that speaks bincode: small state on disk and control messages between nodes, never
-//! record payloads. A format byte stands in front, so the encoding can be replaced.
+//! The only module that uses bincode. It encodes small on-disk state and control messages between nodes, but never
+//! record payloads. Each value starts with a format byte, so that the encoding can be replaced.
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::io;
 
 /// bincode 2, standard configuration (little endian, variable-length integers).
 const FORMAT_BINCODE_2: u8 = 1;
-/// The same behind the version of the value's type.
+/// The format for bincode 2 preceded by a version byte for the value's type.
 const FORMAT_VERSIONED: u8 = 2;
-/// The largest value that is decoded; bounds what a peer or a damaged disk can make us allocate.
+/// The maximum size of a decoded value. It bounds the allocation that a peer or a corrupt disk can cause.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
-/// Encodes a value behind its format byte.
+/// Encodes a value, prefixed with its format byte.
 ///
 /// # Panics
-/// If the value's `Serialize` itself fails, which ours never do.
+/// Panics if the value's `Serialize` implementation fails, which never happens for Ottla's types.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT_BINCODE_2];
     bincode::serde::encode_into_std_write(value, &mut bytes, config())
@@ -26,7 +26,8 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value of a type that may change while old values lie on disks; `version` counts its forms from 2 on.
+/// Encodes a value whose type may change while older values are still on disk. `version` identifies the type's layout
+/// and starts at 2.
 pub fn encode_versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT_VERSIONED, version];
     bincode::serde::encode_into_std_write(value, &mut bytes, config())
@@ -34,7 +35,7 @@ pub fn encode_versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// The version of the type of an encoded value: 1 for what [`encode`] wrote.
+/// Returns the type version of an encoded value, which is 1 for a value written by [`encode`].
 pub fn version_of(bytes: &[u8]) -> u8 {
     match bytes {
         [FORMAT_VERSIONED, version, ..] => *version,
@@ -42,7 +43,8 @@ pub fn version_of(bytes: &[u8]) -> u8 {
     }
 }
 
-/// Decodes what [`encode`] or [`encode_versioned`] wrote; `InvalidData` says what was wrong.
+/// Decodes a value written by [`encode`] or [`encode_versioned`]. Fails with `InvalidData` and the reason if the bytes
+/// are invalid.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     let body = match bytes {

@@ -1,69 +1,69 @@
-//! What goes on in a cluster: events, traffic, and how far consumer groups are behind.
+//! Cluster activity: events, traffic and consumer group lag.
 
 use serde::{Deserialize, Serialize};
 
-/// Something that happened.
+/// A cluster event, as observed by one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EventView {
-    /// When a node saw it, in milliseconds since 1970 by the clock of that node.
+    /// The time of the event, in milliseconds since the Unix epoch, by the clock of the node that observed it.
     pub at_ms: i64,
-    /// The node that saw it.
+    /// The id of the node that observed the event.
     pub node: u64,
-    /// Its number among those that this node has seen since its start.
+    /// The sequence number of the event among those that the node has observed since it started.
     pub number: u64,
-    /// What it is: `leader`, `broker-silent`, `topic-created`, and so on.
+    /// The event type, such as `leader`, `broker-silent` or `topic-created`.
     #[cfg_attr(feature = "openapi", schema(example = "leader"))]
     pub kind: String,
-    /// It in words.
+    /// A human-readable description of the event.
     pub text: String,
 }
 
-/// What a node has done since its start, at one moment.
+/// A sample of a node's counters and gauges. The counters are totals since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ActivitySample {
-    /// When, in milliseconds since 1970.
+    /// The time of the sample, in milliseconds since the Unix epoch.
     pub at_ms: i64,
-    /// Records appended to partitions that it led.
+    /// The total number of records that the node appended as a partition leader.
     pub produced_records: u64,
-    /// Bytes of their batches.
+    /// The total size of the appended batches, in bytes.
     pub produced_bytes: u64,
-    /// Bytes of the batches that were read from it.
+    /// The total size of the batches fetched from the node, in bytes.
     pub fetched_bytes: u64,
-    /// Processor time of its process.
+    /// The total CPU time of the node's process, in milliseconds.
     pub cpu_ms: u64,
-    /// Memory of its process now.
+    /// The current memory usage of the node's process, in bytes.
     pub memory_bytes: u64,
-    /// Free bytes of its disk now.
+    /// The current free space on the node's disk, in bytes.
     pub disk_free_bytes: u64,
-    /// Partitions that it leads now.
+    /// The number of partitions that the node currently leads.
     pub leading: u64,
 }
 
-/// A topic on one node.
+/// The activity of one topic on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TopicActivity {
     /// The name of the topic.
     pub topic: String,
-    /// Partitions that the node leads.
+    /// The number of the topic's partitions that the node leads.
     pub leading: u64,
-    /// Replicas on the node.
+    /// The number of the topic's replicas on the node.
     pub replicas: u64,
-    /// Bytes that they take on its disk.
+    /// The disk space that these replicas use, in bytes.
     pub log_bytes: u64,
-    /// Records appended through this node as their leader, since its start.
+    /// The number of records that the node has appended as a leader since it started.
     pub produced_records: u64,
-    /// Bytes of their batches.
+    /// The total size of the appended batches, in bytes.
     pub produced_bytes: u64,
-    /// Records in the batches that were read from it.
+    /// The number of records in the batches fetched from the node.
     pub fetched_records: u64,
-    /// Bytes of these batches.
+    /// The total size of the fetched batches, in bytes.
     pub fetched_bytes: u64,
 }
 
-/// How far a consumer group is behind in a topic.
+/// The lag of a consumer group in one topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupLagView {
@@ -71,36 +71,36 @@ pub struct GroupLagView {
     pub group: String,
     /// The topic in which the lag is measured.
     pub topic: String,
-    /// Members of the group.
+    /// The number of members in the group.
     pub members: u64,
-    /// Records that it has yet to read, over all partitions.
+    /// The number of records that the group has not consumed yet, summed over all partitions.
     pub lag_records: u64,
-    /// For how long the oldest of them has waited, in seconds; looked at every ten seconds.
+    /// The age of the oldest unconsumed record, in seconds. Updated every ten seconds.
     pub lag_seconds: u64,
 }
 
-/// How far a consumer group was behind at one moment, over all topics that it reads.
+/// A sample of a consumer group's lag across all topics that it consumes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LagSample {
-    /// When, in milliseconds since 1970.
+    /// The time of the sample, in milliseconds since the Unix epoch.
     pub at_ms: i64,
-    /// Records that it had yet to read.
+    /// The number of records that the group had not consumed yet.
     pub lag_records: u64,
-    /// For how long the oldest of them had waited, in seconds.
+    /// The age of the oldest unconsumed record, in seconds.
     pub lag_seconds: u64,
 }
 
-/// What goes on at one node. Nothing in it was asked of another one when it was read.
+/// The activity of one node. The node reports it from local state, without querying other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeActivity {
     /// The id of the node that reports this activity.
     pub node: u64,
-    /// Every five seconds of the last ten minutes, the oldest first.
+    /// One sample for every five seconds of the last ten minutes, oldest first.
     pub samples: Vec<ActivitySample>,
-    /// The topics with replicas on it, by name.
+    /// The topics that have replicas on the node, sorted by name.
     pub topics: Vec<TopicActivity>,
-    /// The consumer groups that it coordinates, by name.
+    /// The consumer groups that the node coordinates, sorted by name.
     pub groups: Vec<GroupLagView>,
 }

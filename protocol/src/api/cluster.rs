@@ -1,4 +1,4 @@
-//! The cluster, its brokers and their health, as `/v1/cluster` and `/v1/brokers` answer.
+//! The response types of `/v1/cluster` and `/v1/brokers`: the cluster, its brokers and their health.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -8,122 +8,125 @@ use uuid::Uuid;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BrokerView {
-    /// Its id, from 1.
+    /// The broker id. Ids start at 1.
     pub id: u64,
-    /// Where its HTTP interface is reached, `host:port`.
+    /// The address of the broker's HTTP API, as `host:port`.
     pub http: String,
-    /// Where clients of Kafka's protocol reach it: `host:port` of each of its listeners, by name.
+    /// The `host:port` address of each of the broker's Kafka protocol listeners, keyed by listener name.
     #[serde(default)]
     pub kafka: BTreeMap<String, String>,
-    /// Where peers reach it, `host:port`.
+    /// The address that other brokers connect to, as `host:port`.
     pub peer: String,
-    /// Its rack, if it has one.
+    /// The broker's rack, if one is configured.
     pub rack: Option<String>,
-    /// Whether this node can reach it now.
+    /// Whether the responding node can currently reach the broker.
     pub alive: bool,
-    /// `active`; `draining`: it gets no replicas and leads nothing; or `leaving`: its replicas go to others too.
+    /// The broker's state: `active`; `draining` (it is assigned no new replicas and leads no partitions); or `leaving`
+    /// (like `draining`, and its replicas are also moved to other brokers).
     #[serde(default)]
     pub state: String,
-    /// Replicas that are placed on it, or on their way.
+    /// The number of replicas that are assigned to the broker or are being moved to it.
     #[serde(default)]
     pub replicas: usize,
-    /// The version of Ottla that it runs, once it has told.
+    /// The Ottla version that the broker runs, once the broker has reported it.
     #[serde(default)]
     pub version: Option<String>,
-    /// The highest feature level that this version supports.
+    /// The highest feature level that the broker's version supports.
     #[serde(default)]
     pub feature_level: Option<u32>,
 }
 
-/// The cluster as any of its nodes tells it.
+/// The cluster, as reported by any of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClusterView {
-    /// The cluster's identity.
+    /// The unique id of the cluster.
     pub cluster_id: Uuid,
-    /// The node that answers.
+    /// The id of the node that served the request.
     pub node: u64,
-    /// Who leads the metadata group; nobody while it has no quorum.
+    /// The id of the controller (the leader of the metadata group), or null while that group has no quorum.
     pub controller: Option<u64>,
-    /// The feature level of the cluster: what is older does not understand its metadata.
+    /// The feature level of the cluster. Versions that do not support this level cannot read the cluster metadata.
     #[serde(default)]
     pub feature_level: u32,
     /// All brokers of the cluster.
     pub brokers: Vec<BrokerView>,
 }
 
-/// Whether a broker can be stopped while everything goes on.
+/// Whether a broker can be stopped without interrupting service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StopView {
     /// The id of the broker that would be stopped.
     pub broker: u64,
-    /// Whether nothing is in the way.
+    /// Whether the broker can be stopped safely, which is the case if `in_the_way` is empty.
     pub safe: bool,
-    /// Partitions and coordinators that would lose their majority, and why.
+    /// The partitions and coordinators that would lose their quorum, each with the reason.
     pub in_the_way: Vec<String>,
-    /// Partitions whose only replica is on the broker: they are away as long as it is.
+    /// The partitions whose only replica is on the broker. They are unavailable while the broker is down.
     pub unavailable: Vec<String>,
 }
 
-/// What becomes of partitions that lost their majority for good.
+/// The outcome of recovering partitions that have permanently lost their quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RecoveryView {
-    /// The brokers that are lost.
+    /// The ids of the lost brokers.
     pub lost: Vec<u64>,
-    /// Partitions and coordinators of which a replica goes on.
+    /// The partitions and coordinators that continue from a surviving replica.
     pub survivors: Vec<SurvivorView>,
-    /// Those that have no replica left.
+    /// The partitions and coordinators that have no surviving replica.
     pub nothing_left: Vec<String>,
 }
 
-/// A replica that goes on without its majority.
+/// A surviving replica from which a partition or coordinator continues after losing its quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SurvivorView {
-    /// The partition, such as `orders-3`; or `coordinator 2`, for the consumer groups that it looks after.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
     pub name: String,
-    /// The brokers that had its replicas.
+    /// The brokers that held the replicas before the recovery.
     pub had: Vec<u64>,
-    /// The broker whose replica goes on.
+    /// The broker that holds the surviving replica.
     pub survivor: u64,
-    /// The brokers that are to have its replicas.
+    /// The brokers that will hold the replicas after the recovery.
     pub replicas: Vec<u64>,
-    /// The first offset that is kept.
+    /// The first retained offset.
     pub log_start_offset: u64,
-    /// Up to here the survivor knows that records were committed.
+    /// The offset up to which the surviving replica knows that records were committed.
     pub high_watermark: u64,
-    /// The offset after the last record that is kept. Later ones, if the lost brokers had any, are lost.
+    /// The offset after the last retained record. Any later records that existed on the lost brokers are lost.
     pub end_offset: u64,
 }
 
-/// How the cluster is.
+/// The health of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HealthView {
-    /// No reasons against it.
+    /// Whether the cluster is healthy, which is the case if `reasons` is empty.
     pub healthy: bool,
-    /// Why not, one sentence each.
+    /// The reasons why the cluster is unhealthy, one sentence each.
     pub reasons: Vec<String>,
-    /// What somebody should look at before it is a reason.
+    /// Conditions that an operator should check before they make the cluster unhealthy.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Who leads the metadata group; nobody while it has no quorum.
+    /// The id of the controller (the leader of the metadata group), or null while that group has no quorum.
     pub controller: Option<u64>,
-    /// Brokers that cannot be reached.
+    /// The ids of the unreachable brokers.
     pub nodes_down: Vec<u64>,
-    /// `topic-partition`, or `coordinator n`, without a leader.
+    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have no leader.
     pub leaderless: Vec<String>,
-    /// `topic-partition`, or `coordinator n`, whose leader has no majority of its replicas: nothing is written there.
+    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) whose leader cannot reach a quorum of
+    /// replicas. They accept no writes.
     #[serde(default)]
     pub without_quorum: Vec<String>,
-    /// `topic-partition`, or `coordinator n`, with fewer in-sync replicas than replicas.
+    /// The partitions (`topic-partition`) and coordinators (`coordinator n`) that have fewer in-sync replicas than
+    /// replicas.
     pub under_replicated: Vec<String>,
-    /// `topic-partition on node: why` of replicas that stopped, or of whose log a part
-    /// cannot be read.
+    /// The replicas that have stopped or whose log is partly unreadable, each as `topic-partition on node: reason`.
     pub broken: Vec<String>,
-    /// `topic-partition on node: what` of replicas whose log came back without entries that were committed.
+    /// The replicas whose log was missing committed entries after a restart, each as `topic-partition on node:
+    /// details`.
     #[serde(default)]
     pub lost: Vec<String>,
 }

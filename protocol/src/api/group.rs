@@ -1,10 +1,10 @@
-//! Consumer groups, their members and offsets, as `/v1/groups` answers.
+//! The response types of `/v1/groups`: consumer groups, their members and their offsets.
 
 use crate::TopicPartition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a group has committed in a partition.
+/// The committed offset of a consumer group in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CommittedOffset {
@@ -12,17 +12,17 @@ pub struct CommittedOffset {
     pub topic: String,
     /// The number of the partition within its topic.
     pub partition: u32,
-    /// The next offset to read; none was committed if `None`.
+    /// The next offset to consume, or null if the group has not committed an offset.
     pub offset: Option<u64>,
-    /// Words of the committer.
+    /// The metadata string that the client committed with the offset.
     pub metadata: String,
-    /// When, in milliseconds since 1970.
+    /// The time of the commit, in milliseconds since the Unix epoch.
     pub committed_at_ms: Option<i64>,
-    /// The leader epoch of the record before, if the committer said it.
+    /// The leader epoch of the record before the committed offset, if the client specified it.
     pub leader_epoch: Option<u64>,
 }
 
-/// What a reset does to a partition.
+/// The effect of an offset reset on one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ResetRow {
@@ -30,27 +30,27 @@ pub struct ResetRow {
     pub topic: String,
     /// The number of the partition within its topic.
     pub partition: u32,
-    /// What was committed.
+    /// The committed offset before the reset, if there was one.
     pub from: Option<u64>,
-    /// The offset that is committed now.
+    /// The committed offset after the reset.
     pub to: u64,
 }
 
-/// A group in a list.
+/// A summary of a consumer group, as returned when groups are listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupSummary {
     /// The name of the group.
     pub group: String,
-    /// `empty`, `assigning`, `reconciling`, `stable`.
+    /// The state of the group: `empty`, `assigning`, `reconciling` or `stable`.
     pub state: String,
-    /// How many members.
+    /// The number of members in the group.
     pub members: u32,
-    /// Grows with each new assignment.
+    /// The generation of the group, which increases with each new assignment.
     pub generation: u32,
-    /// How its partitions are shared: `range`, `roundrobin`, `sticky`.
+    /// The partition assignment strategy: `range`, `roundrobin` or `sticky`.
     pub assignor: String,
-    /// The broker that coordinates it.
+    /// The id of the broker that coordinates the group.
     pub coordinator: u64,
 }
 
@@ -64,42 +64,42 @@ pub struct PlaceView {
     pub partition: u32,
 }
 
-/// A member of a group.
+/// A member of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MemberView {
     /// The id of the member.
     pub member_id: String,
-    /// Its static id.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// What it calls itself.
+    /// The client id that the member specified.
     pub client_id: String,
-    /// The generation it has acknowledged.
+    /// The generation that the member has acknowledged.
     pub generation: u32,
-    /// The topics it wants by name.
+    /// The topics that the member subscribes to by name.
     pub topics: Vec<String>,
-    /// The pattern of topics it wants.
+    /// The topic name pattern that the member subscribes to.
     pub topic_pattern: Option<String>,
-    /// The pattern of topics that it does not want of these.
+    /// A pattern for topics that are excluded from the subscription.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclude_pattern: Option<String>,
-    /// The partitions it took by hand.
+    /// The partitions that the member assigned to itself manually.
     pub manual: Vec<PlaceView>,
-    /// What it may read and commit now.
+    /// The partitions that the member may currently consume and commit offsets for.
     pub assigned: Vec<PlaceView>,
-    /// What it is to have.
+    /// The member's target assignment: the partitions that it will own when the rebalance completes.
     pub target: Vec<PlaceView>,
-    /// `server` or `client`: who fetches.
+    /// The delivery mode, `server` or `client`, which specifies the side that fetches the records.
     pub delivery: String,
-    /// How long it may be silent, in milliseconds.
+    /// The session timeout: the maximum time between the member's heartbeats, in milliseconds.
     pub session_timeout_ms: u32,
-    /// How long it may keep what it is to give away, in milliseconds.
+    /// The rebalance timeout: the maximum time that the member may take to release revoked partitions, in milliseconds.
     pub rebalance_timeout_ms: u32,
-    /// What it said besides.
+    /// Additional settings that the member specified.
     pub settings: BTreeMap<String, String>,
 }
 
-/// How far a group is in a partition.
+/// The committed offset and lag of a consumer group in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LagView {
@@ -107,41 +107,41 @@ pub struct LagView {
     pub topic: String,
     /// The number of the partition within its topic.
     pub partition: u32,
-    /// The next offset to read, as committed.
+    /// The committed offset, which is the next offset to consume.
     pub committed: Option<u64>,
-    /// Words of the committer.
+    /// The metadata string that the client committed with the offset.
     pub metadata: String,
-    /// When it was committed, in milliseconds since 1970.
+    /// The time of the commit, in milliseconds since the Unix epoch.
     pub committed_at_ms: Option<i64>,
-    /// The first offset there is; unknown while the partition has no leader.
+    /// The log start offset, or null while the partition has no leader.
     pub log_start: Option<u64>,
-    /// The offset after the last committed record.
+    /// The high watermark: the offset after the last committed record.
     pub log_end: Option<u64>,
-    /// Records from `committed` (from `log_start` without one) to `log_end`.
+    /// The number of records from `committed` to `log_end`, or from `log_start` if no offset is committed.
     pub lag: Option<u64>,
-    /// Who reads it.
+    /// The id of the member that consumes the partition.
     pub member_id: Option<String>,
 }
 
-/// A group, whole.
+/// The full description of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupView {
     /// The name of the group.
     pub group: String,
-    /// `empty`, `assigning`, `reconciling`, `stable`.
+    /// The state of the group: `empty`, `assigning`, `reconciling` or `stable`.
     pub state: String,
-    /// Grows with each new assignment.
+    /// The generation of the group, which increases with each new assignment.
     pub generation: u32,
-    /// How its partitions are shared: `range`, `roundrobin`, `sticky`.
+    /// The partition assignment strategy: `range`, `roundrobin` or `sticky`.
     pub assignor: String,
-    /// The broker that coordinates it.
+    /// The id of the broker that coordinates the group.
     pub coordinator: u64,
     /// The members of the group.
     pub members: Vec<MemberView>,
-    /// How far it is, in each partition that it reads or has read.
+    /// The committed offset and lag for each partition that the group consumes or has consumed.
     pub offsets: Vec<LagView>,
-    /// The sum of the lags that are known.
+    /// The total lag, summed over the partitions whose lag is known.
     pub lag: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The JSON shapes that the server answers with: one definition for the server, the client and the command line.
+//! The JSON response types of the HTTP API, shared by the server, the client and the CLI.
 
 mod activity;
 mod cluster;

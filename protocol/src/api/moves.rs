@@ -1,45 +1,45 @@
-//! Replicas that move from broker to broker.
+//! Reassignments, which move replicas between brokers.
 
 use serde::{Deserialize, Serialize};
 
-/// Where the replicas of a partition are to be.
+/// A planned reassignment of the replicas of a partition or coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PlannedMove {
-    /// The partition, such as `orders-3`; or `coordinator 2`, for the consumer groups that it looks after.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
     pub name: String,
-    /// The topic of a partition.
+    /// The topic of the partition, or null for a coordinator.
     pub topic: Option<String>,
-    /// The number of a partition.
+    /// The partition number, or null for a coordinator.
     pub partition: Option<u32>,
-    /// The brokers that have its replicas now, the preferred leader first.
+    /// The brokers that currently hold the replicas, with the preferred leader first.
     pub from: Vec<u64>,
-    /// The brokers that are to have them.
+    /// The brokers that will hold the replicas after the reassignment.
     pub to: Vec<u64>,
 }
 
-/// A move that is under way.
+/// A reassignment that is in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MoveView {
-    /// The partition, such as `orders-3`; or `coordinator 2`, for the consumer groups that it looks after.
+    /// The name of the partition, such as `orders-3`, or of the consumer group coordinator, such as `coordinator 2`.
     pub name: String,
-    /// The topic of a partition.
+    /// The topic of the partition, or null for a coordinator.
     pub topic: Option<String>,
-    /// The number of a partition.
+    /// The partition number, or null for a coordinator.
     pub partition: Option<u32>,
-    /// The brokers that have its replicas now, the preferred leader first.
+    /// The brokers that currently hold the replicas, with the preferred leader first.
     pub from: Vec<u64>,
-    /// The brokers that are to have them.
+    /// The brokers that will hold the replicas after the reassignment.
     pub to: Vec<u64>,
-    /// Why it moves: `operator`, `decommission` or `repair`.
+    /// The cause of the reassignment: `operator`, `decommission` or `repair`.
     pub cause: String,
-    /// Its leader, if it has one.
+    /// The id of the current leader, if there is one.
     pub leader: Option<u64>,
-    /// About how many bytes the new replicas have.
+    /// The approximate number of bytes copied to the new replicas so far.
     pub copied_bytes: u64,
-    /// About how many they will have.
+    /// The approximate number of bytes that the new replicas will hold when the copy is complete.
     pub total_bytes: u64,
-    /// What holds it up, if something does.
+    /// The conditions that currently block the reassignment, if any.
     pub waits_for: Vec<String>,
 }

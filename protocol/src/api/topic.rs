@@ -1,41 +1,41 @@
-//! Topics, their partitions and settings, as `/v1/topics` answers.
+//! The response types of `/v1/topics`: topics, their partitions and their settings.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A topic in a list.
+/// A summary of a topic, as returned when topics are listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TopicSummary {
     /// The name of the topic.
     pub name: String,
-    /// Its identity: a topic deleted and made again has another.
+    /// The unique id of the topic. A topic that is deleted and recreated gets a new id.
     pub id: Uuid,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many replicas each.
+    /// The number of replicas of each partition.
     pub replication_factor: u32,
 }
 
-/// A partition as its leader sees it.
+/// The state of a partition, as reported by its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PartitionView {
     /// The number of the partition.
     pub partition: u32,
-    /// Its leader, if it has one that a majority of the replicas answers.
+    /// The id of the leader, or null if there is no leader that a quorum of the replicas responds to.
     pub leader: Option<u64>,
-    /// The leader's term.
+    /// The leader epoch, which is the leader's Raft term.
     pub leader_epoch: Option<u64>,
-    /// Its replicas, the preferred leader first.
+    /// The brokers that hold the replicas, with the preferred leader first.
     pub replicas: Vec<u64>,
-    /// Those that are in sync.
+    /// The brokers that hold the in-sync replicas.
     pub in_sync: Vec<u64>,
-    /// The first offset that can be read; unknown without a leader.
+    /// The first readable offset, or null while the partition has no leader.
     pub log_start_offset: Option<u64>,
     /// The offset after the last committed record.
     pub high_watermark: Option<u64>,
-    /// Bytes on the leader's disk.
+    /// The size of the partition on the leader's disk, in bytes.
     pub size_bytes: Option<u64>,
 }
 
@@ -43,30 +43,30 @@ pub struct PartitionView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SettingView {
-    /// Kafka's name of it where Kafka has it.
+    /// The name of the setting. Settings that also exist in Kafka use Kafka's name.
     pub name: String,
-    /// The value in force.
+    /// The effective value of the setting.
     pub value: String,
-    /// The value without one set.
+    /// The default value, which applies when the setting is not set.
     pub default: String,
-    /// Whether it is the default that is in force.
+    /// Whether the default value is in effect.
     pub is_default: bool,
-    /// What it does, with its unit and bounds.
+    /// A description of the setting, including its unit and valid range.
     pub documentation: String,
 }
 
-/// A topic, whole.
+/// The full description of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TopicView {
     /// The name of the topic.
     pub name: String,
-    /// The identity of the topic: one that is made again under its name has another.
+    /// The unique id of the topic. A topic that is deleted and recreated gets a new id.
     pub id: Uuid,
-    /// How many replicas each partition has.
+    /// The number of replicas of each partition.
     pub replication_factor: u32,
     /// The partitions of the topic.
     pub partitions: Vec<PartitionView>,
-    /// All its settings.
+    /// All settings of the topic.
     pub config: Vec<SettingView>,
 }

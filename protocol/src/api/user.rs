@@ -1,16 +1,16 @@
-//! Users.
+//! The response types for users and their tokens.
 
 use serde::{Deserialize, Serialize};
 
-/// A user of the cluster. His password is never told.
+/// A user of the cluster. The password is never returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct UserView {
     /// The name that the user logs in with.
     pub name: String,
-    /// Whether he may do everything.
+    /// Whether the user is an administrator, who has all permissions.
     pub admin: bool,
-    /// The mechanisms of SASL that his password is known for; none if he has no password.
+    /// The SASL mechanisms for which the user has credentials. Empty if the user has no password.
     pub mechanisms: Vec<String>,
     /// The roles that the user has.
     #[serde(default)]
@@ -20,12 +20,12 @@ pub struct UserView {
     pub tokens: Vec<TokenView>,
 }
 
-/// A token of a user. What it is, is never told.
+/// A token issued to a user. The secret value of the token is never included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TokenView {
-    /// What it is called.
+    /// The name of the token.
     pub name: String,
-    /// Until when it counts; for good if missing.
+    /// The expiry time of the token, or null if the token never expires.
     pub expires: Option<String>,
 }

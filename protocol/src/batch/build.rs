@@ -1,26 +1,26 @@
-//! From records to a batch, through one growing buffer: nothing is allocated for a record.
+//! Builds a batch from records in a single growing buffer, without allocating per record.
 
 use super::header::{HEADER_BYTES, Header, MAGIC};
 use super::{Compression, RecordBatch, deflate, varint};
 
-/// Collects records into a batch with base offset 0 and no leader epoch: the log stamps both.
+/// A builder for a batch with base offset 0 and no leader epoch. The log sets both on append.
 ///
-/// A key, a value, a header and the whole batch must each stay below 2 GiB, which the format cannot
-/// say otherwise; the interfaces bound what they take far below.
+/// Each key, value and header, and the whole batch, must be smaller than 2 GiB, because the format cannot represent
+/// larger lengths. The server's APIs enforce much lower limits.
 #[derive(Debug)]
 pub struct BatchBuilder {
-    /// Room for the header, then the records.
+    /// Space reserved for the header, followed by the records.
     buffer: Vec<u8>,
     header: Header,
 }
 
 impl BatchBuilder {
-    /// Nothing in it.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self::with_capacity(0)
     }
 
-    /// Nothing in it, with room for so many bytes of records.
+    /// Creates an empty builder with capacity for `record_bytes` bytes of records.
     pub fn with_capacity(record_bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(HEADER_BYTES.saturating_add(record_bytes));
         buffer.resize(HEADER_BYTES, 0);
@@ -42,7 +42,7 @@ impl BatchBuilder {
         Self { buffer, header }
     }
 
-    /// Says which idempotent producer the batch is from; `base_sequence` is its first record's.
+    /// Sets the idempotent producer of the batch. `base_sequence` is the sequence number of the first record.
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = id;
         self.header.producer_epoch = epoch;
@@ -50,10 +50,10 @@ impl BatchBuilder {
         self
     }
 
-    /// Adds a record. Headers are gone over twice, since a record begins with its length.
+    /// Appends a record. Iterates over `headers` twice, because a record is prefixed with its length.
     ///
     /// # Panics
-    /// If it, or the number of records, is beyond `i32::MAX`.
+    /// Panics if the size of the record or the number of records exceeds `i32::MAX`.
     pub fn push<'a>(
         &mut self,
         timestamp: i64,
@@ -71,7 +71,7 @@ impl BatchBuilder {
         let to = &mut self.buffer;
         to.reserve(varint::INT_BYTES_MAX + body_bytes);
         varint::write_int(to, length(body_bytes));
-        to.push(0); // attributes, of which none has a meaning
+        to.push(0); // attributes (unused)
         varint::write_long(to, timestamp_delta);
         varint::write_int(to, offset_delta);
         write_field(to, key);
@@ -83,15 +83,15 @@ impl BatchBuilder {
         }
     }
 
-    /// Adds the records of a batch, with their timestamps; keys, values and headers stay the same bytes.
+    /// Appends the records of `batch`, preserving their timestamps and the bytes of their keys, values and headers.
     ///
     /// # Panics
-    /// Unless [`RecordBatch::is_mergeable`] holds and its records were checked.
+    /// Panics if [`RecordBatch::is_mergeable`] is false for `batch`, or if it contains an invalid record.
     pub fn merge(&mut self, batch: &RecordBatch) {
-        assert!(batch.is_mergeable(), "its header says more than its records do");
+        assert!(batch.is_mergeable(), "the batch is not mergeable");
         self.buffer.reserve(Self::merged_bytes_max(batch));
-        for record in &batch.decode(0).expect("nothing is inflated") {
-            let record = record.expect("its records were checked");
+        for record in &batch.decode(0).expect("a mergeable batch is uncompressed") {
+            let record = record.expect("the records were validated");
             let timestamp_delta = self.timestamp_delta(record.timestamp);
             self.count(record.timestamp);
             let offset_delta = self.header.last_offset_delta;
@@ -105,19 +105,20 @@ impl BatchBuilder {
         }
     }
 
-    /// The most that [`BatchBuilder::merge`] adds for a batch: the deltas of a record may grow, and with them its length.
+    /// Returns an upper bound on the bytes that [`BatchBuilder::merge`] appends for `batch`. Merging can lengthen the
+    /// deltas of a record, and therefore its length prefix.
     pub fn merged_bytes_max(batch: &RecordBatch) -> usize {
         const GROWTH_MAX: usize = varint::LONG_BYTES_MAX + varint::INT_BYTES_MAX;
         let records = usize::try_from(batch.record_count()).unwrap_or(usize::MAX);
         records.saturating_mul(GROWTH_MAX).saturating_add(batch.bytes().len() - HEADER_BYTES)
     }
 
-    /// Bytes of the batch as it stands, header included, before compression.
+    /// Returns the current uncompressed size of the batch in bytes, including the header.
     pub fn len_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Bytes of the batch as it would stand with this record in it, before compression.
+    /// Returns the uncompressed size in bytes that the batch would have after appending this record.
     pub fn len_bytes_with<'a>(
         &self,
         timestamp: i64,
@@ -129,27 +130,27 @@ impl BatchBuilder {
         self.len_bytes() + varint::int_bytes(length(bytes)) + bytes
     }
 
-    /// How many records are in it.
+    /// Returns the number of records added so far.
     pub fn record_count(&self) -> u32 {
         self.header.record_count.cast_unsigned()
     }
 
-    /// Whether there is nothing to finish.
+    /// Returns whether no records have been added.
     pub fn is_empty(&self) -> bool {
         self.header.record_count == 0
     }
 
-    /// The batch.
+    /// Compresses the records with `compression` and returns the finished batch.
     ///
     /// # Panics
-    /// Without records, or from 2 GiB on.
+    /// Panics if the builder is empty or the batch is 2 GiB or larger.
     pub fn finish(mut self, compression: Compression) -> RecordBatch {
         assert!(!self.is_empty(), "a batch has at least one record");
         self.header.attributes = compression.attributes();
         match compression {
             Compression::None => RecordBatch::seal(self.header, self.buffer),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                let records = self.buffer.get(HEADER_BYTES..).expect("room was left in front");
+                let records = self.buffer.get(HEADER_BYTES..).expect("header space was reserved");
                 let mut deflated = vec![0; HEADER_BYTES];
                 deflate::deflate(compression, records, &mut deflated);
                 RecordBatch::seal(self.header, deflated)
@@ -157,7 +158,7 @@ impl BatchBuilder {
         }
     }
 
-    /// A batch without records that takes the offsets up to this one after its first.
+    /// Returns a batch without records that spans the offsets `first..=first + last_offset_delta`.
     pub(super) fn hole(mut self, first: i64, last_offset_delta: i32) -> RecordBatch {
         self.header.base_offset = first;
         self.header.last_offset_delta = last_offset_delta;
@@ -168,7 +169,7 @@ impl BatchBuilder {
         if self.is_empty() { 0 } else { timestamp.wrapping_sub(self.header.base_timestamp) }
     }
 
-    /// Measures the next record.
+    /// Computes the header count and encoded size of the next record.
     fn body<'a>(
         &self,
         timestamp: i64,
@@ -192,7 +193,7 @@ impl BatchBuilder {
         Body { header_count, bytes }
     }
 
-    /// Counts a record in.
+    /// Updates the header's timestamps, record count and last offset delta for one more record.
     fn count(&mut self, timestamp: i64) {
         if self.is_empty() {
             self.header.base_timestamp = timestamp;
@@ -205,7 +206,7 @@ impl BatchBuilder {
     }
 }
 
-/// What follows a record's length.
+/// The header count and size of a record's body, which is everything after its length prefix.
 struct Body {
     header_count: i32,
     bytes: usize,
@@ -218,7 +219,7 @@ impl Default for BatchBuilder {
 }
 
 fn length(bytes: usize) -> i32 {
-    i32::try_from(bytes).expect("nothing in a batch is as long as 2 GiB")
+    i32::try_from(bytes).expect("every length in a batch is below 2 GiB")
 }
 
 fn field_bytes(field: Option<&[u8]>) -> usize {

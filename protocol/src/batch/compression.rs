@@ -1,4 +1,4 @@
-//! The codecs of a batch, by Kafka's number and by Kafka's name.
+//! The compression codecs of a batch, with their Kafka ids and names.
 
 use super::BatchError;
 use super::header::CODEC;
@@ -9,29 +9,29 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u8)]
 pub enum Compression {
-    /// Not at all.
+    /// The records are not compressed.
     #[default]
     None = 0,
-    /// The codec gzip.
+    /// The gzip codec.
     Gzip = 1,
-    /// snappy (xerial framing is read and written, raw is read).
+    /// The Snappy codec. Written with xerial framing, and read with or without it.
     Snappy = 2,
-    /// lz4 frame format.
+    /// The LZ4 frame format.
     Lz4 = 3,
-    /// The codec zstd.
+    /// The Zstandard codec.
     Zstd = 4,
 }
 
-/// A name that is not a codec's.
+/// The error returned when parsing an unknown codec name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression {0:?}: one of none, gzip, snappy, lz4, zstd")]
 pub struct UnknownCompression(pub String);
 
 impl Compression {
-    /// Every codec, in the order of their numbers.
+    /// All codecs, ordered by id.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// Kafka's name (`compression.type`).
+    /// Returns the codec's name in Kafka's `compression.type` setting.
     pub const fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -42,7 +42,7 @@ impl Compression {
         }
     }
 
-    /// The codec that bits 0–2 of the attributes name.
+    /// Returns the codec specified by bits 0–2 of the batch attributes.
     pub(super) fn from_attributes(attributes: i16) -> Result<Self, BatchError> {
         match attributes & CODEC {
             0 => Ok(Self::None),
@@ -54,7 +54,7 @@ impl Compression {
         }
     }
 
-    /// Bits 0–2 of the attributes.
+    /// Returns the codec's value for bits 0–2 of the batch attributes.
     pub(super) const fn attributes(self) -> i16 {
         match self {
             Self::None => 0,

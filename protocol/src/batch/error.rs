@@ -1,45 +1,45 @@
-//! Why bytes are not a batch that we take. All are rejections: the sender's fault, and definite.
+//! Batch validation errors. Each is a definite rejection caused by the sender's input.
 
-/// Why bytes are not a batch we take. Each names the byte or the number that is wrong.
+/// The reason why a record batch is invalid. Each error includes the offending value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Shorter than its own length field or than a header.
+    /// The input is shorter than a batch header, or than its length field specifies.
     #[error("record batch: {have} bytes where {need} are needed")]
     Short {
-        /// What is needed.
+        /// The number of bytes required.
         need: usize,
-        /// What is there.
+        /// The number of bytes available.
         have: usize,
     },
-    /// More bytes than one batch.
-    #[error("record batch: {0} bytes after its end; exactly one batch is taken")]
+    /// The input continues after the end of the batch.
+    #[error("record batch: {0} bytes after its end; exactly one batch is accepted")]
     Trailing(usize),
-    /// Not magic 2.
+    /// The magic byte is not 2.
     #[error("record batch: magic {0}; only magic 2 is supported")]
     Magic(i8),
     /// The checksum does not match.
-    #[error("record batch: CRC-32C is {found:#010x}, its header says {expected:#010x}")]
+    #[error("record batch: CRC-32C is {found:#010x}, but the header specifies {expected:#010x}")]
     Crc {
-        /// What its header says.
+        /// The checksum stored in the header.
         expected: u32,
-        /// What the bytes give.
+        /// The checksum computed from the bytes.
         found: u32,
     },
-    /// An unknown codec.
+    /// The attributes specify an unknown compression codec.
     #[error("record batch: unknown compression codec {0}")]
     Codec(u8),
-    /// A transactional or control batch, a wrong count, or a block that does not inflate.
+    /// The batch is a transactional or control batch, has an invalid count, or cannot be decompressed.
     #[error("record batch: {0}")]
     Invalid(String),
-    /// A record that cannot be read.
+    /// A record cannot be decoded.
     #[error("record batch: record {record}: {why}")]
     Record {
-        /// Which one, from 0.
+        /// The zero-based index of the record in the batch.
         record: usize,
-        /// What is wrong.
+        /// A description of the problem.
         why: String,
     },
-    /// Inflates to more than is allowed.
-    #[error("record batch: inflates to more than {0} bytes")]
+    /// The decompressed records exceed the size limit.
+    #[error("record batch: decompresses to more than {0} bytes")]
     TooLarge(usize),
 }

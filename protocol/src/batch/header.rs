@@ -1,11 +1,11 @@
-//! The 61 bytes in front of a batch's records, and the frame they describe.
+//! The 61-byte header that precedes the records of a batch and frames the batch.
 //!
 //! ```text
 //!    0 base offset i64 ┐                      21 attributes i16 ┐  0–2 codec, 3 log append time,
 //!    8 length      i32 │ outside the          23 last delta i32 │  4 transactional, 5 control
-//!   12 epoch       i32 │ checksum: stamped    27 base time  i64 │
-//!   16 magic        i8 │ by the log           35 max time   i64 │ under the checksum,
-//!   17 CRC-32C     u32 ┘                      43 producer   i64 │ with all that follows
+//!   12 epoch       i32 │ checksum: set        27 base time  i64 │
+//!   16 magic        i8 │ by the log           35 max time   i64 │ covered by the checksum,
+//!   17 CRC-32C     u32 ┘                      43 producer   i64 │ as are the records
 //!                                             51 its epoch  i16 │
 //!                                             53 sequence   i32 │
 //!                                             57 records    i32 ┘
@@ -16,30 +16,30 @@
 use super::{BatchError, Compression, RecordBatch, deflate};
 use bytes::{Buf, BufMut};
 
-/// Bytes before the records of a batch.
+/// The size of the batch header in bytes.
 pub const HEADER_BYTES: usize = 61;
-/// The only format there is since Kafka 0.11.
+/// The magic byte of record format v2, the current format since Kafka 0.11.
 pub(super) const MAGIC: i8 = 2;
 
-/// Bytes up to the end of the length field: what `length` does not count.
+/// The end of the length field. `length` does not count the bytes before this position.
 const LENGTH_END: usize = 12;
 const MAGIC_AT: usize = 16;
-/// Where the checksummed part begins.
+/// The position at which the checksummed bytes begin.
 const CRC_END: usize = 21;
 
 const LAST_DELTA_AT: usize = 23;
 const PRODUCER_AT: usize = 43;
 
-/// The largest timestamp is every record's.
+/// The attribute bit specifying that the max timestamp is the timestamp of every record.
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
-/// Where the codec stands in the attributes.
+/// The mask of the codec bits in the attributes.
 pub(super) const CODEC: i16 = 0b111;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
-/// The attributes that a producer sets: the codec. All others are the log's, or mean nothing.
+/// The attribute bits that are recognized. A producer may set only the codec; the other bits are reserved for the log.
 const PRODUCERS: i16 = CODEC | TRANSACTIONAL | CONTROL | LOG_APPEND_TIME;
 
-/// The fields in the order of the wire.
+/// The header fields, in wire order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) base_offset: i64,
@@ -58,9 +58,10 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Reads the fields, whatever they say; of another magic than 2 it can say nothing else.
+    /// Parses the fields without validating them, except that a magic byte other than 2 is an error.
     pub(super) fn read(batch: &[u8]) -> Result<Self, BatchError> {
-        // Older formats have the magic at the same place but shorter headers: name the true cause.
+        // Older formats have the magic byte at the same position but shorter headers. Check it before the length, so
+        // that the error reports the real cause.
         if let Some(&magic) = batch.get(MAGIC_AT)
             && magic.cast_signed() != MAGIC
         {
@@ -86,7 +87,7 @@ impl Header {
         })
     }
 
-    /// Reads the fields of bytes that are one batch exactly, with a codec and counts that can be.
+    /// Parses the header, and checks that `batch` is exactly one batch with a valid codec and valid counts.
     pub(super) fn read_framed(batch: &[u8]) -> Result<Self, BatchError> {
         let header = Self::read(batch)?;
         let need = header.batch_bytes()?;
@@ -101,7 +102,7 @@ impl Header {
         Ok(header)
     }
 
-    /// Bytes of the whole batch.
+    /// Returns the size of the whole batch in bytes, according to the length field.
     pub(super) fn batch_bytes(&self) -> Result<usize, BatchError> {
         usize::try_from(self.length)
             .ok()
@@ -113,13 +114,13 @@ impl Header {
             })
     }
 
-    /// The codec that the attributes name.
+    /// Returns the codec specified by the attributes.
     pub(super) fn compression(&self) -> Result<Compression, BatchError> {
         Compression::from_attributes(self.attributes)
     }
 
-    /// How many records it says there are: at most as many as it takes offsets, fewer (or none) once it
-    /// was compacted.
+    /// Returns the record count, which must not exceed the offset span. A compacted batch has fewer records than
+    /// offsets, possibly none.
     pub(super) fn records(&self) -> Result<u32, BatchError> {
         let span = self.span()?;
         u32::try_from(self.record_count)
@@ -128,7 +129,7 @@ impl Header {
             .ok_or_else(|| BatchError::Invalid(format!("record count {}", self.record_count)))
     }
 
-    /// How many offsets it takes: those of its records, and of those compacted away.
+    /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
     pub(super) fn span(&self) -> Result<u32, BatchError> {
         u32::try_from(self.last_offset_delta)
             .ok()
@@ -139,25 +140,25 @@ impl Header {
             })
     }
 
-    /// The time that all records have in place of their own, if the log's clock gave it.
+    /// Returns the log append time, which overrides the timestamps of all records, if the batch uses it.
     pub(super) fn log_append_time(&self) -> Option<i64> {
         (self.attributes & LOG_APPEND_TIME != 0).then_some(self.max_timestamp)
     }
 
-    /// Which of its producer's records the batch holds; `None` without one.
+    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent producer.
     pub(super) fn sequenced(&self) -> Option<Sequenced> {
         let Self { producer_id, producer_epoch: epoch, base_sequence: first, .. } = *self;
         let last = add_sequence(first, self.last_offset_delta);
         (producer_id >= 0).then_some(Sequenced { producer_id, epoch, first, last })
     }
 
-    /// Compares the checksum with that of the bytes.
+    /// Verifies the header's checksum against `batch`.
     pub(super) fn check_crc(&self, batch: &[u8]) -> Result<(), BatchError> {
         let found = crc(batch);
         if found == self.crc { Ok(()) } else { Err(BatchError::Crc { expected: self.crc, found }) }
     }
 
-    /// Refuses attributes that no log of ours has.
+    /// Rejects attributes that never occur in an Ottla log.
     pub(super) fn check_attributes(&self) -> Result<(), BatchError> {
         let refuse = |why| Err(BatchError::Invalid(why));
         if self.attributes & CONTROL != 0 {
@@ -168,14 +169,14 @@ impl Header {
         }
         if self.attributes & !PRODUCERS != 0 {
             return refuse(format!(
-                "attributes {:#06x}; bits 6 to 15 are not the producer's",
+                "attributes {:#06x}; a producer must not set bits 6 to 15",
                 self.attributes
             ));
         }
         Ok(())
     }
 
-    /// What a leader asks of a producer's header beyond its frame and checksum.
+    /// Runs the checks that a leader applies to a produced batch's header, in addition to framing and checksum.
     pub(super) fn check_appendable(&self) -> Result<(), BatchError> {
         let refuse = |why| Err(BatchError::Invalid(why));
         self.check_attributes()?;
@@ -184,7 +185,7 @@ impl Header {
                 "attribute bit 3, log append time; only the log itself sets it".to_owned(),
             );
         }
-        // Only compaction makes holes.
+        // Only compaction may leave offset gaps in a batch.
         if self.last_offset_delta.checked_add(1) != Some(self.record_count) {
             return refuse(format!(
                 "last offset delta {} with record count {}",
@@ -192,7 +193,7 @@ impl Header {
             ));
         }
         if self.producer_id < -1 {
-            return refuse(format!("producer id {}; -1 is none", self.producer_id));
+            return refuse(format!("producer id {}; use -1 for no producer", self.producer_id));
         }
         if self.producer_id >= 0 && self.base_sequence < 0 {
             return refuse(format!(
@@ -209,7 +210,7 @@ impl Header {
         Ok(())
     }
 
-    /// A batch with these fields and records in a codec.
+    /// Builds a batch from this header and `records`, compressed with `codec`.
     pub(super) fn with_records(mut self, codec: Compression, records: &[u8]) -> RecordBatch {
         self.attributes = (self.attributes & !CODEC) | codec.attributes();
         let mut batch = vec![0; HEADER_BYTES];
@@ -217,7 +218,8 @@ impl Header {
         RecordBatch::seal(self, batch)
     }
 
-    /// Writes the fields over the first 61 bytes, with the length and the checksum of what is there; gives them.
+    /// Computes the length and checksum of `batch`, writes the header into its first 61 bytes, and returns the updated
+    /// header.
     pub(super) fn seal(mut self, batch: &mut [u8]) -> Self {
         self.length = i32::try_from(batch.len() - LENGTH_END).expect("a batch stays below 2 GiB");
         self.write(batch);
@@ -229,7 +231,7 @@ impl Header {
     fn write(&self, batch: &mut [u8]) {
         let mut head = batch
             .first_chunk_mut::<HEADER_BYTES>()
-            .expect("room for the header was left in front")
+            .expect("header space was reserved")
             .as_mut_slice();
         head.put_i64(self.base_offset);
         head.put_i32(self.length);
@@ -247,16 +249,16 @@ impl Header {
     }
 }
 
-/// CRC-32C (Castagnoli) from the attributes to the end.
+/// Computes the CRC-32C (Castagnoli) of the bytes from the attributes to the end of the batch.
 fn crc(batch: &[u8]) -> u32 {
-    crc32c::crc32c(batch.get(CRC_END..).expect("a whole header is there"))
+    crc32c::crc32c(batch.get(CRC_END..).expect("the batch has a complete header"))
 }
 
-/// The first 16 bytes of a batch (base offset, length, leader epoch) as they are to be stored: what a
-/// log stamps. They lie outside the checksum.
+/// Returns the first 16 bytes of `batch` (base offset, length, leader epoch) with the base offset and leader epoch that
+/// the log assigns. The checksum does not cover these bytes.
 ///
 /// # Panics
-/// If `batch` is not even a header.
+/// Panics if `batch` is shorter than a header.
 pub fn stamped_head(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8; 16] {
     let head = batch.first_chunk::<HEADER_BYTES>().expect("a batch has a header");
     let mut stamped = *head.first_chunk::<16>().expect("16 of 61 bytes");
@@ -267,34 +269,35 @@ pub fn stamped_head(batch: &[u8], base_offset: i64, leader_epoch: i32) -> [u8; 1
     stamped
 }
 
-/// What a log needs of a batch's header: how many offsets it takes and its largest timestamp. Reads 61
-/// bytes.
+/// Returns the offset span and the max timestamp of a batch, which the log needs for an append. Reads only the 61-byte
+/// header.
 pub fn summary(batch: &[u8]) -> Result<(u32, i64), BatchError> {
     let header = Header::read(batch)?;
     header.records()?;
     Ok((header.span()?, header.max_timestamp))
 }
 
-/// Whether compaction left no record of a batch. Reads 61 bytes.
+/// Returns whether compaction has removed all records of a batch. Reads only the 61-byte header.
 pub fn is_empty(batch: &[u8]) -> bool {
     Header::read(batch).is_ok_and(|header| header.record_count == 0)
 }
 
-/// Which of its producer's records an idempotent batch holds.
+/// The producer and sequence number range of a batch from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sequenced {
-    /// The producer, from 0.
+    /// The producer id, which is non-negative.
     pub producer_id: i64,
-    /// Its epoch: a later one fences the earlier.
+    /// The producer epoch. A higher epoch fences all lower ones.
     pub epoch: i16,
     /// The sequence number of the first record.
     pub first: i32,
-    /// The sequence number of the last one. `i32::MAX` is followed by 0.
+    /// The sequence number of the last record. Sequence numbers wrap from `i32::MAX` to 0.
     pub last: i32,
 }
 
 impl Sequenced {
-    /// What a batch's header says of its producer; `None` without one. `batch` is at least a header.
+    /// Reads the producer fields from the header of `batch`. Returns `None` if the batch has no idempotent producer or
+    /// is shorter than a header.
     pub fn of(batch: &[u8]) -> Option<Self> {
         let mut fields = batch.get(PRODUCER_AT..HEADER_BYTES)?;
         let producer_id = fields.get_i64();
@@ -307,18 +310,19 @@ impl Sequenced {
         Some(Self { producer_id, epoch, first, last })
     }
 
-    /// How many records that are.
+    /// Returns the number of records in the sequence range.
     pub fn records(&self) -> u32 {
         (self.last.wrapping_sub(self.first).cast_unsigned() & SEQUENCE_MASK) + 1
     }
 
-    /// Whether it begins in the half of the circle that is still to come once `due` is the next.
+    /// Returns whether the batch starts after the expected sequence number `due`. Because sequence numbers wrap,
+    /// "after" means ahead by less than half of the sequence space.
     pub fn is_ahead_of(&self, due: i32) -> bool {
         const HALF: u32 = 1 << 30;
         (1..HALF).contains(&(self.first.wrapping_sub(due).cast_unsigned() & SEQUENCE_MASK))
     }
 
-    /// The sequence number after its last.
+    /// Returns the sequence number that follows the last record.
     pub fn next(&self) -> i32 {
         add_sequence(self.last, 1)
     }
@@ -327,7 +331,7 @@ impl Sequenced {
 /// Sequence numbers have 31 bits.
 const SEQUENCE_MASK: u32 = 0x7fff_ffff;
 
-/// The sequence number so many records later.
+/// Adds `records` to a sequence number, wrapping at 31 bits.
 fn add_sequence(sequence: i32, records: i32) -> i32 {
     (sequence.wrapping_add(records).cast_unsigned() & SEQUENCE_MASK).cast_signed()
 }
@@ -439,7 +443,7 @@ mod tests {
         assert_eq!((wrapped.last, wrapped.records(), wrapped.next()), (2, 5, 3));
         let end = of(Header { base_sequence: i32::MAX, last_offset_delta: 0, ..HEADER }).unwrap();
         assert_eq!((end.last, end.records(), end.next()), (i32::MAX, 1, 0));
-        // What compaction left without a record still holds its sequence numbers.
+        // A batch that compaction has emptied keeps its sequence range.
         assert_eq!(of(Header { record_count: 0, ..HEADER }), Some(whole));
         assert_eq!(Sequenced::of(&sealed(HEADER)[..60]), None);
     }

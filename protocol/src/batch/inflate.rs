@@ -1,29 +1,29 @@
-//! Inflating a batch's records into one buffer of at most a given size. Whatever a frame says of
-//! itself, the buffer never grows beyond the limit; what a codec needs beside it is bounded here:
+//! Decompresses the records of a batch into a single buffer of bounded size. The buffer never grows beyond the limit,
+//! whatever size a frame declares. The additional memory of each codec is also bounded:
 //!
-//! | codec | beside the buffer |
+//! | codec | memory in addition to the buffer |
 //! |---|---|
 //! | gzip | its window, 32 KiB, and a header of three fields of at most 64 KiB |
-//! | snappy | nothing |
-//! | lz4 | two blocks and the distance, at most 12.1 MiB for a frame of the largest blocks (4 MiB) |
-//! | zstd | its context, about 100 KiB: a frame is decoded in one step, so that the buffer is the window, however large a window (up to 2 GiB) its header asks for |
+//! | snappy | none |
+//! | lz4 | two blocks plus the match window: at most 12.1 MiB for a frame with the largest block size (4 MiB) |
+//! | zstd | its context, about 100 KiB. A frame is decoded in one step, so the output buffer serves as the window, whatever window size (up to 2 GiB) the frame header requests |
 
 use super::{BatchError, Compression, xerial};
 use bytes::Bytes;
 use std::io::Read;
 use zstd::zstd_safe;
 
-/// How many times its own size a block is first thought to inflate to, where it does not say.
+/// The compression ratio assumed initially for a block that does not declare its decompressed size.
 const FIRST_GUESS: usize = 4;
-/// By how much the buffer grows when a guess was too small.
+/// The factor by which the buffer grows when it is too small.
 const GROWTH: usize = 2;
-/// The frame format's magic number. The legacy format, which Kafka never had, is left out: its blocks
+/// The magic number of the LZ4 frame format. The legacy format is not supported: Kafka never used it, and its blocks
 /// are 8 MiB.
 const LZ4_FRAME: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
-/// `ZSTD_error_dstSize_tooSmall`, as an error is returned; its number is pinned by `zstd_errors.h`.
+/// The return value for `ZSTD_error_dstSize_tooSmall`. `zstd_errors.h` guarantees that the number is stable.
 const ZSTD_BUFFER_TOO_SMALL: usize = 0_usize.wrapping_sub(70);
 
-/// What went wrong inside a codec.
+/// A decompression failure.
 enum Failure {
     TooLarge,
     Corrupt(String),
@@ -47,7 +47,7 @@ impl From<snap::Error> for Failure {
     }
 }
 
-/// Inflates `block` to at most `bytes_max` bytes. What is not compressed is given back as it is.
+/// Decompresses `block` to at most `bytes_max` bytes. Returns an uncompressed block unchanged.
 pub(super) fn inflate(
     codec: Compression,
     block: Bytes,
@@ -66,12 +66,12 @@ pub(super) fn inflate(
     })
 }
 
-/// One or more members, as Java's reader takes them.
+/// Decompresses one or more gzip members, as the Java client does.
 fn gzip(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     read_all(flate2::bufread::MultiGzDecoder::new(block), first_guess(block), bytes_max)
 }
 
-/// Each block says what it inflates to, so that the buffer is made once.
+/// Decompresses Snappy blocks. Each block declares its decompressed size, so the buffer is allocated once.
 fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let blocks = xerial::blocks(block)?;
     let mut total = 0_usize;
@@ -86,15 +86,15 @@ fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let mut decoder = snap::raw::Decoder::new();
     for block in blocks {
         let read = decoder.decompress(block?, rest)?;
-        rest.split_off_mut(..read).expect("no more is read than there is room");
+        rest.split_off_mut(..read).expect("the output fits in the buffer");
     }
     Ok(inflated)
 }
 
-/// Inflates one LZ4 frame.
+/// Decompresses one LZ4 frame.
 fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     if !block.starts_with(&LZ4_FRAME) {
-        return Err(Failure::Corrupt("does not begin a frame".to_owned()));
+        return Err(Failure::Corrupt("does not begin with a frame".to_owned()));
     }
     let mut decoder = lz4_flex::frame::FrameDecoder::new(block);
     let inflated = read_all(&mut decoder, first_guess(block), bytes_max)?;
@@ -104,8 +104,9 @@ fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// One or more frames. Where the first does not say its size, a buffer that turns out too small is
-/// made anew, larger, until it is as large as allowed: the wasted steps are fewer bytes than the last.
+/// Decompresses one or more zstd frames. If the buffer is too small, for example because the first frame does not
+/// declare its size, retries with a larger buffer, up to the limit. The buffer doubles, so the failed attempts together
+/// produce fewer bytes than the last one.
 fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let announced = zstd_safe::get_frame_content_size(block)
         .map_err(|error| Failure::Corrupt(error.to_string()))?;
@@ -130,14 +131,14 @@ fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Reads to the end, into a buffer that grows to `bytes_max` at most.
+/// Reads `from` to the end, into a buffer that grows to at most `bytes_max` bytes.
 fn read_all(mut from: impl Read, guess: usize, bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let mut inflated = Vec::new();
     let mut filled = 0;
     loop {
         if filled == inflated.len() {
             if filled == bytes_max {
-                // Full to the limit: there must be nothing more, not even one byte.
+                // The buffer has reached the limit, so any further byte is an error.
                 return match from.read(&mut [0])? {
                     0 => Ok(inflated),
                     _ => Err(Failure::TooLarge),
@@ -147,7 +148,7 @@ fn read_all(mut from: impl Read, guess: usize, bytes_max: usize) -> Result<Vec<u
             inflated.reserve_exact(room - filled);
             inflated.resize(room, 0);
         }
-        match from.read(inflated.get_mut(filled..).expect("filled is within"))? {
+        match from.read(inflated.get_mut(filled..).expect("filled is within the buffer"))? {
             0 => {
                 inflated.truncate(filled);
                 return Ok(inflated);

@@ -1,24 +1,24 @@
-//! Kafka's `RecordBatch` v2: the only layout a record ever has, from the client to the disk and back.
-//! (KIP-98; `DefaultRecordBatch.java`.)
+//! Kafka's `RecordBatch` v2, the only record format in Ottla, both on the wire and on disk. See KIP-98 and
+//! `DefaultRecordBatch.java`.
 //!
 //! ```text
-//!   RecordBatch ── some bytes that were checked: fields readable, cheap to clone and to pass on
-//!     ├── header   ── the 61 bytes in front, frame and CRC-32C; what a log stamps
-//!     ├── Records  ── its records, inflated if need be: `iter` borrows, `RecordBatch::records` owns
+//!   RecordBatch ── validated bytes with readable header fields; cheap to clone
+//!     ├── header   ── the first 61 bytes: framing, CRC-32C, and the fields that the log sets
+//!     ├── Records  ── the decompressed records: `iter` borrows, `RecordBatch::records` owns
 //!     │     └── RecordRef, Record ── one record, borrowed or owned
-//!     └── Compression ── the codec: `inflate` (bounded) and `deflate`, snappy's framing in `xerial`
-//!   BatchBuilder ── the way from records to a batch; one buffer
-//!   varint ── the zigzag numbers of a record
+//!     └── Compression ── the codec: `inflate` (bounded) and `deflate`; Snappy framing in `xerial`
+//!   BatchBuilder ── builds a batch from records in a single buffer
+//!   varint ── the zigzag-encoded integers of a record
 //! ```
 //!
 //! Invariants:
-//! - decoding is total: any bytes give records or an error, never a panic;
-//! - no number found in a batch makes an allocation that the bytes at hand, or the limit given for
-//!   what they inflate to, do not justify;
-//! - keys and values are slices of the batch, or of the one buffer it was inflated into;
-//! - a batch takes as many offsets as it was built with; compaction leaves holes among its records, or no
-//!   record at all, but never another span;
-//! - base offset and leader epoch lie outside the checksum, so that a log stamps them with 16 bytes.
+//! - Decoding any input returns records or an error, and never panics.
+//! - A length or count in a batch never causes an allocation beyond what the size of the input, or the decompression
+//!   limit, justifies.
+//! - Keys and values are slices of the batch, or of the single buffer that it was decompressed into.
+//! - A batch always spans the offsets that it was built with. Compaction may remove some or all of its records, but
+//!   never changes the span.
+//! - The checksum does not cover the base offset and leader epoch, so the log sets them by rewriting only 16 bytes.
 
 mod build;
 mod compression;

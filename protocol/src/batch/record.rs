@@ -4,13 +4,13 @@
 //!   length | attributes i8 | timestamp delta | offset delta | key | value | n | n × (name, value)
 //! ```
 //!
-//! All numbers are varints; a key or value is its length, -1 for none, then its bytes.
+//! All integers are varints. A key or value is encoded as its length (-1 for null) followed by its bytes.
 
 use super::varint;
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// One record to be put into a batch, or taken out of one.
+/// An owned record, to be added to a batch or decoded from one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
     /// Milliseconds since the Unix epoch.
@@ -19,7 +19,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Headers in order, duplicates kept; names are UTF-8 by Kafka's rule.
+    /// The headers in order, including duplicates. Kafka requires header names to be UTF-8.
     pub headers: Vec<RecordHeader>,
 }
 
@@ -32,7 +32,7 @@ pub struct RecordHeader {
     pub value: Option<Bytes>,
 }
 
-/// A record as it lies in its batch. Reading one allocates nothing.
+/// A record borrowed from its batch. Decoding it does not allocate.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordRef<'a> {
     /// Base offset of the batch plus this record's delta.
@@ -43,28 +43,28 @@ pub struct RecordRef<'a> {
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its key, value and headers as they are written: all of it that does not depend on its place in a batch.
+    /// The encoded key, value and headers: the part of the record that does not depend on its position in a batch.
     pub(super) fields: &'a [u8],
-    /// Headers that were walked once: reading them again cannot fail.
+    /// The encoded headers. They are already validated, so parsing them again cannot fail.
     headers: &'a [u8],
     header_count: i32,
-    /// What all of it is part of.
+    /// The buffer that all of these slices point into.
     block: &'a Bytes,
 }
 
 impl<'a> RecordRef<'a> {
-    /// Reads what follows a record's length; all of `body` must be used. Offset and timestamp are
-    /// still the deltas.
+    /// Parses the bytes after a record's length prefix, and fails if any of `body` is left over. The offset and
+    /// timestamp of the result are still deltas.
     pub(super) fn read(mut body: &'a [u8], block: &'a Bytes) -> Result<Self, String> {
         let body = &mut body;
-        // Attributes: not one bit has a meaning; Kafka ignores them.
+        // The attributes byte is unused, and Kafka ignores it too.
         body.split_off_first().ok_or("is empty")?;
-        let timestamp = varint::read_long(body).ok_or("timestamp delta is no varint")?;
-        let offset = varint::read_int(body).ok_or("offset delta is no varint")?;
+        let timestamp = varint::read_long(body).ok_or("timestamp delta is not a valid varint")?;
+        let offset = varint::read_int(body).ok_or("offset delta is not a valid varint")?;
         let fields = *body;
         let key = read_optional(body, "key")?;
         let value = read_optional(body, "value")?;
-        let header_count = varint::read_int(body).ok_or("header count is no varint")?;
+        let header_count = varint::read_int(body).ok_or("header count is not a valid varint")?;
         if header_count < 0 {
             return Err(format!("header count {header_count}"));
         }
@@ -79,27 +79,27 @@ impl<'a> RecordRef<'a> {
         Ok(Self { offset, timestamp, key, value, fields, headers, header_count, block })
     }
 
-    /// The same with what its deltas come to.
+    /// Returns the record with its deltas replaced by an absolute offset and timestamp.
     pub(super) fn placed(self, offset: i64, timestamp: i64) -> Self {
         Self { offset, timestamp, ..self }
     }
 
-    /// The key, sharing the batch's memory.
+    /// Returns the key without copying it. The result shares the batch's memory.
     pub fn key_bytes(&self) -> Option<Bytes> {
         self.key.map(|key| self.block.slice_ref(key))
     }
 
-    /// The value, sharing the batch's memory.
+    /// Returns the value without copying it. The result shares the batch's memory.
     pub fn value_bytes(&self) -> Option<Bytes> {
         self.value.map(|value| self.block.slice_ref(value))
     }
 
-    /// The headers in order, duplicates kept.
+    /// Returns an iterator over the headers in order, including duplicates.
     pub fn headers(&self) -> HeaderRefs<'a> {
         HeaderRefs { rest: self.headers, left: self.header_count }
     }
 
-    /// The record on its own. Key and values share the batch's memory.
+    /// Converts to an owned record. The key, value and header values share the batch's memory.
     pub fn to_record(&self) -> Record {
         Record {
             timestamp: self.timestamp,
@@ -116,8 +116,8 @@ impl<'a> RecordRef<'a> {
     }
 }
 
-/// The headers of a [`RecordRef`]: names and values. As in Kafka's own consumer, what is not UTF-8 in
-/// a name is replaced: refusing it would make its whole batch unreadable.
+/// An iterator over the header names and values of a [`RecordRef`]. As in Kafka's consumer, invalid UTF-8 in a name is
+/// replaced, because rejecting it would make the whole batch unreadable.
 #[derive(Debug, Clone)]
 pub struct HeaderRefs<'a> {
     rest: &'a [u8],
@@ -132,7 +132,7 @@ impl<'a> Iterator for HeaderRefs<'a> {
             return None;
         }
         self.left -= 1;
-        let (name, value) = read_header(&mut self.rest).expect("walked when the record was read");
+        let (name, value) = read_header(&mut self.rest).expect("validated with the record");
         Some((String::from_utf8_lossy(name), value))
     }
 }
@@ -146,7 +146,7 @@ fn read_header<'a>(from: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), 
 #[inline]
 fn read_optional<'a>(from: &mut &'a [u8], what: &str) -> Result<Option<&'a [u8]>, String> {
     let length =
-        varint::read_int(from).ok_or_else(|| format!("length of its {what} is no varint"))?;
+        varint::read_int(from).ok_or_else(|| format!("{what} length is not a valid varint"))?;
     if length == -1 {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! A batch: bytes that passed a check, and what can be asked of them.
+//! A validated record batch and its operations.
 
 use super::header::{Header, LOG_APPEND_TIME};
 use super::{
@@ -7,23 +7,22 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// A checked batch: header fields readable, records decodable. Cheap to clone. Its header is parsed once, when it is
-/// made.
+/// A validated record batch. It is cheap to clone, and its header is parsed once, on construction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordBatch {
-    /// What the first 61 bytes say.
+    /// The parsed first 61 bytes.
     header: Header,
     bytes: Bytes,
 }
 
 impl RecordBatch {
-    /// Checks frame, magic, codec, CRC and counts of a batch that came from outside (exactly one, no
-    /// transactional or control bits): the rules of a leader's append. Records that are not
-    /// compressed are walked; does not inflate, see [`RecordBatch::validate_records`].
+    /// Validates an untrusted batch as a leader does before an append: checks framing, magic, codec, CRC and counts,
+    /// and requires exactly one batch without the transactional or control bit. Also validates the records if they are
+    /// uncompressed. Does not decompress; see [`RecordBatch::validate_records`].
     ///
-    /// A largest timestamp that does not fit the walked records is set right, as Kafka's broker does
-    /// (there are clients that leave it out): retention and look-ups by time go by it. For a compressed
-    /// batch, [`RecordBatch::validated`] does that.
+    /// If the header's max timestamp does not match the validated records, it is corrected, as Kafka's broker does:
+    /// some clients omit it, and retention and lookups by timestamp depend on it. For a compressed batch,
+    /// [`RecordBatch::validated`] makes this correction.
     pub fn check(bytes: Bytes) -> Result<Self, BatchError> {
         let header = Header::read_framed(&bytes)?;
         header.check_crc(&bytes)?;
@@ -37,8 +36,8 @@ impl RecordBatch {
         }
     }
 
-    /// Wraps bytes that came from our own log, which has its own checksums: checks only that the
-    /// header is there and fits (length, magic, codec, counts).
+    /// Wraps a batch read from the local log, which has its own checksums. Checks only that the header is present and
+    /// consistent (length, magic, codec, counts).
     pub fn stored(bytes: Bytes) -> Result<Self, BatchError> {
         let header = Header::read_framed(&bytes)?;
         Ok(Self { header, bytes })
@@ -57,8 +56,8 @@ impl RecordBatch {
         Ok(batches)
     }
 
-    /// Splits concatenated batches that a log gave: as [`RecordBatch::split`], but a compacted batch, with
-    /// holes or without any record, is one too.
+    /// Splits concatenated batches read from a log. Unlike [`RecordBatch::split`], accepts compacted batches, which may
+    /// have offset gaps or no records.
     pub fn split_stored(mut bytes: Bytes) -> Result<Vec<Self>, BatchError> {
         let mut batches = Vec::new();
         while !bytes.is_empty() {
@@ -74,8 +73,9 @@ impl RecordBatch {
         Ok(batches)
     }
 
-    /// Checks a batch that another log had, down to its records, and takes its producer away: that one's sequence
-    /// goes on in the other log. It may have holes, and the time of that log. Inflates at most `inflated_bytes_max`.
+    /// Validates a batch copied from another log, including its records, and clears its producer fields, because that
+    /// producer's sequence continues in the source log. The batch may have offset gaps and the source log's append
+    /// time. Decompresses at most `inflated_bytes_max` bytes.
     pub fn check_copied(self, inflated_bytes_max: usize) -> Result<Self, BatchError> {
         self.header.check_attributes()?;
         if self.base_offset() < 0 {
@@ -85,24 +85,26 @@ impl RecordBatch {
         Ok(self.without_producer())
     }
 
-    /// A batch without records that takes so many offsets from `first` on, as compaction leaves them.
+    /// Creates a batch without records that spans `span` offsets starting at `first`, like a batch that compaction has
+    /// emptied.
     ///
     /// # Panics
-    /// Of no offset, or of more than `i32::MAX`.
+    /// Panics if `span` is 0 or greater than `i32::MAX`.
     pub fn hole(first: i64, span: u32) -> Self {
-        let last = i32::try_from(span).expect("as the format has it") - 1;
-        assert!(last >= 0, "a hole has an offset");
+        let last = i32::try_from(span).expect("the span fits in an i32") - 1;
+        assert!(last >= 0, "an empty batch spans at least one offset");
         BatchBuilder::new().hole(first, last)
     }
 
-    /// The same batch without the offsets from `end` on, none of which has a record.
+    /// Shortens the offset span of the batch so that it ends before `end`. The batch must have no records at or after
+    /// `end`.
     ///
     /// # Panics
-    /// If `end` is not among its offsets.
+    /// Panics unless `end` is greater than the base offset and at most the next offset.
     #[must_use]
     pub fn ending_before(self, end: i64) -> Self {
-        assert!((self.base_offset() + 1..=self.next_offset()).contains(&end), "{end} is elsewhere");
-        let last = i32::try_from(end - self.base_offset() - 1).expect("less than there was");
+        assert!((self.base_offset() + 1..=self.next_offset()).contains(&end), "{end} is outside the batch");
+        let last = i32::try_from(end - self.base_offset() - 1).expect("the span does not grow");
         let header = Header { last_offset_delta: last, ..self.header };
         Self::seal(header, BytesMut::from(self.bytes))
     }
@@ -110,7 +112,7 @@ impl RecordBatch {
     /// Builds a batch with base offset 0.
     ///
     /// # Panics
-    /// Without records, or with more than `i32::MAX` of them.
+    /// Panics if `records` is empty or has more than `i32::MAX` elements.
     pub fn build(records: &[Record], compression: Compression) -> Self {
         let mut builder = BatchBuilder::new();
         for record in records {
@@ -125,14 +127,14 @@ impl RecordBatch {
         builder.finish(compression)
     }
 
-    /// Seals a batch whose records stand behind room for the header.
+    /// Finishes a batch by writing `header` into the space reserved before the records in `bytes`.
     pub(super) fn seal<B: AsMut<[u8]> + Into<Bytes>>(header: Header, mut bytes: B) -> Self {
         let header = header.seal(bytes.as_mut());
         Self { header, bytes: bytes.into() }
     }
 
-    /// Checks what [`RecordBatch::check`] leaves unchecked in a compressed batch: inflates at most
-    /// `inflated_bytes_max` and walks the records.
+    /// Validates the records, which [`RecordBatch::check`] skips for a compressed batch. Decompresses at most
+    /// `inflated_bytes_max` bytes.
     pub fn validate_records(&self, inflated_bytes_max: usize) -> Result<(), BatchError> {
         self.decode(inflated_bytes_max)?.iter().try_for_each(|record| record.map(drop))
     }
@@ -149,17 +151,16 @@ impl RecordBatch {
         Ok(self.with_max_timestamp(max_timestamp(records)?))
     }
 
-    /// Makes the records readable one by one, inflating at most `inflated_bytes_max`; of a batch that
-    /// is not compressed nothing is inflated or copied, and the limit does not apply.
+    /// Returns the records for iteration, decompressing at most `inflated_bytes_max` bytes. An uncompressed batch is
+    /// not copied, and the limit does not apply to it.
     pub fn decode(&self, inflated_bytes_max: usize) -> Result<Records, BatchError> {
         let block = self.bytes.slice(HEADER_BYTES..);
         let block = inflate::inflate(self.header.compression()?, block, inflated_bytes_max)?;
         Records::new(&self.header, block)
     }
 
-    /// Decodes the records, inflating at most `inflated_bytes_max`. Total: any bytes give records or
-    /// an error, never a panic, never an allocation beyond the limit for what is inflated, nor beyond
-    /// one [`Record`] for each record that is there.
+    /// Decodes all records, decompressing at most `inflated_bytes_max` bytes. Never panics, whatever the input.
+    /// Allocates no more than that limit for decompression, plus one [`Record`] for each record actually present.
     pub fn records(&self, inflated_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
         let decoded = self.decode(inflated_bytes_max)?;
         let mut records = Vec::with_capacity(decoded.count_max());
@@ -169,9 +170,9 @@ impl RecordBatch {
         Ok(records)
     }
 
-    /// The batch without the records that `keep` does not keep; `None` if it keeps all. Offsets, times and
-    /// producer stay as they were, and so does the codec, unless no record is left: then nothing but the
-    /// header is, without a timestamp. Inflates at most `inflated_bytes_max`.
+    /// Returns the batch with only the records for which `keep` returns true, or `None` if all are kept. Offsets,
+    /// timestamps, producer and codec are preserved, except that a batch with no remaining records is only a header,
+    /// without a codec or max timestamp. Decompresses at most `inflated_bytes_max` bytes.
     pub fn retain(
         &self,
         inflated_bytes_max: usize,
@@ -180,7 +181,7 @@ impl RecordBatch {
         let mut header = self.header;
         let codec = header.compression()?;
         let Some(left) = self.decode(inflated_bytes_max)?.retain(keep)? else { return Ok(None) };
-        header.record_count = i32::try_from(left.count).expect("fewer than there were");
+        header.record_count = i32::try_from(left.count).expect("the count does not grow");
         if header.log_append_time().is_none() || left.count == 0 {
             header.max_timestamp = left.max_timestamp;
         }
@@ -188,7 +189,7 @@ impl RecordBatch {
         Ok(Some(header.with_records(codec, &left.block)))
     }
 
-    /// The same records in another codec. Inflates at most `inflated_bytes_max`.
+    /// Recompresses the records with `codec`. Decompresses at most `inflated_bytes_max` bytes.
     pub fn recompress(
         self,
         codec: Compression,
@@ -202,7 +203,7 @@ impl RecordBatch {
         Ok(self.header.with_records(codec, &block))
     }
 
-    /// The same records, all with the time of their log (ms).
+    /// Sets the log append time `now_ms` as the timestamp of all records.
     pub fn with_log_append_time(self, now_ms: i64) -> Self {
         let mut header = self.header;
         header.attributes |= LOG_APPEND_TIME;
@@ -210,79 +211,80 @@ impl RecordBatch {
         Self::seal(header, self.bytes.try_into_mut().unwrap_or_else(BytesMut::from))
     }
 
-    /// The batch as it is on disk and on the wire.
+    /// Returns the encoded batch, which is identical on disk and on the wire.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The bytes, consuming.
+    /// Consumes the batch and returns its encoded bytes.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 
-    /// The stamped base offset.
+    /// Returns the base offset stored in the header.
     pub fn base_offset(&self) -> i64 {
         self.header.base_offset
     }
 
-    /// The stamped leader epoch.
+    /// Returns the leader epoch stored in the header.
     pub fn leader_epoch(&self) -> i32 {
         self.header.leader_epoch
     }
 
-    /// How many records are in it; none is left in one that was compacted away.
+    /// Returns the number of records, which is 0 if compaction has removed all of them.
     pub fn record_count(&self) -> u32 {
-        self.header.records().expect("checked when it was made")
+        self.header.records().expect("validated on construction")
     }
 
-    /// How many offsets it takes: those of its records, and of those compacted away.
+    /// Returns the number of offsets that the batch spans, including those of records removed by compaction.
     pub fn span(&self) -> u32 {
-        self.header.span().expect("checked when it was made")
+        self.header.span().expect("validated on construction")
     }
 
-    /// The offset after its last, present or compacted away.
+    /// Returns the offset after the batch's last offset, even if compaction has removed the last record.
     pub fn next_offset(&self) -> i64 {
         self.base_offset().saturating_add(i64::from(self.span()))
     }
 
-    /// The largest timestamp in ms.
+    /// Returns the largest record timestamp, in milliseconds.
     pub fn max_timestamp(&self) -> i64 {
         self.header.max_timestamp
     }
 
-    /// The codec of the records.
+    /// Returns the compression codec of the records.
     pub fn compression(&self) -> Compression {
-        self.header.compression().expect("checked when it was made")
+        self.header.compression().expect("validated on construction")
     }
 
-    /// Whether its records mean the same in any other batch: it has no codec, no producer, no time of a log, and no holes.
+    /// Returns whether the records can move to another batch without changing their meaning. This requires a batch
+    /// without compression, producer id, log append time or offset gaps.
     pub fn is_mergeable(&self) -> bool {
         self.header.attributes == 0
             && self.producer_id() == -1
             && self.span() == self.record_count()
     }
 
-    /// The idempotent producer's id, -1 for none.
+    /// Returns the idempotent producer's id, or -1 if there is none.
     pub fn producer_id(&self) -> i64 {
         self.header.producer_id
     }
 
-    /// The idempotent producer's epoch, -1 for none.
+    /// Returns the idempotent producer's epoch, or -1 if there is none.
     pub fn producer_epoch(&self) -> i16 {
         self.header.producer_epoch
     }
 
-    /// The first record's sequence number, -1 for none.
+    /// Returns the sequence number of the first record, or -1 if there is none.
     pub fn base_sequence(&self) -> i32 {
         self.header.base_sequence
     }
 
-    /// Which of its producer's records it holds; `None` without one.
+    /// Returns the producer and sequence range of the batch, or `None` if it has no idempotent producer.
     pub fn sequenced(&self) -> Option<Sequenced> {
         self.header.sequenced()
     }
 
-    /// The same batch of an idempotent producer; copies it, since the checksum covers that.
+    /// Sets the idempotent producer fields. Copies the batch, because the checksum covers these fields.
     #[must_use]
     pub fn with_producer(self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
         let header = Header { producer_id, producer_epoch, base_sequence, ..self.header };
@@ -295,7 +297,7 @@ impl RecordBatch {
         Self::seal(Header { base_offset, ..self.header }, BytesMut::from(self.bytes))
     }
 
-    /// The same batch of nobody; copied only if it has a producer.
+    /// Clears the producer fields. Copies the batch only if it has a producer.
     #[must_use]
     pub fn without_producer(self) -> Self {
         if self.producer_id() == -1 { self } else { self.with_producer(-1, -1, -1) }
@@ -309,7 +311,7 @@ impl RecordBatch {
     }
 }
 
-/// Walks all records for their largest timestamp.
+/// Decodes all records and returns their largest timestamp.
 fn max_timestamp(records: &Records) -> Result<i64, BatchError> {
     let mut max = i64::MIN;
     for record in records {

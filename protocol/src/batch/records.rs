@@ -1,38 +1,38 @@
-//! The records of one batch, inflated: read in order, from any offset on, without collecting them.
+//! Iterates over the decompressed records of a batch, from any offset, without collecting them.
 
 use super::header::Header;
 use super::record::RecordRef;
 use super::{BatchError, varint};
 use bytes::Bytes;
 
-/// The fewest bytes of a record: length, attributes, two deltas, no key, no value, no headers.
+/// The minimum size of a record: length, attributes, two deltas, null key, null value and no headers.
 pub(super) const RECORD_BYTES_MIN: usize = 7;
 
-/// The records of one batch, inflated but not yet decoded. Owns its bytes (or shares them with an
-/// uncompressed batch), so that a reader may keep it over an await and go on at an offset.
+/// The records of one batch, decompressed but not yet decoded. Owns its bytes (or shares them with an uncompressed
+/// batch), so a reader can hold it across an await and resume at an offset.
 #[derive(Debug, Clone)]
 pub struct Records {
     block: Bytes,
     base_offset: i64,
     base_timestamp: i64,
     log_append_time: Option<i64>,
-    /// How many there are.
+    /// The number of records.
     count: u32,
-    /// How many offsets they are spread over: more than there are, once some were compacted away.
+    /// The number of offsets that the batch spans. Exceeds `count` if compaction has removed records.
     span: u32,
 }
 
-/// What is left of a batch's records.
+/// The records of a batch that remain after filtering.
 pub(super) struct Left {
-    /// The records that stay, byte for byte.
+    /// The encoded bytes of the retained records, unchanged.
     pub(super) block: Vec<u8>,
     pub(super) count: u32,
-    /// Their largest timestamp; -1 without records.
+    /// The largest timestamp of the retained records, or -1 if there are none.
     pub(super) max_timestamp: i64,
 }
 
 impl Records {
-    /// The records of `block`, as `header` describes them.
+    /// Wraps the decompressed `block` of the batch that `header` describes.
     pub(super) fn new(header: &Header, block: Bytes) -> Result<Self, BatchError> {
         Ok(Self {
             block,
@@ -44,13 +44,13 @@ impl Records {
         })
     }
 
-    /// All records, in order.
+    /// Returns an iterator over all records, in order.
     pub fn iter(&self) -> RecordIter<'_> {
         self.iter_from(self.base_offset)
     }
 
-    /// The records from an offset on, in order. Of a batch without holes those before it are passed over
-    /// by their length.
+    /// Returns an iterator over the records at or after `offset`. In a batch without offset gaps, earlier records are
+    /// skipped by their length prefix, without being decoded.
     pub fn iter_from(&self, offset: i64) -> RecordIter<'_> {
         let skip = offset.saturating_sub(self.base_offset).clamp(0, i64::from(self.span));
         RecordIter {
@@ -62,7 +62,7 @@ impl Records {
         }
     }
 
-    /// The records that `keep` keeps; `None` if it keeps all.
+    /// Returns the records for which `keep` returns true, or `None` if all are kept.
     pub(super) fn retain(
         &self,
         mut keep: impl FnMut(&RecordRef<'_>) -> bool,
@@ -83,7 +83,8 @@ impl Records {
         Ok((left.count < self.count).then_some(left))
     }
 
-    /// How many there can be at most: what the header says, unless the bytes are too few.
+    /// Returns an upper bound on the number of records: the header's count, capped by how many records fit in the
+    /// block.
     pub(super) fn count_max(&self) -> usize {
         let fit = self.block.len() / RECORD_BYTES_MIN;
         usize::try_from(self.count).map_or(fit, |count| count.min(fit))
@@ -99,30 +100,30 @@ impl<'a> IntoIterator for &'a Records {
     }
 }
 
-/// Reads records one after the other; ends after the last, or after the first error. An error comes
-/// also if offsets do not ascend, are beyond the batch's or (of a batch that says it has no holes) not
-/// dense, or if bytes are left after the last record.
+/// An iterator that decodes records in order, and ends after the last record or the first error. It also yields an
+/// error if the offsets are not ascending, exceed the batch's span, or have a gap although the header implies none, or
+/// if bytes remain after the last record.
 #[derive(Debug, Clone)]
 pub struct RecordIter<'a> {
     records: &'a Records,
     rest: &'a [u8],
-    /// The record that `rest` begins with.
+    /// The index of the record at the start of `rest`.
     taken: u32,
-    /// The least offset delta that it can have.
+    /// The smallest valid offset delta of the next record.
     least: u32,
-    /// The first offset delta that is wanted.
+    /// The first offset delta to yield.
     first: u32,
 }
 
 impl<'a> RecordIter<'a> {
-    /// Takes the next record's bytes.
+    /// Consumes the next record's length prefix and returns its body.
     fn frame(&mut self) -> Result<&'a [u8], String> {
-        let length = varint::read_int(&mut self.rest).ok_or("length is no varint")?;
+        let length = varint::read_int(&mut self.rest).ok_or("length is not a valid varint")?;
         let body = usize::try_from(length).ok().and_then(|length| self.rest.split_off(..length));
         body.ok_or_else(|| format!("{length} bytes long where {} are left", self.rest.len()))
     }
 
-    /// Takes the next record; `None` if it lies before the first that is wanted.
+    /// Consumes the next record. Returns `None` if it precedes the first requested offset.
     fn take(&mut self) -> Result<Option<RecordRef<'a>>, String> {
         let Records { block, base_offset, base_timestamp, log_append_time, count, span } =
             self.records;
@@ -144,7 +145,7 @@ impl<'a> RecordIter<'a> {
         if delta < self.first {
             return Ok(None);
         }
-        // Any two i64 are a legal pair here, and wrapping is what the writer did as well.
+        // Any base and delta are valid here. The writer computes the delta with wrapping arithmetic too.
         let timestamp = base_timestamp.wrapping_add(record.timestamp);
         let offset = base_offset.wrapping_add(record.offset);
         Ok(Some(record.placed(offset, log_append_time.unwrap_or(timestamp))))

@@ -1,12 +1,12 @@
-//! The numbers inside a record: zigzag varints of at most 5 bytes (`i32`) or 10 bytes (`i64`), as in
-//! Protocol Buffers. Longer than needed is read; bits beyond the type are refused, so that no two
-//! readers disagree about what a number was.
+//! The integers inside a record: zigzag varints of at most 5 bytes (`i32`) or 10 bytes (`i64`), as in Protocol Buffers.
+//! Overlong encodings are accepted. Bits that overflow the type are rejected, so that two readers can never decode
+//! different values.
 
-/// The most bytes that an `i32` takes.
+/// The maximum encoded size of an `i32`, in bytes.
 pub(super) const INT_BYTES_MAX: usize = 5;
 pub(super) const LONG_BYTES_MAX: usize = 10;
 
-/// Takes an `i32` off the front; `None`, and `from` untouched, if there is none.
+/// Consumes an `i32` from the start of `from`. Returns `None` and leaves `from` unchanged if the varint is invalid.
 #[inline]
 pub(super) fn read_int(from: &mut &[u8]) -> Option<i32> {
     let mut rest = *from;
@@ -15,7 +15,7 @@ pub(super) fn read_int(from: &mut &[u8]) -> Option<i32> {
     Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
 }
 
-/// Takes an `i64` off the front; `None`, and `from` untouched, if there is none.
+/// Consumes an `i64` from the start of `from`. Returns `None` and leaves `from` unchanged if the varint is invalid.
 #[inline]
 pub(super) fn read_long(from: &mut &[u8]) -> Option<i64> {
     let zigzag = read_unsigned(from, LONG_BYTES_MAX)?;
@@ -66,13 +66,13 @@ pub(super) fn write_long(to: &mut Vec<u8>, value: i64) {
     }
 }
 
-/// Bytes that [`write_int`] appends.
+/// Returns the number of bytes that [`write_int`] appends for `value`.
 #[inline]
 pub(super) fn int_bytes(value: i32) -> usize {
     long_bytes(i64::from(value))
 }
 
-/// Bytes that [`write_long`] appends.
+/// Returns the number of bytes that [`write_long`] appends for `value`.
 #[inline]
 pub(super) fn long_bytes(value: i64) -> usize {
     match zigzag(value).checked_ilog2() {
@@ -81,8 +81,8 @@ pub(super) fn long_bytes(value: i64) -> usize {
     }
 }
 
-/// Small numbers of either sign to small numbers without one. An `i32` has the same image as the
-/// `i64` of its value, which is why one writer serves both.
+/// Maps signed integers of small magnitude to small unsigned integers. An `i32` maps to the same result as the `i64` of
+/// equal value, so one writer serves both types.
 #[inline]
 fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
@@ -119,8 +119,8 @@ mod tests {
         assert_eq!(read_long(&mut &ten_bytes_of_65_bits[..]), None);
         let eleven_bytes = [0x80; 11];
         assert_eq!(read_long(&mut &eleven_bytes[..]), None);
-        assert_eq!(read_int(&mut &[0x80, 0x80][..]), None, "ends inside");
-        assert_eq!(read_int(&mut &[0x82, 0x00][..]), Some(1), "longer than needed");
+        assert_eq!(read_int(&mut &[0x80, 0x80][..]), None, "truncated varint");
+        assert_eq!(read_int(&mut &[0x82, 0x00][..]), Some(1), "overlong encoding");
     }
 
     proptest! {

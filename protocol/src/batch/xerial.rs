@@ -1,16 +1,16 @@
-//! Snappy as Java's snappy-java frames it, which is Kafka's framing: a 16-byte header, then blocks,
-//! each its length (u32, big-endian) and a raw snappy block. Other clients (librdkafka) write one raw
-//! block; it is told apart by the magic, as Java's reader does.
+//! The Snappy framing of snappy-java, which Kafka uses: a 16-byte header followed by blocks, each a big-endian `u32`
+//! length and a raw Snappy block. Other clients, such as librdkafka, write a single raw block. The magic bytes
+//! distinguish the two formats, as in the Java reader.
 
 use bytes::Buf;
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
-/// Version 1, compatible with version 1 on.
+/// The format version (1) and the minimum compatible version (1).
 const VERSIONS: &[u8; 8] = b"\0\0\0\x01\0\0\0\x01";
-/// The block size that snappy-java uses unless told otherwise.
+/// The default block size of snappy-java.
 const BLOCK_BYTES: usize = 32 * 1024;
 
-/// The raw snappy blocks of `deflated`, in order.
+/// Returns an iterator over the raw Snappy blocks of `deflated`.
 pub(super) fn blocks(deflated: &[u8]) -> Result<Blocks<'_>, String> {
     let Some(framed) = deflated.strip_prefix(MAGIC) else {
         return Ok(Blocks::Raw(deflated));
@@ -21,12 +21,12 @@ pub(super) fn blocks(deflated: &[u8]) -> Result<Blocks<'_>, String> {
     }
 }
 
-/// What is left of the blocks.
+/// An iterator over the remaining Snappy blocks.
 #[derive(Clone)]
 pub(super) enum Blocks<'a> {
-    /// One, without a frame.
+    /// A single block without framing.
     Raw(&'a [u8]),
-    /// Each behind its length.
+    /// A sequence of length-prefixed blocks.
     Framed(&'a [u8]),
 }
 
@@ -50,7 +50,7 @@ fn take_block<'a>(from: &mut &'a [u8]) -> Result<&'a [u8], String> {
     block.ok_or_else(|| format!("block of {length} bytes where {} are left", from.len()))
 }
 
-/// Appends `records` framed.
+/// Compresses `records` and appends them to `to` with xerial framing.
 pub(super) fn deflate(records: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(MAGIC);
     to.extend_from_slice(VERSIONS);

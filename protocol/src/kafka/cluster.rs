@@ -1,4 +1,4 @@
-//! The cluster: its versions, brokers and leaders.
+//! The cluster APIs: API versions, metadata, brokers, leaders and reassignments.
 
 use super::message::apis;
 
@@ -35,7 +35,7 @@ apis! {
         }
     }
 
-    /// Lists brokers, topics, and who leads their partitions.
+    /// Lists the brokers, the topics and the leader of each partition.
     metadata = 3 Metadata 0..=13, flexible 9 => {
         Request {
             _ => topics: Option<Vec<RequestTopic>>,
@@ -147,7 +147,7 @@ apis! {
         }
     }
 
-    /// Tells how much room the logs of a broker take (KIP-113).
+    /// Reports the disk usage of a broker's logs (KIP-113).
     describe_log_dirs = 35 DescribeLogDirs 1..=4, flexible 2 => {
         Request {
             _ => topics: Option<Vec<DescribableLogDirTopic>>,
@@ -207,7 +207,7 @@ apis! {
         }
     }
 
-    /// Gives partitions back to their preferred leaders (KIP-460).
+    /// Elects the preferred leaders of partitions (KIP-460).
     elect_leaders = 43 ElectLeaders 0..=2, flexible 2 => {
         Request {
             1.. => election_type: i8,
@@ -355,7 +355,7 @@ apis! {
         }
     }
 
-    /// Lists access rules.
+    /// Lists the ACLs that match a filter.
     describe_acls = 29 DescribeAcls 1..=3, flexible 2 => {
         Request {
             _ => resource_type_filter: i8,

@@ -1,21 +1,21 @@
-//! What members of a classic group whose protocol type is `consumer` tell each other. Brokers pass it on; they read it only
-//! to show who reads what.
+//! The subscriptions and assignments that members of a classic group with protocol type `consumer` exchange. Brokers
+//! relay them unchanged, and parse them only to report which member consumes which partitions.
 
 use super::wire::{Field, Input, Malformed, Output};
 use bytes::Bytes;
 
-/// The topics that a member wants, from its metadata.
+/// Decodes the subscribed topics from a member's metadata.
 pub fn subscribed_topics(metadata: Bytes) -> Result<Vec<String>, Malformed> {
     let mut input = Input::new(metadata, 0, false);
     i16::read(&mut input)?;
     Vec::read(&mut input)
 }
 
-/// The metadata of a member that wants these topics.
+/// Encodes the metadata of a member that subscribes to `topics`.
 pub fn encode_subscription(topics: &[String]) -> Bytes {
     let mut output = Output::new(0, false);
     0i16.write(&mut output);
-    i32::try_from(topics.len()).expect("few topics").write(&mut output);
+    i32::try_from(topics.len()).expect("the count fits in an i32").write(&mut output);
     for topic in topics {
         topic.write(&mut output);
     }
@@ -23,7 +23,7 @@ pub fn encode_subscription(topics: &[String]) -> Bytes {
     output.finish().concat().into()
 }
 
-/// The partitions of an assignment, by topic.
+/// Decodes an assignment into its partitions, grouped by topic.
 pub fn assigned_partitions(assignment: Bytes) -> Result<Vec<(String, Vec<i32>)>, Malformed> {
     if assignment.is_empty() {
         return Ok(Vec::new());
@@ -34,11 +34,11 @@ pub fn assigned_partitions(assignment: Bytes) -> Result<Vec<(String, Vec<i32>)>,
     (0..count).map(|_| Ok((String::read(&mut input)?, Vec::read(&mut input)?))).collect()
 }
 
-/// An assignment of these partitions.
+/// Encodes an assignment of `partitions`.
 pub fn encode_assignment(partitions: &[(String, Vec<i32>)]) -> Bytes {
     let mut output = Output::new(0, false);
     0i16.write(&mut output);
-    i32::try_from(partitions.len()).expect("few topics").write(&mut output);
+    i32::try_from(partitions.len()).expect("the count fits in an i32").write(&mut output);
     for (topic, numbers) in partitions {
         topic.write(&mut output);
         numbers.write(&mut output);

@@ -1,8 +1,8 @@
-//! The numbers of Kafka's errors.
+//! The error codes of the Kafka protocol.
 
 use crate::ErrorKind;
 
-/// An error as Kafka's protocol numbers it; 0 is none.
+/// An error code of the Kafka protocol. 0 means no error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ErrorCode(pub i16);
 
@@ -12,7 +12,7 @@ macro_rules! codes {
         impl ErrorCode {
             $( pub const $name: Self = Self($code); )*
 
-            /// Its name in Kafka; its number says enough of one that is not in the table.
+            /// Returns Kafka's name for the error code, or `None` if the code is not in the table.
             pub fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $( $code => Some(stringify!($name)), )*

@@ -1,5 +1,5 @@
-//! Every message in every version: read back as it was written, the same bytes as Kafka's own classes read and write, and
-//! what is cut off or damaged.
+//! Tests every message in every version: it round-trips, its bytes match those of Kafka's Java classes, and truncated
+//! or corrupt input does not cause a panic.
 
 use super::wire::Sampler;
 use super::{Field, Input, Request, encode, produce};
@@ -8,15 +8,16 @@ use bytes::Bytes;
 use std::fmt::Debug;
 use std::fmt::Write as _;
 
-/// Messages of each version that are read back.
+/// The number of messages that are round-tripped for each version.
 const SAMPLES: u64 = 50;
-/// Damaged messages of each version that are read, unless `OTTLA_MUTATIONS` says how many.
+/// The number of corrupt messages that are decoded for each version. `OTTLA_MUTATIONS` overrides it.
 const MUTATIONS: u64 = 200;
-/// One request and one response of each version: `API VERSION request|response HEX`. Kafka's own classes have read them and
-/// written them again (`tests/clients/kafka/java/Frames.java`). `OTTLA_WRITE_FRAMES=FILE` writes them anew.
+/// One request and one response for each version, as `API VERSION request|response HEX`. They were verified by
+/// round-tripping them through Kafka's Java classes (`tests/clients/kafka/java/Frames.java`). Set
+/// `OTTLA_WRITE_FRAMES=FILE` to regenerate them.
 const FRAMES: &str = include_str!("frames.txt");
 
-/// Checks an API.
+/// Runs all checks on every version of the API `R`.
 pub(super) fn check<R: Request + Debug + PartialEq>()
 where
     R::Response: Debug + PartialEq,
@@ -44,10 +45,10 @@ where
         return;
     }
     let known = FRAMES.lines().filter(|line| line.starts_with(&format!("{} ", R::KEY)));
-    assert!(frames.lines().eq(known), "{} is not as Kafka's classes have it", R::NAME);
+    assert!(frames.lines().eq(known), "{} differs from the frames verified with Kafka", R::NAME);
 }
 
-/// The lines of [`FRAMES`] of an API.
+/// Generates the lines of [`FRAMES`] for the API `R`.
 fn frames<R: Request>() -> String {
     let mut lines = String::new();
     for version in R::VERSIONS {
@@ -66,7 +67,7 @@ fn frames<R: Request>() -> String {
     lines
 }
 
-/// Reads a damaged request: any bytes give a request or an error.
+/// Decodes a randomly corrupted request, which must return a request or an error without panicking.
 fn mutated<R: Request>(seed: u64, version: i16, flexible: bool) {
     let mut sampler = Sampler::new(seed, version);
     let mut bytes = written(&R::sample(&mut sampler), version, flexible).to_vec();
@@ -110,6 +111,6 @@ fn produced_records_are_not_copied_on_their_way_to_the_log() {
     assert_eq!(batches.len(), 2);
     for stored in batches.into_iter().map(RecordBatch::into_bytes) {
         let range = stored.as_ptr_range();
-        assert!(came.contains(&range.start) && range.end <= came.end, "it was copied");
+        assert!(came.contains(&range.start) && range.end <= came.end, "the batch was copied");
     }
 }

@@ -1,4 +1,4 @@
-//! Consumer groups.
+//! The consumer group APIs.
 
 use super::message::apis;
 
@@ -29,7 +29,7 @@ apis! {
         }
     }
 
-    /// Joins a group, or joins it anew when it rebalances.
+    /// Joins a group, or rejoins it during a rebalance.
     join_group = 11 JoinGroup 0..=9, flexible 6 => {
         Request {
             _ => group_id: String,
@@ -63,7 +63,7 @@ apis! {
         }
     }
 
-    /// Gives the assignments of all members, and fetches one's own.
+    /// Submits the assignments of all members (from the group leader), and returns the caller's assignment.
     sync_group = 14 SyncGroup 0..=5, flexible 4 => {
         Request {
             _ => group_id: String,
@@ -87,7 +87,7 @@ apis! {
         }
     }
 
-    /// Tells that a member lives, and learns of rebalances.
+    /// Keeps a member's session alive, and notifies the member of a rebalance.
     heartbeat = 12 Heartbeat 0..=4, flexible 4 => {
         Request {
             _ => group_id: String,
@@ -125,7 +125,7 @@ apis! {
         }
     }
 
-    /// Stores how far a group has read.
+    /// Commits the offsets of a group.
     offset_commit = 8 OffsetCommit 2..=9, flexible 8 => {
         Request {
             _ => group_id: String,
@@ -159,7 +159,7 @@ apis! {
         }
     }
 
-    /// Asks how far a group has read.
+    /// Fetches the committed offsets of a group.
     offset_fetch = 9 OffsetFetch 1..=9, flexible 6 => {
         Request {
             1..=7 => group_id: String,
@@ -216,7 +216,7 @@ apis! {
         }
     }
 
-    /// Forgets how far a group has read (KIP-496).
+    /// Deletes committed offsets of a group (KIP-496).
     offset_delete = 47 OffsetDelete 0..=0, flexible i16::MAX => {
         Request {
             _ => group_id: String,
@@ -308,7 +308,7 @@ apis! {
         }
     }
 
-    /// Joins a group that its coordinator assigns, and stays in it (KIP-848).
+    /// Joins a group whose assignment is computed by the coordinator, and keeps the membership alive (KIP-848).
     consumer_group_heartbeat = 68 ConsumerGroupHeartbeat 0..=1, flexible 0 => {
         Request {
             _ => group_id: String,
@@ -340,7 +340,7 @@ apis! {
         }
     }
 
-    /// Describes such groups.
+    /// Describes groups that use the KIP-848 consumer protocol.
     consumer_group_describe = 69 ConsumerGroupDescribe 0..=1, flexible 0 => {
         Request {
             _ => group_ids: Vec<String>,

@@ -1,31 +1,31 @@
-//! The head of a request, and that of its response.
+//! Request and response headers.
 
 use super::wire::{Field, Input, Malformed, Output};
 use super::{ApiRow, api_versions, find_api};
 use crate::kafka::Request as _;
 use bytes::{Bytes, BytesMut};
 
-/// What stands in front of each request.
+/// The header that precedes the body of every request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The number of the API.
+    /// The API key of the request.
     pub key: i16,
     /// The version of the request, and of its response.
     pub version: i16,
-    /// The number that the response repeats.
+    /// The id that the response echoes, so that the client can match it to the request.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client id specified by the client.
     pub client_id: Option<String>,
 }
 
 impl RequestHeader {
-    /// Reads the head of a request; gives it with the body. Its form depends on the API and version, so those of an API
-    /// that is not known cannot be read.
+    /// Decodes the header of a request and returns it with the body. The header format depends on the API and version,
+    /// so the tagged fields in the header of an unknown API cannot be decoded.
     pub fn decode(frame: Bytes) -> Result<(Self, Bytes), Malformed> {
         let mut input = Input::new(frame, 0, false);
         let (key, version) = (i16::read(&mut input)?, i16::read(&mut input)?);
         let correlation_id = i32::read(&mut input)?;
-        // Its length is not flexible in any version.
+        // The client id never uses a compact length, even in flexible versions.
         let client_id = Option::<String>::read(&mut input)?;
         let flexible = find_api(key).is_some_and(|api| version >= api.flexible);
         let mut input = Input::new(input.rest(), version, flexible);
@@ -33,7 +33,7 @@ impl RequestHeader {
         Ok((Self { key, version, correlation_id, client_id }, input.rest()))
     }
 
-    /// A request as it is sent, with its length in front.
+    /// Encodes a request frame: the length prefix, this header and `body`.
     pub fn encode(&self, api: &ApiRow, body: Vec<Bytes>) -> Vec<Bytes> {
         let mut output = Output::new(self.version, false);
         self.key.write(&mut output);
@@ -46,11 +46,12 @@ impl RequestHeader {
         framed(output.finish(), body)
     }
 
-    /// A response to this request as it is sent, with its length in front.
+    /// Encodes the response frame for this request: the length prefix, the response header and `body`.
     pub fn respond(&self, body: Vec<Bytes>) -> Vec<Bytes> {
         let mut output = Output::new(self.version, false);
         self.correlation_id.write(&mut output);
-        // A client that asks for versions does not know yet how responses begin.
+        // An `ApiVersions` response never has a flexible header, because the client does not know the broker's versions
+        // yet.
         let is_flexible = find_api(self.key).is_some_and(|api| self.version >= api.flexible);
         if is_flexible && self.key != api_versions::Request::KEY {
             0i8.write(&mut output);
@@ -67,7 +68,7 @@ fn framed(head: Vec<Bytes>, body: Vec<Bytes>) -> Vec<Bytes> {
         first.extend_from_slice(&piece);
     }
     let mut body = body.into_iter().peekable();
-    // What is small goes with the head.
+    // Copy a small first chunk of the body into the header's buffer.
     if let Some(piece) = body.next_if(|piece| piece.len() < 1024) {
         first.extend_from_slice(&piece);
     }

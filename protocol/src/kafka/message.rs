@@ -1,13 +1,12 @@
-//! What a request and its response are: structs whose fields depend on the version, as Kafka's protocol guide lists
-//! them.
+//! Defines requests and responses as structs whose fields depend on the version, following Kafka's protocol guide.
 
 use super::wire::{Field, Input, Malformed, Output};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 
-/// A request, with its place in the protocol.
+/// A Kafka request type, with its API key, versions and response type.
 pub trait Request: Field {
-    /// The number of the API.
+    /// The API key of the request.
     const KEY: i16;
     /// The name of the API, as in Kafka.
     const NAME: &'static str;
@@ -15,28 +14,28 @@ pub trait Request: Field {
     const VERSIONS: RangeInclusive<i16>;
     /// The first flexible version.
     const FLEXIBLE: i16;
-    /// What it is answered with.
+    /// The type of the response.
     type Response: Field;
 
-    /// Reads the request. Bytes after it are ignored, as Kafka does.
+    /// Decodes a request body. Trailing bytes are ignored, as in Kafka.
     fn decode(body: Bytes, version: i16) -> Result<Self, Malformed> {
         Self::read(&mut Input::new(body, version, version >= Self::FLEXIBLE))
     }
 
-    /// Reads the response to it.
+    /// Decodes the body of a response to this request.
     fn decode_response(body: Bytes, version: i16) -> Result<Self::Response, Malformed> {
         Self::Response::read(&mut Input::new(body, version, version >= Self::FLEXIBLE))
     }
 }
 
-/// The bytes of a message, in pieces.
+/// Encodes a message as a sequence of chunks.
 pub fn encode(message: &impl Field, version: i16, flexible: bool) -> Vec<Bytes> {
     let mut output = Output::new(version, flexible);
     message.write(&mut output);
     output.finish()
 }
 
-/// A field's value where its version does not have it.
+/// Expands to the value of a field in versions that do not have the field.
 macro_rules! absent {
     () => {
         Default::default()
@@ -46,8 +45,9 @@ macro_rules! absent {
     };
 }
 
-/// Defines APIs: each a module with `Request`, `Response` and the structs within them. A field is written `versions =>
-/// name: type`, with `= value` where a version without it means something else than nothing. Tagged fields come last.
+/// Defines one module per API, containing `Request`, `Response` and their nested structs. A field is declared as
+/// `versions => name: type`, followed by `= value` if its value in versions that lack it is not the type's default.
+/// Tagged fields come last.
 macro_rules! apis {
     ($(
         $(#[$doc:meta])*

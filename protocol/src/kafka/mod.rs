@@ -1,18 +1,18 @@
-//! Kafka's protocol: every request and response that Ottla serves, in all their versions.
+//! The Kafka protocol: every request and response that Ottla serves, in all supported versions.
 //!
 //! ```text
-//!   wire       numbers, texts, arrays, tagged fields; bounds before memory
-//!   message    the macro that makes structs of the tables below, and what a request is
+//!   wire       integers, strings, arrays, tagged fields; lengths are checked before allocating
+//!   message    the `Request` trait, and the macro that generates structs from the tables below
 //!   records    produce, fetch, offsets          cluster   versions, metadata, brokers
 //!   topics     topics and settings              groups    consumer groups
-//!   security   logins, users, access rules
-//!   consumer   what members of a group tell each other
-//!   header     what stands in front of a message
-//!   error_code the numbers of errors
+//!   security   authentication, users, ACLs
+//!   consumer   the subscriptions and assignments that group members exchange
+//!   header     request and response headers
+//!   error_code error codes
 //! ```
 //!
-//! The tables follow Kafka's protocol guide (<https://kafka.apache.org/protocol>): `10.. => topic_id` is a field that is
-//! there from version 10 on.
+//! The tables follow Kafka's protocol guide (<https://kafka.apache.org/protocol>). For example, `10.. => topic_id`
+//! declares a field that exists in version 10 and later.
 
 mod cluster;
 pub mod consumer;
@@ -35,16 +35,16 @@ pub use security::*;
 pub use topics::*;
 pub use wire::{Batches, Double, ELEMENTS_MAX, Field, Input, Malformed, Nullable, Output};
 
-/// One API in the table.
+/// The key, name and version range of a supported API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiRow {
-    /// The number of the API.
+    /// The numeric API key.
     pub key: i16,
     /// The name of the API.
     pub name: &'static str,
-    /// The first version.
+    /// The lowest supported version.
     pub min: i16,
-    /// The last version.
+    /// The highest supported version.
     pub max: i16,
     /// The first flexible version.
     pub flexible: i16,
@@ -58,19 +58,19 @@ impl ApiRow {
     }
 }
 
-/// What is done with an API whose number is known only when it runs.
+/// An operation that is generic over an API whose key is known only at run time.
 #[cfg(fuzzing)]
 pub trait Visitor {
-    /// Is given the API.
+    /// Runs the operation for the API `R`.
     fn visit<R: Request<Response: PartialEq + std::fmt::Debug> + PartialEq + std::fmt::Debug>(self);
 }
 
 macro_rules! table {
     ($($api:ident)*) => {
-        /// Every API, by number.
+        /// All supported APIs, with their keys and versions.
         pub const APIS: &[ApiRow] = &[$( ApiRow::of::<$api::Request>(), )*];
 
-        /// Gives the API of a number to a visitor, for the fuzzer.
+        /// Calls `visitor` with the API that has the given key. Used by the fuzzer.
         #[cfg(fuzzing)]
         pub fn visit(key: i16, visitor: impl Visitor) {
             match key {
@@ -101,7 +101,7 @@ table! {
     alter_replica_log_dirs list_config_resources
 }
 
-/// The API of a number.
+/// Returns the API with the given key, if it is supported.
 pub fn find_api(key: i16) -> Option<&'static ApiRow> {
     APIS.iter().find(|api| api.key == key)
 }

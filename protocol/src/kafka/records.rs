@@ -1,4 +1,4 @@
-//! Reading and writing records.
+//! The APIs that produce and fetch records and look up offsets.
 
 use super::message::apis;
 
@@ -56,7 +56,7 @@ apis! {
         }
     }
 
-    /// Reads record batches, and waits for them.
+    /// Fetches record batches, optionally waiting for new ones to arrive.
     fetch = 1 Fetch 4..=18, flexible 12 => {
         Request {
             4..=14 => replica_id: i32 = -1,
@@ -145,7 +145,7 @@ apis! {
         }
     }
 
-    /// Finds the first and last offsets of partitions, and those of times.
+    /// Looks up the earliest or latest offset of partitions, or the offset for a timestamp.
     list_offsets = 2 ListOffsets 1..=10, flexible 6 => {
         Request {
             _ => replica_id: i32,
@@ -179,7 +179,7 @@ apis! {
         }
     }
 
-    /// Moves the start of logs up.
+    /// Deletes records by advancing the log start offset of partitions.
     delete_records = 21 DeleteRecords 0..=2, flexible 2 => {
         Request {
             _ => topics: Vec<Topic>,
@@ -208,7 +208,7 @@ apis! {
         }
     }
 
-    /// Gives an idempotent producer its id and epoch (KIP-98, KIP-360).
+    /// Allocates the id and epoch of an idempotent producer (KIP-98, KIP-360).
     init_producer_id = 22 InitProducerId 0..=5, flexible 2 => {
         Request {
             _ => transactional_id: Option<String>,
@@ -224,7 +224,7 @@ apis! {
         }
     }
 
-    /// Tells where the records of a leader epoch end (KIP-320).
+    /// Returns the end offset of a leader epoch (KIP-320).
     offset_for_leader_epoch = 23 OffsetForLeaderEpoch 2..=4, flexible 4 => {
         Request {
             3.. => replica_id: i32 = -2,
@@ -255,7 +255,7 @@ apis! {
         }
     }
 
-    /// Lists the idempotent producers that partitions remember (KIP-664).
+    /// Lists the idempotent producers for which partitions hold state (KIP-664).
     describe_producers = 61 DescribeProducers 0..=0, flexible 0 => {
         Request {
             _ => topics: Vec<TopicRequest>,

@@ -1,9 +1,9 @@
-//! Logins, users and access rules.
+//! The APIs for authentication, users, ACLs and quotas.
 
 use super::message::apis;
 
 apis! {
-    /// Says how a client will log in.
+    /// Selects the SASL mechanism with which the client will authenticate.
     sasl_handshake = 17 SaslHandshake 0..=1, flexible i16::MAX => {
         Request {
             _ => mechanism: String,
@@ -14,7 +14,7 @@ apis! {
         }
     }
 
-    /// Logs in, in one step or more.
+    /// Performs one step of the SASL authentication exchange.
     sasl_authenticate = 36 SaslAuthenticate 0..=2, flexible 2 => {
         Request {
             _ => auth_bytes: Bytes,
@@ -27,7 +27,7 @@ apis! {
         }
     }
 
-    /// Adds access rules.
+    /// Creates one or more ACLs.
     create_acls = 30 CreateAcls 1..=3, flexible 2 => {
         Request {
             _ => creations: Vec<AclCreation>,
@@ -51,7 +51,7 @@ apis! {
         }
     }
 
-    /// Removes the access rules that filters match.
+    /// Deletes the ACLs that match the filters.
     delete_acls = 31 DeleteAcls 1..=3, flexible 2 => {
         Request {
             _ => filters: Vec<DeleteAclsFilter>,
@@ -87,7 +87,7 @@ apis! {
         }
     }
 
-    /// Says which users have a password, and how it is hashed.
+    /// Lists the users that have SCRAM credentials, with their mechanisms and iteration counts.
     describe_user_scram_credentials = 50 DescribeUserScramCredentials 0..=0, flexible 0 => {
         Request {
             _ => users: Option<Vec<UserName>>,
@@ -113,7 +113,7 @@ apis! {
         }
     }
 
-    /// Sets and removes passwords, which come hashed.
+    /// Sets and deletes SCRAM credentials. The client sends passwords already salted and hashed.
     alter_user_scram_credentials = 51 AlterUserScramCredentials 0..=0, flexible 0 => {
         Request {
             _ => deletions: Vec<ScramCredentialDeletion>,
@@ -141,7 +141,7 @@ apis! {
         }
     }
 
-    /// Says how much clients may write and read.
+    /// Lists the produce and fetch quotas of clients.
     describe_client_quotas = 48 DescribeClientQuotas 0..=1, flexible 1 => {
         Request {
             _ => components: Vec<ComponentData>,

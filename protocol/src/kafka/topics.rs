@@ -1,4 +1,4 @@
-//! Topics and settings.
+//! The APIs that manage topics and their settings.
 
 use super::message::apis;
 
@@ -164,7 +164,7 @@ apis! {
         }
     }
 
-    /// Changes settings one by one (KIP-339).
+    /// Changes individual settings and leaves the others unchanged (KIP-339).
     incremental_alter_configs = 44 IncrementalAlterConfigs 0..=1, flexible 1 => {
         Request {
             _ => resources: Vec<AlterConfigsResource>,

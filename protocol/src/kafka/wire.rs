@@ -1,41 +1,41 @@
-//! The primitive types of Kafka's protocol, read and written as a message's version says.
+//! The primitive types of the Kafka protocol, whose encoding depends on the message version.
 //!
-//! From its first *flexible* version on (KIP-482) a message has shorter lengths, and tagged fields at the end of each
-//! struct: those that are not known are passed over. What is read comes from strangers, so nothing is allocated for a
-//! length or a count before the bytes are there, and the elements of one message are bounded.
+//! In *flexible* versions (KIP-482), lengths are compact and each struct ends with tagged fields. Unknown tags are
+//! skipped. The input is untrusted, so a length or count causes no allocation until the corresponding bytes are
+//! present, and the number of array elements in a message is limited.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-/// The most elements that the arrays of one message have, together: each takes more memory than its bytes.
+/// The maximum total number of array elements in one message. A decoded element uses more memory than its encoding.
 pub const ELEMENTS_MAX: usize = 200_000;
-/// Bytes from which on a value is handed on as it is, not copied.
+/// The minimum size, in bytes, of a value that is shared instead of copied into the output.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
-/// Why bytes are not the message that they should be.
+/// The reason why a message cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The message ends too early.
     #[error("the message ends within a field")]
     Short,
-    /// A length that cannot be.
-    #[error("a length of {0}")]
+    /// A length is negative and is not the null marker.
+    #[error("invalid length {0}")]
     Length(i64),
-    /// A number of variable length that does not end.
-    #[error("a number of variable length does not end")]
+    /// A varint does not end within five bytes.
+    #[error("a varint is too long")]
     Number,
-    /// A text that is not UTF-8.
-    #[error("a text is not UTF-8")]
+    /// A string is not valid UTF-8.
+    #[error("a string is not valid UTF-8")]
     Text,
-    /// A value that must not be null.
-    #[error("a value that must be there is null")]
+    /// A non-nullable field is null.
+    #[error("a non-nullable field is null")]
     Null,
-    /// More array elements than one message may have.
+    /// The message has more array elements than the limit.
     #[error("more than {ELEMENTS_MAX} array elements")]
     Elements,
 }
 
-/// The rest of a message that is being read.
+/// A decoder over the unread part of a message.
 #[derive(Debug)]
 pub struct Input {
     rest: Bytes,
@@ -45,17 +45,17 @@ pub struct Input {
 }
 
 impl Input {
-    /// Begins to read a message.
+    /// Creates a decoder for `message`.
     pub fn new(message: Bytes, version: i16, flexible: bool) -> Self {
         Self { rest: message, version, flexible, elements_left: ELEMENTS_MAX }
     }
 
-    /// The version of the message.
+    /// Returns the version of the message.
     pub fn version(&self) -> i16 {
         self.version
     }
 
-    /// What was not read.
+    /// Returns the bytes that have not been read.
     pub fn rest(self) -> Bytes {
         self.rest
     }
@@ -79,7 +79,8 @@ impl Input {
         Err(Malformed::Number)
     }
 
-    /// The length of a value, `None` if it is null; `of_text` is short where lengths are not flexible.
+    /// Reads a length prefix, returning `None` for null. In non-flexible versions, the prefix is an `i16` for a string
+    /// (`of_text`) and an `i32` otherwise.
     fn length(&mut self, of_text: bool) -> Result<Option<usize>, Malformed> {
         let length = if self.flexible {
             i64::from(self.varint()?) - 1
@@ -96,7 +97,8 @@ impl Input {
         }
     }
 
-    /// Reads the tagged fields at the end of a struct; `known` reads those that it knows.
+    /// Reads the tagged fields at the end of a struct. Calls `known` with each tag and its bytes, so that it can decode
+    /// the tags that it recognizes.
     pub fn tags(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
@@ -118,7 +120,7 @@ impl Input {
     }
 }
 
-/// A message that is being written: its bytes in pieces, so that large values are not copied.
+/// An encoder for a message. It produces a sequence of chunks, so that large values are not copied.
 #[derive(Debug)]
 pub struct Output {
     pieces: Vec<Bytes>,
@@ -128,27 +130,27 @@ pub struct Output {
 }
 
 impl Output {
-    /// Begins to write a message.
+    /// Creates an empty encoder.
     pub fn new(version: i16, flexible: bool) -> Self {
         Self { pieces: Vec::new(), open: BytesMut::new(), version, flexible }
     }
 
-    /// The version of the message.
+    /// Returns the version of the message.
     pub fn version(&self) -> i16 {
         self.version
     }
 
-    /// The bytes that were written.
+    /// Returns the number of bytes written so far.
     pub fn len(&self) -> usize {
         self.open.len() + self.pieces.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// Whether nothing was written.
+    /// Returns whether no bytes have been written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The message, in pieces.
+    /// Returns the encoded message as a sequence of chunks.
     pub fn finish(mut self) -> Vec<Bytes> {
         self.seal();
         self.pieces
@@ -177,7 +179,7 @@ impl Output {
         if self.flexible {
             self.varint(length.map_or(0, |length| length + 1));
         } else if of_text {
-            let length = length.map(|length| i16::try_from(length).expect("a short text"));
+            let length = length.map(|length| i16::try_from(length).expect("a string is below 32 KiB"));
             self.open.put_i16(length.unwrap_or(-1));
         } else {
             let length =
@@ -200,7 +202,7 @@ impl Output {
         if !self.flexible {
             return;
         }
-        self.varint(u32::try_from(fields.len()).expect("a few"));
+        self.varint(u32::try_from(fields.len()).expect("the tag count fits in a u32"));
         for (tag, field) in fields {
             self.varint(tag);
             self.varint(u32::try_from(field.len()).expect("a message is below 4 GiB"));
@@ -210,20 +212,20 @@ impl Output {
         }
     }
 
-    /// An empty output for a tagged field of the same message.
+    /// Returns an empty encoder for a tagged field of this message.
     #[must_use]
     pub fn tagged(&self) -> Self {
         Self::new(self.version, self.flexible)
     }
 }
 
-/// A value in a message.
+/// A type that can be encoded as a field of a message.
 pub trait Field: Sized {
     /// Reads the value.
     fn read(input: &mut Input) -> Result<Self, Malformed>;
     /// Writes the value.
     fn write(&self, output: &mut Output);
-    /// Some value, for tests.
+    /// Generates a pseudo-random value for tests.
     #[cfg(test)]
     fn sample(sampler: &mut Sampler) -> Self;
 }
@@ -267,7 +269,7 @@ impl From<f64> for Double {
 
 impl From<u64> for Double {
     fn from(number: u64) -> Self {
-        // Kafka has rates of bytes here, far below the 53 bits that it keeps.
+        // Kafka uses this type for byte rates, which are far below the 53-bit precision of a double.
         Self::from(u32::try_from(number).map_or(f64::from(u32::MAX), f64::from))
     }
 }
@@ -279,7 +281,7 @@ impl Double {
         format!("{:.0}", number.max(0.0)).parse().unwrap_or(0)
     }
 
-    /// Whether it is a whole number.
+    /// Returns whether the number is an integer.
     pub fn is_whole(self) -> bool {
         f64::from_bits(self.0).fract() == 0.0
     }
@@ -404,7 +406,7 @@ impl<T: Field> Field for Option<Vec<T>> {
     fn read(input: &mut Input) -> Result<Self, Malformed> {
         let Some(count) = input.length(false)? else { return Ok(None) };
         if count > input.rest.len() {
-            // Each element takes a byte at least.
+            // Each element occupies at least one byte.
             return Err(Malformed::Short);
         }
         input.elements_left = input.elements_left.checked_sub(count).ok_or(Malformed::Elements)?;
@@ -467,7 +469,7 @@ impl<T: Field> Field for Nullable<T> {
     }
 }
 
-/// Record batches one after the other, each as its log has it.
+/// A sequence of record batches, each exactly as stored in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batches(pub Vec<Bytes>);
 
@@ -490,23 +492,23 @@ impl Field for Batches {
     }
 }
 
-/// Gives values for tests: the same ones for the same seed.
+/// A deterministic generator of test values. The same seed yields the same values.
 #[cfg(test)]
 #[derive(Debug)]
 pub struct Sampler {
     state: u64,
-    /// The version of the message that is made.
+    /// The version of the message being generated.
     pub version: i16,
 }
 
 #[cfg(test)]
 impl Sampler {
-    /// The values of a seed.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64, version: i16) -> Self {
         Self { state: seed, version }
     }
 
-    /// A number from 0 to `limit` - 1.
+    /// Returns a number in `0..limit`.
     pub fn below(&mut self, limit: u32) -> u32 {
         self.state = self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         u32::try_from(self.state >> 33).expect("31 bits") % limit

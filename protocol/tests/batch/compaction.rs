@@ -1,5 +1,5 @@
-//! A batch of which records were taken: what is left reads as it read before, here and in the crate
-//! kafka-protocol, and takes the same offsets.
+//! Tests batches from which compaction has removed records. The remaining records must decode unchanged, both here and
+//! with the kafka-protocol crate, and the batch must span the same offsets.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -25,7 +25,7 @@ const INFLATED_BYTES_MAX: usize = 1 << 16;
 const BASE_OFFSET: i64 = 1_000;
 const EPOCH: i32 = 7;
 
-/// Records, and whether each is kept.
+/// Generates records, each with a flag for whether to keep it.
 fn records() -> impl Strategy<Value = Vec<(Record, bool)>> {
     let blob = || option::of(vec(any::<u8>(), 0..60).prop_map(Bytes::from));
     let record = (1_700_000_000_000..1_700_000_100_000_i64, blob(), blob())
@@ -33,7 +33,7 @@ fn records() -> impl Strategy<Value = Vec<(Record, bool)>> {
     vec((record, any::<bool>()), 1..30)
 }
 
-/// As a log has it: from a producer, stamped.
+/// Builds a batch as a log stores it: with a producer, a base offset and a leader epoch.
 fn stored(records: &[(Record, bool)], codec: Compression) -> RecordBatch {
     let mut builder = BatchBuilder::new().producer(4711, 3, 42);
     for (record, _) in records {
@@ -59,7 +59,7 @@ fn read(batch: &RecordBatch, from: i64) -> Read {
         .collect()
 }
 
-/// What is to be read of the records that are kept.
+/// Returns the expected result of reading the kept records.
 fn kept(records: &[(Record, bool)]) -> Read {
     let numbered = (BASE_OFFSET..).zip(records).filter(|(_, (_, kept))| *kept);
     numbered
@@ -117,7 +117,7 @@ proptest! {
         prop_assert_eq!(batch::summary(left.bytes()), Ok((left.span(), latest)));
         prop_assert_eq!(batch::is_empty(left.bytes()), expected.is_empty());
 
-        // It goes over the wire to readers, and is never appended again by a producer.
+        // A compacted batch can be served to consumers, but a producer cannot append it.
         prop_assert_eq!(RecordBatch::split_stored(left.bytes().clone()), Ok(vec![left.clone()]));
         let refused = RecordBatch::check(left.bytes().clone());
         prop_assert!(matches!(refused, Err(BatchError::Invalid(_))), "{:?}", refused);
@@ -178,7 +178,8 @@ fn offsets_that_do_not_ascend_are_refused() {
     let records: Vec<(Record, bool)> = ["a", "b", "c"].map(|key| (record(key), key != "a")).into();
     let left = retain(&stored(&records, Compression::None), &records).unwrap();
     let mut bytes = left.bytes().to_vec();
-    // The second record's offset delta, behind two lengths, attributes and a timestamp delta each.
+    // Overwrite the second record's offset delta with the first's. In each record, it follows one byte each of length,
+    // attributes and timestamp delta.
     let record_bytes = (bytes.len() - HEADER_BYTES) / 2;
     bytes[HEADER_BYTES + record_bytes + 3] = bytes[HEADER_BYTES + 3];
     let error = RecordBatch::stored(bytes.into()).unwrap().records(100).unwrap_err();

@@ -1,6 +1,8 @@
-//! Batches that someone else wrote, byte by byte: one by hand, the others by kafka-python 3.0.12.
+//! Golden batches that Ottla's encoder did not produce: one spelled out byte by byte, and the others written by
+//! kafka-python 3.0.12.
 //!
-//! Those under `golden/` were made with `pip install kafka-python python-snappy lz4 zstandard` and
+//! The files under `golden/` were generated with `pip install kafka-python python-snappy lz4 zstandard` and this
+//! script:
 //!
 //! ```python
 //! from kafka.record.default_records import DefaultRecordBatchBuilder
@@ -22,7 +24,7 @@
 //!     open(f"kafka-python-{name}.batch", "wb").write(builder.build())
 //! ```
 //!
-//! and, since some clients write lz4 with blocks that refer to each other,
+//! Some clients write LZ4 with linked blocks, so one more file was generated with this script:
 //!
 //! ```python
 //! import lz4.frame, crc32c, struct
@@ -49,7 +51,7 @@ use protocol::batch::{Compression, Record, RecordBatch, RecordHeader};
 
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
-/// Two records, written out by hand; its CRC-32C comes from Python's crc32c package.
+/// A batch of two records, spelled out field by field. Its CRC-32C was computed with Python's crc32c package.
 const BY_HAND: &[&str] = &[
     "0000000000000000", // base offset
     "00000045",         // length: 69 bytes follow

@@ -1,4 +1,4 @@
-//! The record batch, checked against its rules, its properties, and what Kafka's own clients make.
+//! Tests of the record batch format: validation rules, properties, and compatibility with Kafka clients.
 
 mod compaction;
 mod golden;

@@ -1,4 +1,4 @@
-//! The decoder is total, and what is built is read back.
+//! Property tests: the decoder never panics, and built batches round-trip.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -22,7 +22,7 @@ fn blob(bytes_max: usize) -> impl Strategy<Value = Option<Bytes>> {
 }
 
 fn header() -> impl Strategy<Value = RecordHeader> {
-    // Few names, so that some come twice.
+    // Draw from a small set of names, so that duplicates occur.
     (prop_oneof!["[ab]", ".{0,8}"], blob(20)).prop_map(|(name, value)| RecordHeader { name, value })
 }
 
@@ -47,7 +47,7 @@ fn codec() -> impl Strategy<Value = Compression> {
     select(Compression::ALL.to_vec())
 }
 
-/// What happens to bytes between a sender and us.
+/// A corruption of bytes in transit.
 #[derive(Debug, Clone)]
 enum Damage {
     Flip(Index, u8),
@@ -84,7 +84,7 @@ fn damaged(mut bytes: Vec<u8>, damage: &[Damage]) -> Vec<u8> {
     bytes
 }
 
-/// Gives bytes the frame and checksum of a batch, so that what is behind those checks is reached.
+/// Sets a valid length, magic and checksum, so that the input reaches the code after those checks.
 fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.resize(bytes.len().max(HEADER_BYTES), 0);
     let length = u32::try_from(bytes.len() - 12).unwrap();
@@ -95,7 +95,7 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Reads all there is to read of any bytes, in every way there is.
+/// Decodes arbitrary bytes through every entry point, and checks that the results are consistent.
 fn read_all(bytes: &[u8], from: i64) -> Result<(), TestCaseError> {
     let bytes = Bytes::copy_from_slice(bytes);
     let split = RecordBatch::split(bytes.clone());

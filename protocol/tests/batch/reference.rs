@@ -1,6 +1,6 @@
-//! The same records through the crate kafka-protocol, both ways. Its headers are a map, so none is
-//! given twice here; duplicates are in `batch_golden.rs`. For zstd it is handed the streaming coder,
-//! whose frames, as those of Java's client, do not say what they inflate to.
+//! Cross-checks encoding and decoding against the kafka-protocol crate. That crate stores headers in a map, so
+//! duplicate headers are tested in `golden.rs` instead. For zstd, the crate is given the streaming codec, whose frames
+//! do not declare their decompressed size, like those of the Java client.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -16,7 +16,8 @@ use std::io::{Read as _, Write as _};
 
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
-/// More than one block of every codec's framing; null and empty; timestamps out of order.
+/// Returns records that fill more than one block of every codec, with null and empty fields and out-of-order
+/// timestamps.
 fn records() -> Vec<Record> {
     let text = |text: String| Some(Bytes::from(text));
     let mut records: Vec<Record> = (0_usize..500)

@@ -1,4 +1,4 @@
-//! What a leader's append takes and refuses, one row at a time, and how a batch is read in part.
+//! Tests each rule by which a leader accepts or rejects a produced batch, and partial reads of a batch.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -29,7 +29,7 @@ fn three(codec: Compression) -> RecordBatch {
     RecordBatch::build(&[record(10, "a"), record(30, "b"), record(20, "c")], codec)
 }
 
-/// With bytes put over a batch, and then length and checksum as they ought to be.
+/// Overwrites the bytes of `batch` at `at` with `part`, then recomputes the length and checksum.
 fn resealed(batch: &RecordBatch, at: usize, part: &[u8]) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
     bytes[at..at + part.len()].copy_from_slice(part);
@@ -44,7 +44,7 @@ fn seal(mut bytes: Vec<u8>) -> Bytes {
     bytes.into()
 }
 
-/// A batch with the header of `batch` around other records.
+/// Builds a batch from the header of `batch` and the encoded `records`.
 fn around(batch: &RecordBatch, records: &[u8]) -> Bytes {
     seal([&batch.bytes()[..HEADER_BYTES], records].concat())
 }
@@ -100,20 +100,20 @@ fn headers_that_no_producer_may_send_are_refused() {
 fn records_that_do_not_fit_their_header_are_refused() {
     let one = RecordBatch::build(&[record(0, "")], Compression::None);
     let rows: [(&[u8], &str); 16] = [
-        (&[], "record 0: length is no varint"),
+        (&[], "record 0: length is not a valid varint"),
         (&[0x01], "record 0: -1 bytes long where 0 are left"),
         (&[0x0e, 0, 0, 0, 1, 1, 0], "record 0: 7 bytes long where 6 are left"),
         (&[0x00], "record 0: is empty"),
-        (&[0x02, 0], "record 0: timestamp delta is no varint"),
-        (&[0x04, 0, 0], "record 0: offset delta is no varint"),
+        (&[0x02, 0], "record 0: timestamp delta is not a valid varint"),
+        (&[0x04, 0, 0], "record 0: offset delta is not a valid varint"),
         (&[0x0c, 0, 0, 2, 1, 1, 0], "record 0: offset delta 1"),
-        (&[0x06, 0, 0, 0], "record 0: length of its key is no varint"),
+        (&[0x06, 0, 0, 0], "record 0: key length is not a valid varint"),
         (&[0x0c, 0, 0, 0, 3, 1, 0], "record 0: key of -2 bytes where 2 are left"),
         (&[0x0c, 0, 0, 0, 1, 4, 0], "record 0: value of 2 bytes where 1 are left"),
-        (&[0x0a, 0, 0, 0, 1, 1], "record 0: header count is no varint"),
+        (&[0x0a, 0, 0, 0, 1, 1], "record 0: header count is not a valid varint"),
         (&[0x0c, 0, 0, 0, 1, 1, 1], "record 0: header count -1"),
         (&[0x0e, 0, 0, 0, 1, 1, 2, 1], "record 0: header name is null"),
-        (&[0x0c, 0, 0, 0, 1, 1, 2], "record 0: length of its header name is no varint"),
+        (&[0x0c, 0, 0, 0, 1, 1, 2], "record 0: header name length is not a valid varint"),
         (&[0x0e, 0, 0, 0, 1, 1, 0, 9], "record 0: 1 bytes after its end"),
         (&[0x0c, 0, 0, 0, 1, 1, 0, 9, 9], "2 bytes after its last record"),
     ];

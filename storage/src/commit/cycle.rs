@@ -11,20 +11,21 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-/// Stretches of written entries whose order of eviction is remembered.
+/// The maximum number of ranges of written entries in the cache eviction queue.
 const CACHED_MAX: usize = 1 << 16;
 
-/// The commit thread's memory.
+/// The state that the commit thread keeps between cycles.
 pub(super) struct Committer {
     backing: Arc<Backing>,
     stages: HashMap<GroupId, PendingWrites>,
-    /// Written entries in the tail caches, the oldest first: which log, up to where.
+    /// The eviction queue of written entries in the tail caches, oldest first. Each item is a log and the end index of
+    /// a range.
     cached: VecDeque<(Weak<Core>, Index)>,
-    /// Purges of this cycle whose point is not durable yet, with the segments to remove.
+    /// The purges of this cycle whose purge point is not durable yet, each with the segments to remove.
     purges: Vec<(Arc<Core>, Vec<Index>)>,
 }
 
-/// An operation whose work is done but for what the whole cycle shares.
+/// An operation that has been executed and now waits only for the cycle's shared steps, such as the barrier.
 struct Worked {
     log: Arc<Core>,
     bytes: usize,
@@ -32,15 +33,15 @@ struct Worked {
     effect: Effect,
 }
 
-/// What is left to do or to say for it.
+/// The action that remains for an executed operation.
 enum Effect {
-    /// Nothing but the completion.
+    /// The operation only needs to be completed.
     None,
-    /// Entries below the index are flushed with its completion.
+    /// Completing the operation marks the entries below this index as flushed.
     Flushes(Index),
     /// The vote has to be stored.
     Vote(Vec<u8>),
-    /// The log is gone, or why it is not.
+    /// The result of removing the log.
     Removed(io::Result<()>),
 }
 
@@ -49,12 +50,12 @@ impl Committer {
         Self { backing, stages: HashMap::new(), cached: VecDeque::new(), purges: Vec::new() }
     }
 
-    /// When the next barrier is due although nobody asks.
+    /// Returns the earliest time at which a flush policy requires a barrier, even if no operation arrives.
     pub(super) fn due(&self) -> Option<Instant> {
         self.stages.values().filter_map(PendingWrites::due).min()
     }
 
-    /// Does one cycle's work.
+    /// Runs one commit cycle over `ops`.
     pub(super) fn run(&mut self, ops: Vec<Op>, now: Instant) {
         if !ops.is_empty() {
             self.backing.totals.cycle();
@@ -78,7 +79,7 @@ impl Committer {
         self.evict();
     }
 
-    /// Makes the purge points of the cycle durable with one flush, then removes what lies below them.
+    /// Makes the cycle's purge points durable with a single flush, then removes the segments below them.
     fn finish_purges(&mut self) {
         if self.purges.is_empty() {
             return;
@@ -99,11 +100,11 @@ impl Committer {
     fn work(&mut self, op: Op, now: Instant) -> Worked {
         let Op { log, work, bytes, done } = op;
         let mut worked = Worked { log, bytes, done, effect: Effect::None };
-        // What follows a purge may not be on disk before it: that would be a gap.
+        // An operation that follows a purge must not reach the disk before the purge does, or the log would have a gap.
         if self.purges.iter().any(|(log, _)| log.group() == worked.log.group()) {
             self.finish_purges();
         }
-        // A broken log takes nothing, but it can go, and its space with it.
+        // A failed log rejects every operation except removal, which frees its disk space.
         if worked.log.failure().is_some() && !matches!(work, Work::Remove) {
             return worked;
         }
@@ -169,7 +170,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Ends a segment: durable first, so that one followed by another is known to be whole.
+    /// Syncs the log's dirty segments and then seals the active one, so that any segment with a successor is known to
+    /// be complete.
     fn roll(&mut self, log: &Arc<Core>, seals: Option<Sealed>) -> io::Result<()> {
         let engine = Arc::clone(&self.backing.engine);
         let stage = self.stage(log);
@@ -224,7 +226,8 @@ impl Committer {
         log.note_removed(remove)
     }
 
-    /// Removes all of a group. A row says so first: a crash in between is finished at the next start.
+    /// Removes all data of a group. A marker row is written first, so that the next start finishes a removal that a
+    /// crash interrupted.
     fn remove(&self, log: &Arc<Core>) -> io::Result<()> {
         let group = log.group();
         log.end();
@@ -241,8 +244,8 @@ impl Committer {
         self.cached.push_back((Arc::downgrade(&stage.log), stage.written));
     }
 
-    /// Completes what no barrier is needed for; returns the rest. A log waits as a whole, so that its
-    /// completions stay in order.
+    /// Completes the operations that need no barrier, and returns the rest. If any operation of a log needs the
+    /// barrier, all of that log's operations wait, so that they complete in order.
     fn complete_unforced(&self, worked: Vec<Worked>) -> Vec<Worked> {
         let mut rest = Vec::new();
         for worked in worked {
@@ -256,7 +259,7 @@ impl Committer {
         rest
     }
 
-    /// One barrier for everything that needs one now.
+    /// Runs a single barrier for all logs that need one now.
     fn barrier(&mut self, now: Instant) {
         let needs = |stage: &PendingWrites| {
             stage.need == Need::Now || stage.due().is_some_and(|due| due <= now)
@@ -285,7 +288,7 @@ impl Committer {
         }
     }
 
-    /// Stores the votes of logs that are still well, with one flush.
+    /// Persists the votes of all logs that have not failed, with a single flush.
     fn votes(&self, worked: &[Worked]) {
         let mut voted = Vec::new();
         let began = Instant::now();
@@ -324,7 +327,7 @@ impl Committer {
         done.complete(result);
     }
 
-    /// Lets the oldest written entries of the node go until the caches fit their budget.
+    /// Evicts the node's oldest written entries until the tail caches fit their budget.
     fn evict(&mut self) {
         while self.backing.budget.is_over() || self.cached.len() > CACHED_MAX {
             let Some((log, below)) = self.cached.pop_front() else { return };
@@ -341,7 +344,7 @@ impl Committer {
         }
     }
 
-    /// Without its state the node can store no vote and no purge point: nothing may go on.
+    /// Fails the whole node, because it cannot persist votes or purge points without the state store.
     fn state_failed<'a>(&self, error: &io::Error, logs: impl Iterator<Item = &'a Arc<Core>>) {
         self.backing.fail(Fault::of(error), error.to_string());
         for log in logs {
