@@ -1,4 +1,4 @@
-//! What the fuzzer (`tests/fuzz`) reaches of the broker: the calls between brokers.
+//! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
 use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
 use super::copies::{CheckClaim, CopyBeat, GetMirrors};
@@ -15,13 +15,13 @@ use super::routing::{Call, GetLeaders, reread_reply, reread_request};
 use bytes::Bytes;
 use std::io;
 
-/// Decodes bytes, and encodes again what they said.
+/// A function that decodes a message and encodes it again.
 pub type Reread = fn(Bytes) -> io::Result<Vec<u8>>;
 
-/// A call: its number, its request and its reply.
+/// An inter-broker call: its kind, and the codecs of its request and its reply.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// The number on the wire.
+    /// The number that identifies the call on the wire.
     pub kind: u8,
     /// Decodes a request and encodes it again.
     pub request: Reread,
@@ -33,7 +33,7 @@ const fn row<C: Call>() -> Row {
     Row { kind: C::KIND, request: reread_request::<C>, reply: reread_reply::<C> }
 }
 
-/// Each call that a broker serves.
+/// All calls that a broker serves.
 pub const CALLS: &[Row] = &[
     row::<AppendBatch>(),
     row::<Beat>(),

@@ -1,5 +1,5 @@
-//! Where new replicas may go: to brokers that answer, and that have not as many replicas as they can carry; rather
-//! not to those whose disk is full.
+//! Decides which brokers can accept new replicas: those that respond and are below their replica limit. Brokers with a
+//! full disk are avoided where possible.
 
 use super::Cluster;
 use crate::error::{Error, ErrorKind};
@@ -8,21 +8,21 @@ use crate::metadata::{BrokerState, Image, Topic};
 use raft::NodeId;
 use std::collections::BTreeMap;
 
-/// The brokers that new replicas can be placed on, as of one moment.
+/// A snapshot of the brokers on which new replicas can be placed.
 #[derive(Debug, Clone)]
 pub(super) struct PlacementCapacity {
-    /// The brokers that answer, and that are to get replicas.
+    /// The brokers that respond and are active.
     live: Vec<NodeId>,
     /// The nodes that belong to the cluster and have not registered yet.
     absent: Vec<NodeId>,
-    /// The brokers whose disk takes no records.
+    /// The brokers whose disk is too full to accept records.
     full: Vec<NodeId>,
-    /// The most replicas of each.
+    /// The maximum number of replicas per broker.
     replicas_max: usize,
 }
 
 impl Cluster {
-    /// The room there is now.
+    /// Returns a snapshot of the current placement capacity.
     pub(super) fn room(&self, image: &Image) -> PlacementCapacity {
         let brokers = || image.brokers().map(|broker| broker.id);
         PlacementCapacity {
@@ -39,31 +39,31 @@ impl Cluster {
 }
 
 impl PlacementCapacity {
-    /// How many brokers the cluster has: those that have registered, and those that will.
+    /// Returns the number of brokers in the cluster, including those that have yet to register.
     pub(super) fn brokers(&self, image: &Image) -> usize {
         image.brokers().count() + self.absent.len()
     }
 
-    /// Whether a broker answers, and is to get replicas.
+    /// Returns whether a broker responds and is active.
     pub(super) fn is_live(&self, node: NodeId) -> bool {
         self.live.contains(&node)
     }
 
-    /// Whether a broker can take one more replica.
+    /// Returns whether a broker can accept one more replica.
     pub(super) fn takes(&self, site: &Candidate) -> bool {
         self.is_live(site.node) && site.load.all_replicas < self.replicas_max
     }
 
-    /// Refuses a broker that cannot take a replica now.
+    /// Fails if a broker does not respond or is not active.
     pub(super) fn check_takes(&self, what: &str, node: NodeId) -> Result<(), Error> {
         if self.is_live(node) {
             return Ok(());
         }
-        let message = format!("{what}: broker {node} does not answer or is to get no replicas");
+        let message = format!("{what}: broker {node} does not respond or accepts no new replicas");
         Err(Error::new(ErrorKind::BrokerUnavailable, message))
     }
 
-    /// The brokers of the image with what they have.
+    /// Returns all brokers as placement candidates, with their current load.
     pub(super) fn sites(&self, image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
         let mut sites = placement::sites(image, growing);
         for site in &mut sites {
@@ -72,7 +72,7 @@ impl PlacementCapacity {
         sites
     }
 
-    /// Places partitions of a topic: a new one, or one that grows. `what` names it in errors.
+    /// Places the partitions of a new or growing topic. `what` names the topic in errors.
     pub(super) fn place(
         &self,
         image: &Image,
@@ -114,8 +114,8 @@ impl PlacementCapacity {
             let silent = silent.iter().map(|site| site.node).chain(self.absent.iter().copied());
             let silent: Vec<String> = silent.map(|node| node.to_string()).collect();
             let message = format!(
-                "{what}: {factor} replicas need as many brokers that answer; there are {}, and \
-                 broker {} does not answer or is to get no replicas",
+                "{what}: {factor} replicas need as many available brokers, but the cluster has {}; \
+                broker {} does not respond or accepts no new replicas",
                 live.len(),
                 silent.join(", ")
             );
@@ -124,8 +124,8 @@ impl PlacementCapacity {
         Ok(live)
     }
 
-    /// Places the coordinators of consumer groups. Their places stay, and no consumer group can be there before
-    /// them: so a broker that is away for the moment is no reason to wait, if all others answer for it.
+    /// Places the consumer group coordinators. No consumer group can exist without them, so if every broker gets a
+    /// replica anyway, a temporarily unavailable broker does not block the placement as long as a majority responds.
     ///
     /// `replicas-max` does not apply, because topics may have reached it before the first consumer group.
     pub(super) fn place_coordinators(
@@ -145,13 +145,13 @@ impl PlacementCapacity {
         }
         let mut placement = placement::place(all, count, factor);
         for replicas in &mut placement {
-            // The first is the preferred leader: one that answers.
+            // The first replica is the preferred leader, so it must be a broker that responds.
             replicas.sort_by_key(|node| !self.live.contains(node));
         }
         Ok(placement)
     }
 
-    /// Refuses a placement that gives a broker more replicas than it can carry.
+    /// Rejects a placement that would take a broker over its replica limit.
     fn fit(
         &self,
         what: &str,
@@ -179,7 +179,7 @@ impl PlacementCapacity {
 
 #[cfg(test)]
 impl PlacementCapacity {
-    /// Room on these brokers.
+    /// Returns a capacity in which the `live` brokers are available.
     pub(super) fn of(live: &[u64]) -> Self {
         let live = live.iter().copied().map(NodeId).collect();
         Self { live, absent: Vec::new(), full: Vec::new(), replicas_max: 1000 }
@@ -215,7 +215,7 @@ mod tests {
         let error =
             room(&[1, 2], 100).place(&Image::with_brokers(3), ("topic t", None), 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
-        assert!(error.message.contains("broker 3 does not answer"), "{error}");
+        assert!(error.message.contains("broker 3 does not respond"), "{error}");
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(room.brokers(&Image::with_brokers(2)), 3);
         let error = room.place(&Image::with_brokers(2), ("topic t", None), 1, 3).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BrokerUnavailable);
-        assert!(error.message.contains("broker 3 does not answer"), "{error}");
+        assert!(error.message.contains("broker 3 does not respond"), "{error}");
     }
 
     #[test]

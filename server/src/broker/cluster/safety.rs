@@ -35,7 +35,7 @@ struct Quorum {
     needed: usize,
 }
 
-/// What the brokers reported during one request.
+/// The brokers' reports, gathered during one request.
 struct Evidence<'a> {
     image: &'a Image,
     stopped: NodeId,

@@ -1,5 +1,5 @@
-//! Health and descriptions: every broker is asked at once, with a short deadline. One that does not answer is shown as
-//! down, and what it leads as leaderless if no other broker does.
+//! Cluster health and topic descriptions. All brokers are queried concurrently with a short timeout. A broker that does
+//! not respond is reported as down, and its partitions as leaderless unless another broker leads them.
 
 use super::calls::{GetStatus, GroupStatus, NodeStatus};
 use super::membership::voters_wanted;
@@ -20,12 +20,12 @@ use std::time::Duration;
 use storage::{DiskState, Log};
 use tokio::time::Instant;
 
-/// How long a broker may take to say how it is. What is wrong is to be told within two seconds.
+/// The timeout of a health query to a broker. It is short, so that problems are reported within two seconds.
 const HEALTH_PATIENCE: Duration = Duration::from_secs(1);
-/// How long it may take to describe the partitions that it leads.
+/// The timeout for a broker to describe the partitions that it leads.
 const DESCRIBE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the brokers told.
+/// The combined status reports of all brokers.
 pub(super) struct Told {
     leaders: BTreeMap<GroupId, (NodeId, GroupStatus)>,
     silent: Vec<NodeId>,
@@ -33,7 +33,7 @@ pub(super) struct Told {
     lost: Vec<(NodeId, GroupId, String)>,
 }
 
-/// The partitions and coordinators that are not as they should be.
+/// The names of the unhealthy partitions and coordinators.
 #[derive(Default)]
 struct Amiss {
     leaderless: Vec<String>,
@@ -41,17 +41,17 @@ struct Amiss {
     under_replicated: Vec<String>,
 }
 
-/// So many of something, in words.
+/// Formats `count` followed by the singular or the plural noun.
 pub(super) fn number(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
 impl Cluster {
-    /// How this broker and its replicas are.
+    /// Returns the status of this broker and its replicas.
     async fn status(&self, groups: Option<&[GroupId]>) -> NodeStatus {
         let node = self.router.node();
         let (asked, broken): (Vec<Group>, _) = match groups {
-            // Every other broker asks so twice a second: it must not cost a look at all groups.
+            // Every other broker sends this request twice a second, so it must not scan all groups.
             Some(groups) => (groups.iter().filter_map(|id| node.group(*id)).collect(), Vec::new()),
             None => (node.groups(), [node.broken(), node.damaged()].concat()),
         };
@@ -85,7 +85,7 @@ impl Cluster {
         }
     }
 
-    /// Asks every broker.
+    /// Queries the status of every broker.
     pub(super) async fn gather(&self, image: &Image, groups: Option<Vec<GroupId>>) -> Told {
         let patience = if groups.is_some() { DESCRIBE_PATIENCE } else { HEALTH_PATIENCE };
         let deadline = Instant::now() + patience;
@@ -117,7 +117,7 @@ impl Cluster {
         told
     }
 
-    /// A topic with its partitions and settings; asks the leaders.
+    /// Describes a topic with its partitions and settings. Queries the partition leaders.
     pub async fn describe(&self, name: &TopicName) -> Result<TopicView, Error> {
         let image = self.image();
         let topic = image.topic(name)?;
@@ -133,7 +133,7 @@ impl Cluster {
         })
     }
 
-    /// How the cluster is; asks every broker.
+    /// Returns the health of the cluster. Queries every broker.
     pub async fn health(&self) -> HealthView {
         let image = self.image();
         let told = self.gather(&image, None).await;
@@ -194,7 +194,7 @@ impl Cluster {
     }
 }
 
-/// A partition that this broker leads, in figures.
+/// The statistics of a partition that this broker leads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LedPartition {
     /// The name of the topic.
@@ -205,16 +205,16 @@ pub struct LedPartition {
     pub log_start: u64,
     /// The offset after the last committed record.
     pub high_watermark: u64,
-    /// The term in which it is led here.
+    /// The current leader epoch, which is the Raft term.
     pub leader_epoch: u64,
-    /// How many replicas it has.
+    /// The number of replicas.
     pub replicas: u64,
-    /// How many of them are in sync.
+    /// The number of in-sync replicas.
     pub in_sync: u64,
 }
 
 impl Cluster {
-    /// The partitions that this broker leads. Nothing is asked of others.
+    /// Returns the partitions that this broker leads, without contacting other brokers.
     pub async fn led_here(&self) -> Vec<LedPartition> {
         let (image, status) = (self.image(), self.status(None).await);
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
@@ -246,7 +246,7 @@ impl Serve<GetStatus> for Cluster {
 }
 
 impl Cluster {
-    /// What the cluster still lacks of what it is to be: nodes, and copies of its metadata.
+    /// Describes what the cluster still lacks: nodes that have not registered, and metadata voters.
     fn not_whole(&self, image: &Image) -> Vec<String> {
         let (voters, _) = self.metadata.members();
         let absent = self.absent(image);
@@ -255,12 +255,12 @@ impl Cluster {
         let wanted = voters_wanted(image.brokers().count());
         if voters.len() < wanted {
             let have = voters.len();
-            lacks.push(format!("the metadata has {have} voters, {wanted} are to come"));
+            lacks.push(format!("the metadata has {have} voters, but should have {wanted}"));
         }
         lacks
     }
 
-    /// Nodes that belong to the cluster and have not registered yet.
+    /// Returns the nodes that belong to the cluster but have not registered yet.
     pub(super) fn absent(&self, image: &Image) -> Vec<NodeId> {
         let (voters, _) = self.metadata.members();
         let expected: BTreeSet<NodeId> =
@@ -272,7 +272,7 @@ impl Cluster {
 }
 
 impl Told {
-    /// Whether a broker answered, and its replica of the group is neither stopped nor damaged.
+    /// Returns whether `broker` responded and its replica of `group` is neither stopped nor damaged.
     pub(super) fn is_whole(&self, broker: NodeId, group: GroupId) -> bool {
         !self.silent.contains(&broker)
             && !self.broken.iter().any(|(node, id, _)| (*node, *id) == (broker, group))
@@ -280,7 +280,7 @@ impl Told {
 
     fn note(&mut self, broker: NodeId, status: NodeStatus) {
         for group in status.groups {
-            // Two may think they lead; the newer term does.
+            // Two brokers may both claim leadership. The one with the higher term is the leader.
             let newer =
                 self.leaders.get(&group.group).is_none_or(|(_, other)| other.term < group.term);
             if newer {
@@ -292,12 +292,12 @@ impl Told {
         self.lost.extend(status.lost.into_iter().map(of_broker));
     }
 
-    /// The leader of a group, and how it sees the group.
+    /// Returns the leader of a group and the status that it reported.
     pub(super) fn leader(&self, group: GroupId) -> Option<(NodeId, &GroupStatus)> {
         self.leaders.get(&group).map(|(leader, status)| (*leader, status))
     }
 
-    /// Who leads the metadata group with a majority behind it.
+    /// Returns the leader of the metadata group, if it has a quorum.
     fn controller(&self) -> Option<u64> {
         let (leader, status) = self.leaders.get(&METADATA_GROUP)?;
         status.has_quorum.then_some(leader.0)
@@ -319,7 +319,7 @@ impl Told {
         }
     }
 
-    /// Each partition and coordinator that is not well, under what is worst of it.
+    /// Lists each unhealthy partition and coordinator under its most severe problem.
     fn amiss(&self, image: &Image) -> Amiss {
         let mut amiss = Amiss::default();
         let partitions = image.topics().flat_map(|(name, topic)| {
@@ -342,14 +342,15 @@ impl Told {
     }
 }
 
-/// The bytes of each group's log. One task asks the file system for all: there may be thousands.
+/// Returns the size in bytes of each group's log. A single blocking task reads all sizes, because there may be
+/// thousands.
 async fn log_sizes(groups: &[Group]) -> Vec<u64> {
     let logs: Vec<Log> = groups.iter().map(|group| group.log().clone()).collect();
     let sizes = move || logs.iter().map(|log| log.disk_bytes().unwrap_or(0)).collect();
     blocking(sizes).await.unwrap_or_default()
 }
 
-/// About how many of a log's bytes each follower has, as entries were of one size.
+/// Estimates how many bytes of a log each follower has, assuming that all entries have the same size.
 fn copied(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<(NodeId, u64)> {
     let state = group.log().state();
     let first = state.purged.map_or(0, |marker| marker.position.index.get());
@@ -362,13 +363,13 @@ fn copied(group: &Group, followers: &[ReplicaProgress], size: u64) -> Vec<(NodeI
     followers.iter().map(bytes).collect()
 }
 
-/// The replicas in sync, in the order of the placement.
+/// Returns the in-sync replicas in placement order.
 fn in_sync(placed: &Placement, status: &GroupStatus) -> Vec<u64> {
     let told: BTreeSet<NodeId> = status.in_sync.iter().copied().collect();
     placed.replicas.iter().filter(|node| told.contains(node)).map(|node| node.0).collect()
 }
 
-/// Every setting of the table with its value.
+/// Returns every topic setting with its effective value.
 pub(super) fn setting_views(settings: &Settings) -> Vec<SettingView> {
     let view = |setting: &'static Setting| SettingView {
         name: setting.name.into(),

@@ -130,7 +130,7 @@ pub(super) fn plan_copy(
     new: &NewTopic,
     origin: &Origin,
 ) -> Result<Plan, Error> {
-    // Only a repeated request may find the topic.
+    // The topic may already exist only if this request is a retry.
     if let Ok(topic) = image.topic(&new.name)
         && !image.origins().get(topic.id).is_some_and(|it| it.is_claimed_by(origin.session))
     {
@@ -163,7 +163,7 @@ pub(super) fn plan_growth(
     let have = topic.partition_count();
     if wanted <= have {
         let message =
-            format!("topic {name} has {have} partitions; it can only grow, not to {wanted}");
+            format!("topic {name} has {have} partitions; the new count must be higher, but is {wanted}");
         return Err(Error::new(ErrorKind::InvalidSettings, message));
     }
     let (what, factor) = (format!("topic {name}"), topic.replication_factor());
@@ -209,7 +209,7 @@ fn replication_factor(brokers: usize, new: &NewTopic) -> Result<u32, Error> {
     Ok(factor)
 }
 
-/// The replication factor of topics that specify none, and of the coordinators.
+/// Returns the replication factor of the coordinators and of topics that specify none.
 pub(super) fn default_replication_factor(brokers: usize) -> u32 {
     if brokers >= count(REPLICATION_FACTOR_DEFAULT) { REPLICATION_FACTOR_DEFAULT } else { 1 }
 }

@@ -1,8 +1,8 @@
-//! The calls about consumer groups, which the leader of the group's coordinator answers.
+//! Inter-broker calls for consumer groups, served by the leader of the group's coordinator.
 //!
-//! All of them can be sent again when an answer was lost: a join names its attempt, a poll its ticket, a commit the
-//! offsets it ends with; the others end in the same state. A change whose answer never comes has an unknown outcome
-//! all the same.
+//! Every call can be retried after a lost response: a join carries its attempt ID, a poll its ticket, and a commit
+//! absolute offsets, and the other calls are idempotent. A change that never gets a response still has an unknown
+//! outcome.
 
 use super::describe::{Described, Row};
 use super::request::OffsetReset;
@@ -17,7 +17,8 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Defines calls: number, type, reply, what sending one again may do, and the error that says that an earlier copy was done.
+/// Defines calls by kind, request type, reply type, retry safety, and optionally the error that shows that an earlier
+/// attempt succeeded.
 macro_rules! calls {
     ($($kind:literal $call:ty => $reply:ty, $repeat:ident $(, $gone:ident => $done:expr)?;)*) => { $(
         impl Call for $call {
@@ -37,7 +38,7 @@ macro_rules! calls {
     )* };
 }
 
-// What a call that `ChangesNothing` changes in passing, a later one of its kind changes as well.
+// A `ChangesNothing` call may have side effects, but only ones that a later call of the same kind also has.
 calls! {
     32 Join => MemberAssignment, DoesOnce;
     34 Subscribe => (), DoesOnce;
@@ -52,7 +53,7 @@ calls! {
     45 Seek => (), ChangesNothing;
     46 GetPositions => Vec<(TopicPartition, Option<u64>)>, ChangesNothing;
     47 HasArrived => bool, ChangesNothing;
-    // 40 and 41 were these two before there were classic groups.
+    // Kinds 40 and 41 are retired: they were these two calls without support for classic groups.
     48 ListGroups => GroupList, ChangesNothing;
     49 DescribeGroup => DescribedBy, ChangesNothing;
 }
@@ -77,7 +78,7 @@ pub(in crate::broker) struct Join {
     pub(super) metadata_revision: u64,
 }
 
-/// A member's heartbeat; the answer waits for news up to `wait`.
+/// A member's heartbeat. The response is held for up to `wait`, until the assignment changes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Beat {
     pub(super) group: GroupName,
@@ -99,7 +100,7 @@ impl Call for Beat {
     }
 }
 
-/// Changes what a member subscribes to.
+/// Changes a member's subscription.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Subscribe {
     pub(super) group: GroupName,
@@ -108,7 +109,7 @@ pub(in crate::broker) struct Subscribe {
     pub(super) metadata_revision: u64,
 }
 
-/// Removes a member; commits what it has received if it commits automatically.
+/// Removes a member. With auto-commit, first commits the records that it has received.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Leave {
     pub(super) group: GroupName,
@@ -116,7 +117,7 @@ pub(in crate::broker) struct Leave {
     pub(super) received: Received,
 }
 
-/// The call that commits offsets.
+/// Commits offsets for a group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Commit {
     pub(super) group: GroupName,
@@ -125,7 +126,7 @@ pub(in crate::broker) struct Commit {
     pub(super) metadata_revision: u64,
 }
 
-/// Stores the offsets after what a member has received.
+/// Commits the offsets that follow the records that a member has received.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct CommitReceived {
     pub(super) group: GroupName,
@@ -133,7 +134,7 @@ pub(in crate::broker) struct CommitReceived {
     pub(super) received: Received,
 }
 
-/// Removes stored offsets.
+/// Deletes committed offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct DeleteOffsets {
     pub(super) group: GroupName,
@@ -146,7 +147,7 @@ pub(in crate::broker) struct DeleteGroup {
     pub(super) group: GroupName,
 }
 
-/// Asks for the groups of a coordinator.
+/// Requests the groups of a coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct ListGroups;
 
@@ -157,7 +158,7 @@ pub(in crate::broker) struct GroupList {
     pub(super) rows: Vec<Row>,
 }
 
-/// Asks for a group and what it has stored.
+/// Requests the description of a group and its committed offsets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct DescribeGroup {
     pub(super) group: GroupName,
@@ -170,14 +171,14 @@ pub(in crate::broker) struct DescribedBy {
     pub(super) group: Described,
 }
 
-/// Asks for the offsets that a group has stored: of these partitions, or all.
+/// Requests a group's committed offsets for the given partitions, or for all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetCommitted {
     pub(super) group: GroupName,
     pub(super) partitions: Option<Vec<TopicPartition>>,
 }
 
-/// Begins a poll of a member with `delivery=server`: asks what is to be read for it.
+/// Begins a poll of a member with `delivery=server`, and requests the positions to read from.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct BeginPoll {
     pub(super) group: GroupName,
@@ -185,20 +186,20 @@ pub(in crate::broker) struct BeginPoll {
     pub(super) received: Received,
 }
 
-/// What a poll is to read.
+/// The partitions and positions that a poll should read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct BegunPoll {
-    /// The partitions that the member has.
+    /// The member's current assignment.
     pub(super) assignment: MemberAssignment,
-    /// Where to read them.
+    /// The position in each assigned partition.
     pub(super) start: PollStart,
-    /// Where to begin where no position is known.
+    /// Where to start in partitions that have no position.
     pub(super) reset: OffsetReset,
-    /// How often the member is to send a heartbeat.
+    /// The member's heartbeat interval.
     pub(super) beat_every: Duration,
 }
 
-/// Ends a poll: moves the member past what was read for it, which the node `by` answers with.
+/// Ends a poll by advancing the member past the records that node `by` is about to send to it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct EndPoll {
     pub(super) group: GroupName,
@@ -216,14 +217,15 @@ pub(in crate::broker) struct Seek {
     pub(super) to: Vec<(TopicPartition, u64)>,
 }
 
-/// Asks for a member's positions.
+/// Requests a member's positions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetPositions {
     pub(super) group: GroupName,
     pub(super) member: MemberId,
 }
 
-/// Asks the node that answered a poll, which need not coordinate the group, whether its caller has the whole answer.
+/// Queries whether the client received the complete response to a poll. It is sent to the node that served the poll,
+/// which need not be the coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct HasArrived {
     pub(super) group: GroupName,

@@ -1,4 +1,4 @@
-//! The classic groups of a coordinator, as the broker that leads it keeps them.
+//! The in-memory state of a coordinator's classic groups on its leader.
 
 use crate::coordinator::classic::CONSUMER;
 use crate::coordinator::{
@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// The classic groups of a coordinator, while it is led from here.
+/// The classic groups of a coordinator that this node leads.
 #[derive(Debug)]
 pub(super) struct ClassicGroups {
-    /// The groups as they are committed.
+    /// The committed state of the groups.
     committed: GroupsReader,
     /// How long the first member of a group waits for others.
     first_delay: Duration,
@@ -37,26 +37,26 @@ struct Led {
 #[derive(Debug)]
 struct LedGroup {
     rebalancer: Rebalancer,
-    /// Has one permit, which the task holds that replicates the group.
+    /// Has one permit, held by the task that replicates the group.
     storing: Arc<Semaphore>,
 }
 
-/// A group as its coordinator has it now.
+/// The current state of a group on its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupNow {
-    /// Its members assign by themselves.
+    /// A classic group, whose members compute the assignment.
     Classic {
-        /// How far it is.
+        /// The rebalance state of the group.
         state: ClassicState,
         /// The classic group with its members.
         group: ClassicGroup,
     },
-    /// The coordinator assigns.
+    /// A native group, whose coordinator computes the assignment.
     Native(Arc<Group>),
 }
 
 impl GroupNow {
-    /// The first of these partitions whose topic members of a classic group read.
+    /// Returns the first of `partitions` whose topic a member of this classic group subscribes to.
     pub(super) fn read_by_classic<'a>(
         &self,
         partitions: &'a Partitions,
@@ -68,7 +68,7 @@ impl GroupNow {
     }
 }
 
-/// The topics that a member reads. They are known if it is one of a group of consumers.
+/// Returns the topics that a member subscribes to. They are known only if the group's protocol type is `consumer`.
 pub(super) fn topics_of(member: &ClassicMember, group: &ClassicGroup) -> Vec<String> {
     if group.protocol_type != CONSUMER {
         return Vec::new();
@@ -82,7 +82,7 @@ impl ClassicGroups {
         Self { committed, first_delay, led: Mutex::default(), changes: watch::Sender::new(0) }
     }
 
-    /// Counts what those who wait look at.
+    /// Returns a counter that increases whenever a group changes its rebalance phase, to wake waiting requests.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -95,7 +95,7 @@ impl ClassicGroups {
         led
     }
 
-    /// Works on a group in a term that this node leads. `work` receives the session time.
+    /// Runs `work` on a group in a term that this node leads. `work` receives the session time.
     pub(super) fn with<T>(
         &self,
         term: u64,
@@ -145,7 +145,7 @@ impl ClassicGroups {
         led.groups.get(name).is_some_and(|group| group.rebalancer.state() != ClassicState::Stable)
     }
 
-    /// A group of either kind as it is now, in a term that this node leads.
+    /// Returns the current state of a classic or native group, in a term that this node leads.
     pub(super) fn group_now(&self, term: u64, name: &GroupName) -> Result<GroupNow, Error> {
         let group = self.committed.group(name);
         if let Ok(group) = &group
@@ -160,20 +160,20 @@ impl ClassicGroups {
         match group {
             // An unknown group is an error, an empty one is not.
             Err(unknown) if classic.members.is_empty() => Err(unknown),
-            // It never had other members.
+            // The group never had classic members.
             Ok(group) if classic.generation == 0 => Ok(GroupNow::Native(group)),
             Ok(_) | Err(_) => Ok(GroupNow::Classic { state, group: classic }),
         }
     }
 
-    /// The groups of both kinds: known to all replicas, or coming to be here.
+    /// Returns the names of all classic and native groups, including those that are not replicated yet.
     pub(super) fn all_names(&self) -> BTreeSet<GroupName> {
         let mut names = self.names();
         self.committed.look(|groups| names.extend(groups.iter().map(|it| it.0.clone())));
         names
     }
 
-    /// The classic groups with members, as they are replicated or come to be.
+    /// Returns the names of the classic groups that have members, including those that are not replicated yet.
     pub(super) fn names(&self) -> BTreeSet<GroupName> {
         let led = self.led.lock();
         let mut names: BTreeSet<GroupName> = led.groups.keys().cloned().collect();

@@ -1,5 +1,5 @@
-//! Requests of the members of classic groups. Clients of Kafka's protocol find a group's coordinator by themselves, so that
-//! nothing is passed on from here: another broker says that it is not the coordinator.
+//! Requests from members of classic groups. Kafka clients locate a group's coordinator themselves, so these requests
+//! are never forwarded: any other broker responds that it is not the coordinator.
 
 use super::ConsumerGroups;
 use super::classic::GroupNow;
@@ -22,34 +22,34 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// The lowest epoch of a KIP-848 member. Epoch 0 means joining, so a member reports this one while its group has had
 /// nothing to assign and is still in generation 0.
 pub(crate) const FIRST_EPOCH: u32 = 1;
-/// How long a change of a group may take to be replicated.
+/// The timeout for replicating a change of a group.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a coordinator may take to make sure that it still is one.
+/// The timeout for a coordinator to confirm its leadership.
 const LEASE_PATIENCE: Duration = Duration::from_secs(2);
-/// Before it is tried again; a group that has stopped refuses at once.
+/// The delay between lease renewal attempts. It prevents a busy loop, because a stopped Raft group fails immediately.
 const LEASE_AGAIN: Duration = Duration::from_millis(10);
 
-/// Why a request of a classic member is not done.
+/// The reason why a request from a classic member failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClassicError {
     /// Another broker coordinates the group, or none does.
     NotCoordinator,
-    /// The group does not allow it.
+    /// The group's state does not allow the request.
     Refused(Refused),
-    /// The member is of a group that the coordinator assigns, and has not heard of its newest epoch (KIP-848).
+    /// The member is in a native group and used an outdated member epoch (KIP-848).
     StaleEpoch,
     /// The request failed with this error.
     Failed(Error),
 }
 
-/// A member of a classic group, as it says who it is.
+/// The identity that a member of a classic group sends with its requests.
 #[derive(Debug, Clone, Copy)]
 pub struct ClassicSession<'a> {
     /// The member's id within its group.
     pub id: &'a str,
-    /// Its name of its own, if it has one.
+    /// The static member ID (`group.instance.id`), if any.
     pub instance: Option<&'a str>,
-    /// The generation that it believes to be in.
+    /// The last generation that the member knows.
     pub generation: i32,
 }
 
@@ -68,7 +68,7 @@ impl From<NotServed> for ClassicError {
     }
 }
 
-/// A coordinator that is led from here, for one request about one group.
+/// The context of one request for one group, on a coordinator that this node leads.
 struct ServedHere<'a> {
     groups: &'a ConsumerGroups,
     coordinator: Arc<Coordinator>,
@@ -78,7 +78,7 @@ struct ServedHere<'a> {
 }
 
 impl ConsumerGroups {
-    /// The group's coordinator, if this node leads it and is known to do so.
+    /// Returns the group's coordinator after confirming that this node leads it.
     async fn led_here<'a>(&'a self, name: &'a GroupName) -> Result<ServedHere<'a>, ClassicError> {
         let deadline = Instant::now() + STORE_PATIENCE;
         let target = self.coordinator_of(name, deadline).await.map_err(ClassicError::Failed)?;
@@ -87,10 +87,10 @@ impl ConsumerGroups {
             Session { groups: self, coordinator: &coordinator, target: &target, deadline };
         let confirmed_by = Instant::now() + LEASE_PATIENCE;
         let mut term = session.leads()?;
-        // A busy machine is no reason to send a client away, who would only be sent back.
+        // Retry on a busy machine: a redirected client would only be sent back to this node.
         while coordinator.group.renew_lease(deadline).await.is_err() {
             if Instant::now() >= confirmed_by {
-                let message = format!("no majority answers the coordinator of group {name}");
+                let message = format!("the coordinator of group {name} cannot reach a quorum");
                 return Err(ClassicError::Failed(Error::new(ErrorKind::NotReady, message)));
             }
             term = session.leads()?;
@@ -100,8 +100,8 @@ impl ConsumerGroups {
         Ok(ServedHere { groups: self, coordinator, target, name, term })
     }
 
-    /// Which broker coordinates a group now, if one is known to; the first group makes the coordinators. Waits a moment for
-    /// one that is being elected.
+    /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if there are none, and
+    /// waits briefly for an election in progress.
     pub async fn coordinator_now(&self, name: &GroupName) -> Result<Option<raft::NodeId>, Error> {
         let target = self.coordinator_of(name, Instant::now() + STORE_PATIENCE).await?;
         let placed = Placement::new(target.group, target.candidates);
@@ -109,7 +109,7 @@ impl ConsumerGroups {
         Ok(leaders.get(&placed.group).map(|(leader, _)| *leader))
     }
 
-    /// Joins a classic group; returns once all have joined.
+    /// Joins a classic group, and waits until all members have joined.
     pub async fn join_classic(
         &self,
         name: &GroupName,
@@ -137,7 +137,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Gives what the leader of a classic group assigned; returns once that is replicated.
+    /// Returns the assignment that the leader of a classic group computed for the member, once it is replicated.
     pub async fn sync_classic(
         &self,
         name: &GroupName,
@@ -161,7 +161,7 @@ impl ConsumerGroups {
         synced.await
     }
 
-    /// A classic member lives.
+    /// Handles a heartbeat from a member of a classic group.
     pub async fn heartbeat_classic(
         &self,
         name: &GroupName,
@@ -171,7 +171,7 @@ impl ConsumerGroups {
         Ok(here.with(|group, now| group.heartbeat(id, instance, generation, now))?)
     }
 
-    /// Members leave a classic group; gives what became of each.
+    /// Removes members from a classic group, and returns the result for each.
     pub async fn leave_classic(
         &self,
         name: &GroupName,
@@ -184,8 +184,8 @@ impl ConsumerGroups {
         Ok(left)
     }
 
-    /// Stores offsets in the name of a member, or of nobody where the group has no members. Gives the partitions whose
-    /// offsets are not stored because they are not the member's: one that lost them must not take the others back.
+    /// Commits offsets for a member, or without a member if the group is empty. Returns the partitions that were
+    /// skipped because the member does not own them: a former owner must not rewind the new owner's offsets.
     pub async fn commit_classic(
         &self,
         name: &GroupName,
@@ -231,7 +231,7 @@ impl ConsumerGroups {
         })
     }
 
-    /// Returns the subscription of a member that the coordinator assigns, as this node's replica has it.
+    /// Returns the subscription of a member of a native group, according to the local replica.
     pub(crate) fn subscription_here(&self, name: &GroupName, id: &str) -> Option<Subscription> {
         let placed = self.router.image().coordinator_of(name.as_str())?.1.group;
         let group = self.coordinator(placed).ok()?.members(name).ok()?;
@@ -239,14 +239,14 @@ impl ConsumerGroups {
         Some(member.spec().subscription.clone())
     }
 
-    /// The groups that are coordinated from here.
+    /// Returns the groups that this node coordinates.
     pub fn coordinated_here(&self) -> Vec<GroupName> {
         let coordinators = self.coordinators.lock();
         let led = coordinators.values().filter(|coordinator| coordinator.term().is_some());
         led.flat_map(|coordinator| coordinator.classics.all_names()).collect()
     }
 
-    /// A group as its coordinator, which must be this node, has it now.
+    /// Returns the current state of a group. This node must be its coordinator.
     pub async fn group_now(&self, name: &GroupName) -> Result<GroupNow, ClassicError> {
         let here = self.led_here(name).await?;
         let now = here.coordinator.classics.group_now(here.term, name);
@@ -266,7 +266,7 @@ impl ServedHere<'_> {
         session.store_classic(self.term, self.name).await
     }
 
-    /// Waits until there is an answer, while this node leads the coordinator.
+    /// Waits until `look` yields a result. Fails if this node stops leading the coordinator.
     async fn until<T>(
         &self,
         look: impl Fn(&mut Rebalancer, std::time::Instant) -> Result<Option<T>, Refused>,

@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout_at};
 impl Session<'_> {
     /// Replicates a classic group if it has unreplicated changes, or waits for the task that is doing so.
     ///
-    /// A state that the coordinator refuses permanently is not an error here: the members' `SyncGroup` requests report it.
+    /// A state that the coordinator rejects permanently is not an error here: the members' `SyncGroup` requests report
+    /// it.
     pub(super) async fn store_classic(&self, term: u64, name: &GroupName) -> Result<(), NotServed> {
         let classics = &self.coordinator.classics;
         let Some(storing) = classics.pending_store(term, name) else { return Ok(()) };
@@ -44,7 +45,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Does what is due in the classic groups of the coordinator, and returns when to check again.
+    /// Processes the expired timers of the coordinator's classic groups, and returns when to check again.
     pub(super) async fn tick_classics(&self, term: u64) -> Option<Instant> {
         let classics = &self.coordinator.classics;
         let mut next = None;
@@ -73,6 +74,6 @@ fn permanent_refusal(error: &Error) -> Option<Refused> {
     if error.kind == ErrorKind::GroupFull {
         return Some(Refused::Full);
     }
-    // Members that the coordinator assigns have taken the group in the meantime.
+    // Native members have joined the group in the meantime.
     (error.kind == ErrorKind::GroupNotEmpty).then_some(Refused::Protocol)
 }

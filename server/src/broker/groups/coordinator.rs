@@ -1,7 +1,7 @@
 //! A coordinator of consumer groups on this node: its replica, and the timers that its leader runs.
 //!
-//! Whatever a replica must agree on is a command; the leader alone decides when one is due, by its own
-//! clock, and proposes it. A leader that was deposed meanwhile proposes in vain.
+//! Every replicated state change is a command. Only the leader decides when a timed command is due, by its own clock,
+//! and proposes it. The proposals of a deposed leader fail.
 
 use super::ConsumerGroups;
 use super::classic::ClassicGroups;
@@ -31,24 +31,24 @@ use storage::MemoryPart;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Changes are looked at together that come within this time: it bounds what many small commits cost.
+/// Changes within this interval are processed together, which bounds the cost of many small commits.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// How long a command of the clock may take.
+/// The timeout of a timer-driven command.
 const CLOCK_PATIENCE: Duration = Duration::from_secs(5);
-/// Commands of the clock that are proposed at once.
+/// The maximum number of timer-driven commands that are proposed concurrently.
 const COMMANDS_AT_ONCE: usize = 16;
-/// When something that could not be done is tried again.
+/// The delay before a failed command is retried.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The replica of one coordinator.
 pub(super) struct Coordinator {
     pub(super) group: Group,
-    /// Its groups, as they are committed.
+    /// The committed state of the coordinator's groups.
     pub(super) groups: GroupsReader,
     leadership: Mutex<Leadership>,
-    /// Its classic groups, while it is led from here.
+    /// The in-memory state of the classic groups, used while this node is the leader.
     pub(super) classics: ClassicGroups,
-    /// Has one permit, which the request holds that evicts empty groups.
+    /// Has one permit, held by the request that evicts empty groups.
     evicting: Semaphore,
     /// Counts the rounds of evictions.
     evictions: AtomicU64,
@@ -61,12 +61,12 @@ impl Coordinator {
         Self { group, groups, leadership: Mutex::default(), classics, evicting, evictions }
     }
 
-    /// A group's members now, or the error that says it is unknown.
+    /// Returns a group with its current members, or an error if the group is unknown.
     pub(super) fn members(&self, name: &GroupName) -> Result<Arc<Members>, Error> {
         self.groups.group(name)
     }
 
-    /// The term this replica leads.
+    /// Returns the current term if this replica is the leader.
     pub(super) fn term(&self) -> Option<u64> {
         match self.group.role() {
             Role::Leading { term } => Some(term.get()),
@@ -74,7 +74,7 @@ impl Coordinator {
         }
     }
 
-    /// What the leader of the term keeps.
+    /// Returns the unreplicated state that the leader keeps for `term`.
     pub(super) fn leadership(&self, term: u64) -> MutexGuard<'_, Leadership> {
         let mut leadership = self.leadership.lock();
         leadership.enter(term);
@@ -138,22 +138,22 @@ impl Coordinator {
     }
 }
 
-/// How far a consumer group is.
+/// The progress of a consumer group.
 pub(in crate::broker) struct GroupProgress {
     /// The name of the consumer group.
     pub(in crate::broker) name: GroupName,
-    /// How many members it has.
+    /// The number of members.
     pub(in crate::broker) members: usize,
-    /// The next offset that it wants of each partition that it has committed, or that a member reads.
+    /// The next offset to consume in each partition that has a committed offset or is assigned to a member.
     pub(in crate::broker) wants: Vec<(TopicPartition, u64)>,
 }
 
-/// The coordinators' time: milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-/// A coordinator on this node, for one request or one look of its clock.
+/// The context of one request or one timer tick on a local coordinator.
 #[derive(Clone, Copy)]
 pub(super) struct Session<'a> {
     pub(super) groups: &'a ConsumerGroups,
@@ -163,13 +163,14 @@ pub(super) struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// The term in which this node leads the coordinator; else says who leads.
+    /// Returns the term in which this node leads the coordinator, or an error that names the leader.
     pub(super) fn leads(&self) -> Result<u64, NotServed> {
         let term = self.coordinator.term();
         term.ok_or_else(|| self.groups.router.led_by(self.coordinator.group.leader()))
     }
 
-    /// Confirms that this node leads the coordinator now, and knows all that was committed before.
+    /// Confirms that this node still leads the coordinator and has applied everything that was committed before the
+    /// call.
     pub(super) async fn confirm(&self) -> Result<u64, NotServed> {
         let term = self.leads()?;
         let _confirms = stages::begin(Stage::Confirm, Some(self.coordinator.group.id()));
@@ -183,7 +184,8 @@ impl Session<'_> {
         }
     }
 
-    /// Proposes a command and returns its result. If the coordinator is full, empty groups without offsets make way.
+    /// Proposes a command and returns its result. If the coordinator is full, evicts empty groups without offsets and
+    /// retries.
     pub(super) async fn decide(&self, command: &Command) -> Result<Applied, NotServed> {
         loop {
             let evictions = self.coordinator.evictions.load(Ordering::Relaxed);
@@ -201,7 +203,7 @@ impl Session<'_> {
         let outcome = propose(&self.coordinator.group, proposal, None, self.deadline).await;
         let appended = self.groups.router.appended(self.target, outcome)?;
         let answer: Answer = storage::codec::decode(&appended.answer).map_err(|error| {
-            let message = format!("{}: its answer: {error}", self.target.name);
+            let message = format!("{}: cannot decode its response: {error}", self.target.name);
             Error::new(ErrorKind::Internal, message)
         })?;
         answer.map_err(NotServed::Failed)
@@ -235,7 +237,7 @@ impl Session<'_> {
 }
 
 impl ConsumerGroups {
-    /// Opens a coordinator's replica, and keeps its time as long as it is open.
+    /// Opens a coordinator's replica and starts its timer tasks, which run until it is closed.
     pub(in crate::broker) async fn open(self: &Arc<Self>, spec: GroupSpec) -> io::Result<()> {
         let id = spec.id;
         let (machine, groups) = CoordinatorMachine::new();
@@ -249,18 +251,18 @@ impl ConsumerGroups {
         Ok(())
     }
 
-    /// Forgets a coordinator whose replica is gone from here.
+    /// Drops a coordinator whose replica was removed from this node.
     pub(in crate::broker) fn forget(&self, group: GroupId) {
         self.coordinators.lock().remove(&group);
     }
 
-    /// A coordinator whose replica is open here.
+    /// Returns a coordinator whose replica is open on this node.
     pub(super) fn coordinator(&self, group: GroupId) -> Result<Arc<Coordinator>, NotServed> {
         let coordinators = self.coordinators.lock();
         coordinators.get(&group).cloned().ok_or_else(NotServed::no_leader)
     }
 
-    /// The memory that the groups of the coordinators here take, and that answers to polls take.
+    /// Returns the memory used by the groups of the local coordinators and by the poll receipts.
     pub(in crate::broker) fn memory(&self) -> [MemoryPart; 2] {
         let coordinators = self.coordinators.lock();
         let bytes = coordinators.values().map(|open| open.groups.look(Groups::memory_bytes)).sum();
@@ -268,7 +270,7 @@ impl ConsumerGroups {
         [MemoryPart::new("consumer_groups", bytes, limit), self.receipts.memory()]
     }
 
-    /// The groups that are coordinated here: members, and what they have committed.
+    /// Returns the member count and the committed offsets of each group that this node coordinates.
     pub(in crate::broker) fn progress_here(&self) -> Vec<GroupProgress> {
         let coordinators: Vec<Arc<Coordinator>> =
             self.coordinators.lock().values().cloned().collect();
@@ -276,7 +278,7 @@ impl ConsumerGroups {
         let progress = |groups: &Groups| {
             let each = groups.iter().map(|(name, group, offsets)| {
                 let classic = groups.classic(name).ok();
-                // Of whom nothing is committed, all is still to be read.
+                // An assigned partition without a committed offset counts as entirely unread.
                 let read = group.members().flat_map(|(_, member)| member.target().iter().cloned());
                 let read = read.chain(classic.into_iter().flat_map(|group| read_by(group)));
                 let mut wants: BTreeMap<TopicPartition, u64> = read.map(|at| (at, 0)).collect();
@@ -292,7 +294,7 @@ impl ConsumerGroups {
         led.flat_map(|open| open.groups.look(progress)).collect()
     }
 
-    /// Keeps the time of a coordinator while it is led from here. Runs as long as its replica.
+    /// Runs a coordinator's timers while this node leads it. Runs for the lifetime of the replica.
     async fn keep_time(self: Arc<Self>, coordinator: Arc<Coordinator>) {
         let mut roles = coordinator.group.watch_role();
         let mut memberships = coordinator.groups.changes();
@@ -326,7 +328,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Does what is due; says when to look again.
+    /// Proposes the commands that are due, and returns when to check again.
     async fn tick(&self, coordinator: &Coordinator, term: u64, topics: &Topics) -> Option<Instant> {
         let now = Instant::now();
         let at = Moment { now: now.into_std(), ms: self.cluster.now_ms() };
@@ -352,11 +354,11 @@ impl ConsumerGroups {
         let mut done = stream::iter(due.commands)
             .map(|command| async move {
                 if let Command::Assign { group, .. } = &command {
-                    // Before: what is assigned counts as known from then on.
+                    // Store the start offsets first, because an assigned partition no longer counts as new.
                     match session.store_starts(group, None, topics).await {
                         Err(NotServed::Failed(error)) if error.kind == ErrorKind::GroupFull => {
-                            // Reading then begins at the end of that time.
-                            tracing::warn!(%group, %error, "where it begins is not stored");
+                            // The member then starts at the end that the log has when it first reads.
+                            tracing::warn!(%group, %error, "cannot store the group's start offsets");
                         }
                         done => done?,
                     }
@@ -367,7 +369,7 @@ impl ConsumerGroups {
         let mut all_done = true;
         while let Some(done) = done.next().await {
             if let Err(why) = done {
-                tracing::debug!(%group, ?why, "a command of the clock was in vain");
+                tracing::debug!(%group, ?why, "a timer-driven command failed");
                 all_done = false;
             }
         }

@@ -1,4 +1,4 @@
-//! Consumer groups as they are shown: what the coordinator knows, with what the partitions' leaders say.
+//! Descriptions of consumer groups, which combine the coordinator's state with log offsets from the partition leaders.
 
 use super::ConsumerGroups;
 use super::classic::{GroupNow, topics_of};
@@ -20,10 +20,10 @@ use protocol::{PartitionId, TopicName, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Partitions whose leaders are asked at the same time.
+/// The maximum number of partitions whose log offsets are queried concurrently.
 const TAILS_AT_ONCE: usize = 16;
 
-/// A group in a list, as its coordinator tells it.
+/// The summary of a group that its coordinator reports for listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct Row {
     name: GroupName,
@@ -33,7 +33,7 @@ pub(in crate::broker) struct Row {
     assignor: String,
 }
 
-/// A group, whole, as its coordinator tells it.
+/// The full state of a group, as reported by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct Described {
     row: Row,
@@ -87,7 +87,7 @@ impl Described {
         Self { row: Row::of(name, &now), now, offsets }
     }
 
-    /// A member as it is shown, or the error that says what became of it.
+    /// Returns the description of a member, or an error if it is not in the group.
     pub(super) fn member(&self, id: &MemberId) -> Result<MemberView, Error> {
         match &self.now {
             GroupNow::Native(group) => Ok(member_view(group.member(id)?)),
@@ -116,7 +116,7 @@ impl Described {
     }
 }
 
-/// Who is to read what: owners, else those for whom it is meant.
+/// Maps each partition to its owner, or to the member that it is being assigned to if it has no owner.
 fn readers(members: &[MemberView]) -> BTreeMap<TopicPartition, &str> {
     let mut readers = BTreeMap::new();
     let meant = members.iter().map(|member| (member, &member.target));
@@ -137,7 +137,7 @@ fn classic_generation(group: &ClassicGroup) -> u32 {
     u32::try_from(group.generation).unwrap_or_default()
 }
 
-/// A member that assigns by itself. What it reads is known if it is one of a group of consumers.
+/// Describes a member of a classic group. Its topics and partitions are known only if the protocol type is `consumer`.
 fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> MemberView {
     let topics = topics_of(member, group);
     let assignment = Bytes::copy_from_slice(&member.assignment);
@@ -169,7 +169,7 @@ fn classic_view(id: &str, member: &ClassicMember, group: &ClassicGroup) -> Membe
     }
 }
 
-/// The partitions that the members of a group read who assign by themselves.
+/// Returns the partitions that are assigned to the members of a classic group.
 pub(super) fn read_by(group: &ClassicGroup) -> Vec<TopicPartition> {
     let views = group.members.iter().map(|(id, member)| classic_view(id, member, group));
     views.flat_map(|view| view.assigned).filter_map(|at| place(&at)).collect()
@@ -223,7 +223,7 @@ fn lag_view(
     reader: Option<&str>,
 ) -> LagView {
     let committed = stored.map(|stored| stored.offset.get());
-    // What was trimmed before it was read is not waited for any more.
+    // Records that were deleted before they were read do not count as lag.
     let next = |tail: LogEnds| committed.map_or(tail.log_start, |next| next.max(tail.log_start));
     LagView {
         topic: at.topic.to_string(),
@@ -239,10 +239,11 @@ fn lag_view(
 }
 
 impl ConsumerGroups {
-    /// The group with the ends of everything that it reads or has read.
+    /// Describes a group, with the log offsets and the lag of every partition that is assigned or has a committed
+    /// offset.
     pub(super) async fn view(&self, described: &Described, coordinator: u64) -> GroupView {
         let image = self.router.image();
-        // An offset of a topic that was made anew under the name means nothing.
+        // Ignore offsets from an earlier topic of the same name.
         let stored: BTreeMap<&TopicPartition, &Committed> = described
             .offsets
             .iter()
@@ -273,7 +274,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// The ends of partitions, of those that have a leader.
+    /// Returns the log start offset and the high watermark of each partition that has a leader.
     pub(super) async fn tails(
         &self,
         partitions: impl Iterator<Item = &TopicPartition>,
@@ -287,7 +288,7 @@ impl ConsumerGroups {
     }
 }
 
-/// Whether an offset is of the topic as it is now.
+/// Returns whether a committed offset belongs to the current topic, rather than to a deleted topic of the same name.
 pub(super) fn is_of(image: &Image, at: &TopicPartition, stored: &Committed) -> bool {
     image.topic(&at.topic).is_ok_and(|topic| topic.id == stored.topic_id)
 }

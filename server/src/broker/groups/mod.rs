@@ -1,4 +1,4 @@
-//! Consumer groups, through any node: each is coordinated by the leader of one coordinator, whose state
+//! Consumer groups, accessible through any node. Each group is managed by the leader of one coordinator, whose state
 //! machine is [`crate::coordinator`].
 //!
 //! ```text
@@ -6,16 +6,17 @@
 //!   ────────                                   ────────────────────────
 //!   mod: join, commit, …  ──── calls ────────► serve ──► Command ──► its Raft group
 //!   poll: begin, read, end                       │
-//!   receipts: which answers arrived              │
-//!   reset, describe: ask partitions too        starts: where groups begin
-//!                                              coordinator: the clock of [`Leadership`], which knows the
-//!                                              last heartbeats, what was given, and what is due
+//!   receipts: which responses arrived            │
+//!   reset, describe: also query partitions     starts: initial offsets of groups
+//!                                              coordinator: the timers of [`Leadership`], which tracks
+//!                                              heartbeats, deliveries and due commands
 //! ```
 //!
-//! Members of Kafka's older clients assign by themselves: [`classic`].
+//! Kafka clients that use the classic protocol compute the assignment themselves: see [`classic`].
 //!
-//! What is replicated survives everything. What the leader alone keeps (the last heartbeats, the positions of members
-//! with `delivery=server`) the next leader begins anew, so that nothing is lost and some records may come twice.
+//! Replicated state survives failover. State that only the leader keeps (the last heartbeats, and the positions of
+//! members with `delivery=server`) is rebuilt by the next leader, so no records are lost but some may be delivered
+//! twice.
 
 mod bulk;
 mod calls;
@@ -77,10 +78,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// Heartbeats of a node that wait for news at coordinators elsewhere: each holds a place among the calls between two
-/// nodes. Beyond it a poll looks for news when its next heartbeat is due.
+/// The maximum number of heartbeats from this node that may long-poll a coordinator, because each occupies an
+/// inter-broker call slot. Beyond it, a poll checks for assignment changes only when its next heartbeat is due.
 const WAITING_BEATS_MAX: usize = 256;
-/// How long a heartbeat waits that finds too many waiting for news: others may hear of it late.
+/// The longest that a heartbeat waits locally when too many are long-polling. It cannot see assignment changes during
+/// that time.
 const WAIT_HERE_MAX: Duration = Duration::from_secs(1);
 
 /// The consumer groups of the cluster, and the coordinators on this node.
@@ -90,12 +92,12 @@ pub struct ConsumerGroups {
     cluster: Arc<Cluster>,
     acls: MemberAcls,
     live: LiveConfig,
-    /// The coordinators whose replicas are open here.
+    /// The coordinators whose replicas are open on this node.
     coordinators: Mutex<BTreeMap<GroupId, Arc<Coordinator>>>,
-    /// What became of answers to polls.
+    /// Tracks whether poll responses reached their clients.
     receipts: Receipts,
     waiting_beats: Semaphore,
-    /// How long a group that changed waits for more changes before it is assigned anew.
+    /// How long a changed group waits for further changes before it is rebalanced.
     rebalance_delay: Duration,
     tasks: Tasks,
 }
@@ -122,7 +124,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Adds a member to its group; the group is made if there is none.
+    /// Adds a member to its group, and creates the group if it does not exist.
     pub async fn join(&self, join: JoinGroup, deadline: Instant) -> Result<Joined, Error> {
         let group = join.group.clone();
         let spec = spec_of(join)?;
@@ -138,7 +140,7 @@ impl ConsumerGroups {
         })
     }
 
-    /// A member's heartbeat: acknowledges a generation, and gives the member's partitions.
+    /// Handles a member's heartbeat, which acknowledges a generation, and returns the member's assignment.
     pub async fn heartbeat(
         &self,
         beat: Heartbeat,
@@ -147,7 +149,7 @@ impl ConsumerGroups {
         let Heartbeat { group, member, generation, mut wait } = beat;
         let place = self.waiting_beats.try_acquire();
         if !wait.is_zero() && place.is_err() {
-            // It waits here, where it takes no place among the calls between two nodes.
+            // Wait locally, which does not occupy an inter-broker call slot.
             sleep(wait.min(WAIT_HERE_MAX)).await;
             wait = Duration::ZERO;
         }
@@ -155,7 +157,7 @@ impl ConsumerGroups {
         self.ask(&group, beat, deadline).await
     }
 
-    /// Changes what a member subscribes to.
+    /// Changes a member's subscription.
     pub async fn subscribe(
         &self,
         group: &GroupName,
@@ -170,8 +172,8 @@ impl ConsumerGroups {
         self.ask(&group, subscribe, deadline).await
     }
 
-    /// Removes a member. If it commits automatically, what it has received is committed: everything in
-    /// answers that arrived, or that its polls have named.
+    /// Removes a member. With auto-commit, first commits the records that it has received: those in responses that
+    /// arrived, or in deliveries that its polls acknowledged.
     pub async fn leave(
         &self,
         group: &GroupName,
@@ -194,12 +196,12 @@ impl ConsumerGroups {
         self.ask_settled(group, member, leave, deadline).await
     }
 
-    /// A member, as it is shown.
+    /// Returns the description of a member.
     pub async fn member(&self, group: &GroupName, member: &MemberId) -> Result<MemberView, Error> {
         self.described(group).await?.1.member(member)
     }
 
-    /// Stores offsets, all or none.
+    /// Commits offsets atomically.
     pub async fn commit_offsets(
         &self,
         commit: CommitOffsets,
@@ -209,7 +211,7 @@ impl ConsumerGroups {
         self.store_offsets(&group, by, offsets, deadline).await
     }
 
-    /// Stores the offsets after what a member with `delivery=server` has received.
+    /// Commits the offsets that follow the records that a member with `delivery=server` has received.
     pub async fn commit_received(
         &self,
         group: &GroupName,
@@ -221,8 +223,8 @@ impl ConsumerGroups {
         self.ask_settled(group, member, commit, deadline).await
     }
 
-    /// What a group has stored, everything acknowledged before: for these partitions, in their order, or
-    /// all there is. A group that is unknown has stored nothing.
+    /// Returns a group's committed offsets for `partitions` in the given order, or for all partitions. The result
+    /// includes every commit that was acknowledged before the call. An unknown group has no offsets.
     pub async fn committed_offsets(
         &self,
         group: &GroupName,
@@ -238,7 +240,7 @@ impl ConsumerGroups {
         Ok(rows.into_iter().map(row).collect())
     }
 
-    /// Removes stored offsets of partitions that no member owns.
+    /// Deletes the committed offsets of partitions that no member owns.
     pub async fn delete_offsets(
         &self,
         group: &GroupName,
@@ -249,12 +251,12 @@ impl ConsumerGroups {
         self.ask(group, DeleteOffsets { group: group.clone(), partitions }, deadline).await
     }
 
-    /// Deletes a group without members, and what it has stored.
+    /// Deletes an empty group and its committed offsets.
     pub async fn delete(&self, group: &GroupName, deadline: Instant) -> Result<(), Error> {
         self.ask(group, DeleteGroup { group: group.clone() }, deadline).await
     }
 
-    /// All groups, by name.
+    /// Lists all groups, sorted by name.
     pub async fn list(&self) -> Result<Vec<GroupSummary>, Error> {
         self.cluster.check_caught_up()?;
         let image = self.router.image();
@@ -273,14 +275,14 @@ impl ConsumerGroups {
         Ok(groups)
     }
 
-    /// A group with its members and its lag; asks the leaders of its partitions.
+    /// Describes a group with its members and its lag. Queries the leaders of its partitions.
     pub async fn describe(&self, group: &GroupName) -> Result<GroupView, Error> {
         let (leader, described) = self.described(group).await?;
         Ok(self.view(&described, leader).await)
     }
 
-    /// The positions of a member with `delivery=server` in its partitions. `None` where nothing was given yet and
-    /// nothing is committed.
+    /// Returns the position of a member with `delivery=server` in each of its partitions. A position is `None` if
+    /// nothing was delivered or committed yet.
     pub async fn positions(
         &self,
         group: &GroupName,
@@ -318,7 +320,7 @@ impl ConsumerGroups {
         Ok((described.leader.0, described.group))
     }
 
-    /// Stores offsets of topics as they are now.
+    /// Commits offsets, bound to the current IDs of their topics.
     async fn store_offsets(
         &self,
         group: &GroupName,
@@ -344,7 +346,7 @@ impl ConsumerGroups {
         self.ask(&group, commit, deadline).await
     }
 
-    /// Asks the leader of the group's coordinator.
+    /// Sends a call to the leader of the group's coordinator.
     async fn ask<C: Call>(
         &self,
         group: &GroupName,
@@ -355,11 +357,11 @@ impl ConsumerGroups {
         Self: Serve<C>,
     {
         let target = self.coordinator_of(group, deadline).await?;
-        // Boxed: it is inside of every future of the callers.
+        // Boxed, because this future would otherwise be inlined into every caller's future.
         Box::pin(self.router.route(self, &target, call, deadline)).await
     }
 
-    /// The coordinator of a group. The first group of a cluster makes all coordinators.
+    /// Returns the coordinator of a group, and creates all coordinators on first use.
     async fn coordinator_of(&self, group: &GroupName, deadline: Instant) -> Result<Target, Error> {
         let known = || {
             let image = self.router.image();
@@ -371,12 +373,12 @@ impl ConsumerGroups {
         }
         Box::pin(self.cluster.change_and_settle(Change::CreateCoordinators, deadline)).await?;
         known().ok_or_else(|| {
-            Error::new(ErrorKind::NotReady, "the coordinators are made; this node has yet to hear")
+            Error::new(ErrorKind::NotReady, "the coordinators were created, but this node's metadata does not show them yet")
         })
     }
 }
 
-/// What a join says, with what it left out.
+/// Builds and validates a member's specification from a join request, and fills in the defaults.
 fn spec_of(join: JoinGroup) -> Result<MemberSpec, Error> {
     let JoinGroup { member, client, delivery, mut settings, .. } = join;
     let id = match member {
@@ -406,7 +408,7 @@ fn spec_of(join: JoinGroup) -> Result<MemberSpec, Error> {
     Ok(spec)
 }
 
-/// An id that nobody else has, and that people recognize.
+/// Generates a unique member ID, prefixed with the client ID for readability.
 fn made_id(client: &str) -> Result<MemberId, Error> {
     let unique = Uuid::new_v4();
     let room = name::NAME_BYTES_MAX - unique.hyphenated().to_string().len() - 1;

@@ -1,20 +1,20 @@
-//! Reading for a member: the coordinator says where it is, the node that was asked reads from the
-//! partitions' leaders, and the coordinator moves the member before anything is given to it. So what was
-//! revoked meanwhile is thrown away, not given.
+//! Server-side fetching for a member. The coordinator returns the member's positions, the node that received the poll
+//! reads from the partition leaders, and the coordinator advances the member before any record is sent. Records from
+//! partitions that were revoked in the meantime are therefore discarded.
 //!
 //! ```text
-//!  begin ──► read what is there ──► nothing? ──► wait for the first record, or for news ──┐
-//!    ▲            │ something                              │ news, or a heartbeat is due  │
+//!  begin ──► read without waiting ──► empty? ──► wait for a record, or for a rebalance ───┐
+//!    ▲            │ records                                │ rebalance, or heartbeat due  │
 //!    │            ▼                                        ▼                              │
-//!    │◄── revoked ── deliver ──► the answer               draw again                      │
+//!    │◄── revoked ── deliver ──► the response             start again                     │
 //!    └────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! That the coordinator moved the member does not mean that the answer arrived: the next poll settles that
-//! (see [`deliveries`](crate::coordinator::deliveries)), by what this node's [`receipts`](super::receipts) know.
+//! Advancing the member does not prove that the response arrived. The next poll settles that (see
+//! [`deliveries`](crate::coordinator::deliveries)), using this node's [`receipts`](super::receipts).
 //!
-//! Each poll begins with another partition and gives all an equal share of its bytes, so that no
-//! partition waits for ever behind a full one.
+//! Each poll starts at a different partition and gives every partition an equal share of its byte limit, so that a busy
+//! partition cannot starve the others.
 
 use super::ConsumerGroups;
 use super::calls::{Beat, BeginPoll, BegunPoll, EndPoll};
@@ -29,21 +29,21 @@ use protocol::TopicPartition;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Partitions read at the same time.
+/// The maximum number of partitions that are read concurrently.
 const AT_ONCE: usize = 8;
 
-/// What came of reading one partition.
+/// The result of reading one partition.
 struct Read {
     at: TopicPartition,
-    /// Where the coordinator said the member was.
+    /// The member's position before the read, according to the coordinator.
     before: Option<u64>,
     found: Found,
 }
 
-/// What came of reading them all.
+/// The result of reading all of a member's partitions.
 struct Reads {
     reads: Vec<Read>,
-    /// Why others could not be read now.
+    /// The last error from a partition that could not be read.
     failed: Option<Error>,
 }
 
@@ -54,25 +54,24 @@ impl Reads {
 }
 
 impl Read {
-    /// How far the member goes, if it goes anywhere.
+    /// Returns the step that advances the member to `next`, or `None` if its position does not change.
     ///
     /// # Panics
-    /// If it would go beyond what there was to read: those records would be lost to its group.
+    /// If `next` is outside the readable range, because the group would then skip records.
     fn step(&self, next: u64) -> Option<Advance> {
         let (from, end) = (self.found.from, self.found.tail.high_watermark);
-        assert!((from..=end).contains(&next), "{}: {next} of {from}..{end} was taken", self.at);
+        assert!((from..=end).contains(&next), "{}: offset {next} is outside {from}..{end}", self.at);
         let moves = next > from || self.before != Some(from);
         moves.then(|| Advance { at: self.at.clone(), before: self.before, from, next })
     }
 }
 
 impl ConsumerGroups {
-    /// Reads what is next for a member; `render` makes the answer of it, and says for each partition up
-    /// to which offset it took records. The member goes exactly there, if the answer arrives: whoever
-    /// writes it tells the receipt, or else the records are given again.
+    /// Reads the next records for a member. `render` builds the response from them and returns, for each partition, the
+    /// offset up to which it used records. The member advances to exactly those offsets if the response arrives. The
+    /// caller must report that through the receipt, or the records are redelivered.
     ///
-    /// `render` may be called again, if what it was shown was revoked meanwhile; what it made then is
-    /// dropped.
+    /// If partitions are revoked during the poll, the rendered response is discarded and `render` is called again.
     pub async fn poll<T>(
         &self,
         poll: Poll,
@@ -87,7 +86,7 @@ impl ConsumerGroups {
                 let found: Vec<Advance> =
                     read.reads.iter().filter_map(|read| read.step(read.found.from)).collect();
                 if !found.is_empty() {
-                    // Where the member begins is noted before it waits there.
+                    // Record the member's start positions before waiting at them.
                     self.end(&poll, &begun, found, deadline).await?.ok();
                     if Instant::now() < until {
                         continue;
@@ -141,7 +140,7 @@ impl ConsumerGroups {
         self.ask(group, begin(Received::Named(*number)), deadline).await?.map_err(|unsettled| {
             Error::new(
                 ErrorKind::Internal,
-                format!("{unsettled:?}, though delivery {number} was named"),
+                format!("{unsettled:?}, although the poll acknowledged delivery {number}"),
             )
         })
     }
@@ -163,7 +162,7 @@ impl ConsumerGroups {
         self.ask(&poll.group, end, deadline).await
     }
 
-    /// Reads without waiting, until `bytes_max` are there.
+    /// Reads the available records without waiting, and stops once it has `bytes_max` bytes.
     async fn read_now(&self, begun: &BegunPoll, bytes_max: usize) -> Result<Reads, Error> {
         let positions = &begun.start.positions;
         let count = positions.len().max(1);
@@ -187,7 +186,7 @@ impl ConsumerGroups {
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
                 Err(error) => {
-                    tracing::debug!(partition = %at, %error, "not read for a member now");
+                    tracing::debug!(partition = %at, %error, "cannot read the partition for a member");
                     reads.failed = Some(error);
                 }
             }
@@ -198,7 +197,7 @@ impl ConsumerGroups {
         Ok(reads)
     }
 
-    /// Reads a partition where the member is, or where it is to begin.
+    /// Reads a partition at the member's position, or according to `reset` if it has no valid position.
     async fn read_at(
         &self,
         at: &TopicPartition,
@@ -212,7 +211,7 @@ impl ConsumerGroups {
             OffsetReset::None => None,
         };
         let nowhere = || {
-            let message = format!("{at}: nothing is committed, and auto.offset.reset is none");
+            let message = format!("{at}: no offset is committed, and auto.offset.reset is none");
             Error::new(ErrorKind::OffsetOutOfRange, message)
         };
         let from = match position {
@@ -224,18 +223,18 @@ impl ConsumerGroups {
             (Err(error), Some(begin))
                 if error.kind == ErrorKind::OffsetOutOfRange && position.is_some() =>
             {
-                // What is gone is gone; nothing that is left is passed over.
+                // If the position was deleted, resume at the log start offset so that no remaining record is skipped.
                 let is_before = error.range.is_some_and(|(start, _)| position < Some(start));
                 let begin = if is_before { FetchFrom::Earliest } else { begin };
-                tracing::info!(partition = %at, %error, ?begin, "a member begins elsewhere");
+                tracing::info!(partition = %at, %error, ?begin, "resetting a member's out-of-range position");
                 self.replicas.fetch(fetch(at, begin, bytes_max)).await
             }
             (found, _) => found,
         }
     }
 
-    /// Waits until one of the partitions has something, which is put into `read`, or until there is
-    /// reason to draw again: true.
+    /// Waits until one of the partitions has records, and stores them in `read`. Returns `true` if the poll must
+    /// instead start again, because the assignment changed or a heartbeat is due.
     async fn wait_for_more(
         &self,
         poll: &Poll,
@@ -250,7 +249,7 @@ impl ConsumerGroups {
             .iter()
             .enumerate()
             .map(|(place, read)| {
-                // By number: `latest` is where it was when it was found.
+                // Use the resolved offset, because resolving `latest` again could skip records.
                 let from = FetchFrom::Offset(read.found.from);
                 let fetch = Fetch { bytes_min: 1, wait, ..fetch(&read.at, from, poll.bytes_max) };
                 async move { (place, self.replicas.fetch(fetch).await) }
@@ -277,7 +276,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Waits for news of the member's group, until `until` at the latest.
+    /// Waits until the member's assignment changes, or until `until`.
     async fn news(&self, poll: &Poll, begun: &BegunPoll, until: Instant) -> Result<(), Error> {
         let Ok(_place) = self.waiting_beats.try_acquire() else {
             sleep_until(until).await;

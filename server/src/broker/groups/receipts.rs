@@ -1,14 +1,13 @@
-//! Receipts of this node's answers to polls. An answer that never reached its caller was not received, and only the node
-//! that wrote it can know that.
+//! Tracks whether this node's poll responses reached their clients. Only the node that wrote a response can know that.
 //!
 //! ```text
-//!   underway ──► written ──► received      the caller has sent its next request on the connection
+//!   underway ──► written ──► received      the client has sent its next request on the connection
 //!      │            │
 //!      └────────────┴──► lost              an error, a closed or reset connection
 //! ```
 //!
-//! An answer that this node does not know, because it was restarted or never came to write it, is lost:
-//! its records are given again. That is the harmless side to err on.
+//! A response that this node has no record of, because it restarted or never wrote it, counts as lost. Its records are
+//! redelivered, which is the safe choice.
 
 use crate::coordinator::{GroupName, MemberId, Received};
 use parking_lot::Mutex;
@@ -20,18 +19,18 @@ use storage::MemoryPart;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Members of which the last answer is known. Beyond it those of the earlier half are forgotten.
+/// The maximum number of members whose last response is tracked. At the limit, the older half is discarded.
 const ANSWERS_MAX: usize = 32 * 1024;
-/// What an answer takes in memory with the names of its group and member. An estimate.
+/// The estimated memory use of one entry, including its group and member names.
 const ANSWER_BYTES: usize = 512;
-/// How long the next poll waits for the end of an answer that is still being written: its caller may have
-/// the last byte a moment before this node knows that it wrote it.
+/// How long the next poll waits for a response that is still being written. The client may receive the last byte just
+/// before this node sees the write complete.
 const UNDERWAY_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whether a connection has failed though nobody has read from it since.
+/// Checks whether a connection has failed, even if no read has detected that yet.
 type IsBroken = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// What became of an answer.
+/// The delivery state of a response.
 #[derive(Clone)]
 enum ReceiptState {
     Underway,
@@ -43,43 +42,45 @@ enum ReceiptState {
 /// A member of a group.
 type Whose = (GroupName, MemberId);
 
-/// The last answer to a member's polls.
+/// The last poll response to a member.
 #[derive(Clone)]
 struct Answer {
-    /// The delivery that is in it.
+    /// The number of the delivery that the response contains.
     number: u64,
     fate: watch::Receiver<ReceiptState>,
 }
 
-/// The last answers of this node.
+/// The last poll response that this node sent to each member.
 #[derive(Default)]
 pub(super) struct Receipts(Mutex<Generations>);
 
-/// The younger half takes the place of the older one when it is full.
+/// Two generations of entries. When the young one is full, it replaces the old one.
 #[derive(Default)]
 struct Generations {
     young: BTreeMap<Whose, Answer>,
     old: BTreeMap<Whose, Answer>,
 }
 
-/// Tells what becomes of an answer. If the last clone is dropped before that, the answer is lost.
+/// A handle for reporting whether a response was delivered. If the last clone is dropped without a report, the response
+/// counts as lost.
 #[derive(Debug, Clone)]
 pub struct Receipt(Arc<Teller>);
 
 struct Teller(watch::Sender<ReceiptState>);
 
 impl Receipt {
-    /// The whole answer was written to its connection; `is_broken` looks at that one when it matters.
+    /// Reports that the whole response was written. `is_broken` is called later to check whether the connection has
+    /// failed.
     pub fn written(&self, is_broken: impl Fn() -> bool + Send + Sync + 'static) {
         self.0.0.send_replace(ReceiptState::Written(Arc::new(is_broken)));
     }
 
-    /// The caller has all of it.
+    /// Reports that the client received the whole response.
     pub fn received(&self) {
         self.0.0.send_replace(ReceiptState::Received);
     }
 
-    /// The caller did not take all of it.
+    /// Reports that the client did not receive the whole response.
     pub fn lost(&self) {
         self.0.0.send_replace(ReceiptState::Lost);
     }
@@ -110,10 +111,10 @@ impl Drop for Teller {
 }
 
 impl Answer {
-    /// Whether the caller has it, as far as can be known.
+    /// Returns whether the client received the response, as far as this node can determine.
     async fn arrived(mut self) -> bool {
         let settled = self.fate.wait_for(|fate| !matches!(fate, ReceiptState::Underway));
-        // Out of patience, or the one who tells is gone: it is lost either way.
+        // After a timeout, or if the receipt was dropped, the response counts as lost.
         let Ok(Ok(fate)) = timeout(UNDERWAY_PATIENCE, settled).await else { return false };
         match &*fate {
             ReceiptState::Received => true,
@@ -124,7 +125,7 @@ impl Answer {
 }
 
 impl Receipts {
-    /// An answer with a delivery is about to be written.
+    /// Starts tracking the response that is about to carry delivery `number`.
     pub(super) fn issue(&self, group: &GroupName, member: &MemberId, number: u64) -> Receipt {
         let (teller, fate) = watch::channel(ReceiptState::Underway);
         let mut known = self.0.lock();
@@ -135,7 +136,7 @@ impl Receipts {
         Receipt(Arc::new(Teller(teller)))
     }
 
-    /// The memory that they take.
+    /// Returns the estimated memory use of the receipts.
     pub(super) fn memory(&self) -> MemoryPart {
         let known = self.0.lock();
         let answers = known.young.len() + known.old.len();
@@ -148,14 +149,15 @@ impl Receipts {
         known.young.get(&whose).or_else(|| known.old.get(&whose)).cloned()
     }
 
-    /// What this node can say of the last answer to a member without being asked for a certain one.
+    /// Returns the number and the outcome of the last delivery that this node sent to a member, if it has a record of
+    /// one.
     pub(super) async fn received(&self, group: &GroupName, member: &MemberId) -> Received {
         let Some(answer) = self.last(group, member) else { return Received::Untold };
         let number = answer.number;
         Received::Answer { number, arrived: answer.arrived().await }
     }
 
-    /// Whether the answer with that delivery arrived.
+    /// Returns whether the response with delivery `number` arrived.
     pub(super) async fn arrived(&self, group: &GroupName, member: &MemberId, number: u64) -> bool {
         match self.last(group, member) {
             Some(answer) if answer.number == number => answer.arrived().await,

@@ -1,4 +1,4 @@
-//! Requests about consumer groups and their results, as the callers of a broker see them.
+//! The request and result types of the consumer group API.
 
 use super::receipts::Receipt;
 use crate::coordinator::{
@@ -12,22 +12,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where a member begins in a partition for which its group has committed nothing, or something that
-/// is no longer there.
+/// Where a member starts in a partition that has no committed offset, or whose committed offset is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OffsetReset {
-    /// At the log start.
+    /// Start at the log start offset.
     Earliest,
-    /// At the end: only what comes.
+    /// Start at the end of the log, and read only new records.
     #[default]
     Latest,
-    /// Nowhere: the poll is refused with the valid range.
+    /// Reject the poll with an error that includes the valid offset range.
     None,
 }
 
 impl OffsetReset {
-    /// As it is written.
+    /// Returns the policy as a value of `auto.offset.reset`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Earliest => "earliest",
@@ -36,109 +35,109 @@ impl OffsetReset {
         }
     }
 
-    /// As Kafka writes it.
+    /// Parses a value of Kafka's `auto.offset.reset`.
     pub fn named(name: &str) -> Result<Self, Error> {
         [Self::Earliest, Self::Latest, Self::None]
             .into_iter()
             .find(|reset| reset.as_str() == name)
             .ok_or_else(|| {
-                let message = format!("auto.offset.reset={name:?}: earliest, latest and none are");
+                let message = format!("auto.offset.reset={name:?}: expected earliest, latest or none");
                 Error::new(ErrorKind::InvalidRequest, message)
             })
     }
 }
 
-/// A member to be.
+/// A request to join a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinGroup {
-    /// Its group; made if there is none.
+    /// The group to join, which is created if it does not exist.
     pub group: GroupName,
-    /// Its id; one is made if it says none. A join that is repeated with the same id is one join.
+    /// The member ID, generated if omitted. Repeating a join with the same ID does not add a second member.
     pub member: Option<MemberId>,
-    /// Its static id: who comes again under it takes over what it had, without a rebalance.
+    /// The static member ID. A member that rejoins with it takes over the previous assignment without a rebalance.
     pub instance: Option<InstanceId>,
-    /// What it calls itself, for people to read.
+    /// The client ID, used for display only.
     pub client: String,
-    /// What it wants.
+    /// The topics or partitions to consume.
     pub subscription: Subscription,
-    /// How the group shares its partitions; the group's, if it says none.
+    /// The partition assignment strategy. Defaults to the group's current one.
     pub assignor: Option<Assignor>,
-    /// Whether the member fetches, or the server for it.
+    /// Whether the member fetches records itself, or the server fetches them for it.
     pub delivery: Delivery,
-    /// How long it may be silent; 45 s if not said.
+    /// How long the member may go without a heartbeat. Defaults to 45 seconds.
     pub session_timeout: Option<Duration>,
-    /// How long it may keep what it is to give away; a minute if not said.
+    /// How long the member may take to release revoked partitions. Defaults to one minute.
     pub rebalance_timeout: Option<Duration>,
-    /// Whether what was delivered is committed by the next poll (`Delivery::Server`).
+    /// Whether the next poll commits the delivered records (`Delivery::Server`).
     pub auto_commit: bool,
-    /// Where it begins without a committed offset (`Delivery::Server`).
+    /// Where the member starts without a committed offset (`Delivery::Server`).
     pub auto_offset_reset: OffsetReset,
-    /// Settings that the HTTP interface finds again, such as a format; at most a few short rows.
+    /// A few short settings that are stored with the member for the HTTP interface, such as the record format.
     pub settings: BTreeMap<String, String>,
 }
 
 /// The setting that holds a member's [`OffsetReset`].
 pub const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
-/// Where a member with `delivery=server` begins that has no position.
+/// Returns where a member with `delivery=server` starts in a partition in which it has no position.
 pub(super) fn reset_of(spec: &MemberSpec) -> OffsetReset {
     let said = spec.settings.get(AUTO_OFFSET_RESET);
     said.and_then(|name| OffsetReset::named(name).ok()).unwrap_or_default()
 }
 
-/// Whether a member begins at the end where nothing is stored. One that fetches by itself may decide by
-/// itself: then it has not told.
+/// Returns whether a member starts at the end of partitions without a committed offset. A member that fetches itself
+/// and has not set a policy decides on the client, so the result is `false`.
 pub(super) fn begins_late(spec: &MemberSpec) -> bool {
     let has_told = spec.settings.contains_key(AUTO_OFFSET_RESET);
     (spec.delivery == Delivery::Server || has_told) && reset_of(spec) == OffsetReset::Latest
 }
 
-/// The setting that says `false` for a member that commits by itself.
+/// The setting that is `false` for a member that commits manually.
 pub const AUTO_COMMIT: &str = "enable.auto.commit";
 
-/// A member that is.
+/// The result of a successful join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
     /// The id of the member.
     pub member: MemberId,
-    /// What it has already, and what is to come with its heartbeats.
+    /// The member's initial assignment. Later changes arrive in heartbeat responses.
     pub assignment: MemberAssignment,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout: Duration,
-    /// How often it should be heard: a third of the session timeout, at most three seconds.
+    /// The recommended heartbeat interval: a third of the session timeout, and at most three seconds.
     pub heartbeat_interval: Duration,
 }
 
-/// A sign of life of a member that fetches by itself.
+/// A heartbeat from a member that fetches records itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The group that the member is in.
     pub group: GroupName,
     /// The member that sends the heartbeat.
     pub member: MemberId,
-    /// The generation it acknowledges: it reads nothing more of what that revoked. `None`: a sign of
-    /// life only.
+    /// The generation that the member acknowledges, which confirms that it has stopped reading the partitions revoked
+    /// in it. `None` only renews the session.
     pub generation: Option<u32>,
-    /// Up to how long the answer may wait for news: another generation, or something to give away.
+    /// How long the response may be held until there is a new generation or a partition to revoke.
     pub wait: Duration,
 }
 
 /// An offset to commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewOffset {
-    /// Of which partition.
+    /// The partition that the offset belongs to.
     pub at: TopicPartition,
     /// The next offset to read.
     pub offset: u64,
-    /// Words of the committer, at most 4,096 bytes.
+    /// Client-defined metadata of at most 4,096 bytes.
     pub metadata: String,
-    /// The leader epoch of the record before, if known.
+    /// The leader epoch of the last consumed record, if known.
     pub leader_epoch: Option<u64>,
 }
 
-/// Offsets to commit: all or none.
+/// A request to commit offsets atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitOffsets {
-    /// The group; made if there is none and nobody commits.
+    /// The group, which is created if it does not exist and the committer is not a member.
     pub group: GroupName,
     /// The member or operator that commits.
     pub by: Committer,
@@ -146,20 +145,20 @@ pub struct CommitOffsets {
     pub offsets: Vec<NewOffset>,
 }
 
-/// Where to go in a partition.
+/// The target of a seek within a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeekTo {
-    /// To this offset.
+    /// This exact offset.
     Offset(u64),
-    /// To the log start.
+    /// The log start offset.
     Beginning,
-    /// To the end.
+    /// The end of the log.
     End,
-    /// To the first record with this timestamp (ms) or a later one; to the end if there is none.
+    /// The first record at or after this timestamp in milliseconds, or the end of the log if there is none.
     Timestamp(i64),
 }
 
-/// What a member wants to read next (`Delivery::Server`).
+/// A request for a member's next records (`Delivery::Server`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poll {
     /// The group that the member is in.
@@ -168,36 +167,39 @@ pub struct Poll {
     pub member: MemberId,
     /// How long to wait for the first record.
     pub wait: Duration,
-    /// Stored bytes of batches: no more are added once they are reached, and at least one batch comes.
+    /// A soft limit on the stored size of the returned batches. No batch is added once it is reached, but the first
+    /// batch is always returned.
     pub bytes_max: usize,
-    /// The last delivery that the caller has received; if another one was given since, that one is
-    /// given again. `None`: it has received what reached it, as far as the node that answered knows.
+    /// The number of the last delivery that the client received. A later delivery is sent again. If `None`, the node
+    /// that sent the last response decides whether it arrived.
     pub delivered: Option<u64>,
 }
 
-/// What was read for a member.
+/// The records that a poll read for a member.
 #[derive(Debug, Clone)]
 pub struct Polled {
-    /// What the member has.
+    /// The member's current assignment.
     pub assignment: MemberAssignment,
-    /// The term of the coordinator that gave it: another one begins at what is committed.
+    /// The term of the coordinator that served the poll. After a term change, delivery restarts at the committed
+    /// offsets.
     pub coordinator_term: u64,
-    /// Records; the first batch of each may begin before its `from`: those records are not meant.
+    /// The records of each partition. A first batch may begin before its `from`, and those earlier records must be
+    /// skipped.
     pub partitions: Vec<PolledPartition>,
 }
 
-/// What a poll has given.
+/// The result of a poll.
 #[derive(Debug)]
 pub struct Delivered<T> {
-    /// The answer, as it was rendered.
+    /// The rendered response.
     pub answer: T,
-    /// The number of the delivery, which the next poll may name.
+    /// The delivery number, which the next poll may acknowledge.
     pub number: u64,
-    /// To tell whether the answer reached its caller, if there is something in it.
+    /// The handle for reporting whether the response reached the client, or `None` if the response delivers nothing.
     pub receipt: Option<Receipt>,
 }
 
-/// What was read of one partition.
+/// The records that a poll read from one partition.
 #[derive(Debug, Clone)]
 pub struct PolledPartition {
     /// The partition that was read.
@@ -206,35 +208,36 @@ pub struct PolledPartition {
     pub found: Found,
 }
 
-/// Where a group's committed offsets are put.
+/// The target of an offset reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetTo {
-    /// To the log start.
+    /// The log start offset.
     Earliest,
-    /// To the end.
+    /// The end of the log.
     Latest,
-    /// To this offset, or the nearest one there is.
+    /// This offset, clamped to the range of the log.
     Offset(u64),
-    /// To the first record with this timestamp (ms) or a later one.
+    /// The first record at or after this timestamp in milliseconds.
     Timestamp(i64),
-    /// To the first record of so long ago or later.
+    /// The first record that is at most this old.
     Duration(Duration),
-    /// So many records on (or back), within what there is.
+    /// The committed offset plus this signed number of records, clamped to the range of the log.
     Shift(i64),
-    /// So many records before the end, within what there is.
+    /// This many records before the end, clamped to the log start offset.
     Last(u64),
 }
 
-/// Committed offsets to move. The group must have no members.
+/// A request to reset a group's committed offsets. The group must have no members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResetOffsets {
-    /// The group; made if there is none.
+    /// The group, which is created if it does not exist.
     pub group: GroupName,
-    /// Of these topics, whole; with `partitions` empty too: of all for which the group has offsets.
+    /// The topics whose partitions are all reset. If this and `partitions` are both empty, every partition with a
+    /// committed offset is reset.
     pub topics: Vec<TopicName>,
-    /// Of these partitions.
+    /// Individual partitions to reset.
     pub partitions: Vec<TopicPartition>,
-    /// The offsets that the group gets.
+    /// The target of the reset.
     pub to: ResetTo,
     /// Computes the offsets and commits nothing.
     pub dry_run: bool,

@@ -1,11 +1,12 @@
-//! Moving a group that is at rest: where each partition would go is found first, then committed at once.
+//! Resets the offsets of an empty group. The new offset of every partition is resolved first, and then all are
+//! committed atomically.
 //!
-//! | to | goes to |
+//! | target | new offset |
 //! |---|---|
-//! | the earliest, the latest | the log start, the end |
-//! | an offset | it, or the nearest that the log has |
-//! | a timestamp, a duration ago | the first record since; the end, if there is none |
-//! | a shift | so far from what is committed (from the log start, without), within the log |
+//! | earliest, latest | the log start offset, the high watermark |
+//! | an offset | that offset, clamped to the range of the log |
+//! | a timestamp, a duration ago | the first record at or after that time, or the high watermark if there is none |
+//! | a shift | the committed offset (or else the log start offset) plus the shift, clamped to the range of the log |
 
 use super::ConsumerGroups;
 use super::request::{NewOffset, ResetOffsets, ResetTo};
@@ -23,11 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Partitions that are looked at at the same time.
+/// The maximum number of partitions that are resolved concurrently.
 const PARTITIONS_AT_ONCE: usize = 16;
 
 impl ConsumerGroups {
-    /// Moves the committed offsets of a group without members, or tells where they would go.
+    /// Resets the committed offsets of a group without members, and returns the old and new offsets. A dry run commits
+    /// nothing.
     pub async fn reset_offsets(
         &self,
         reset: ResetOffsets,
@@ -71,7 +73,7 @@ impl ConsumerGroups {
         Ok(rows.into_iter().map(row).collect())
     }
 
-    /// The partitions that are meant.
+    /// Returns the partitions that `reset` selects.
     fn places<'a>(
         &self,
         reset: &ResetOffsets,
@@ -120,7 +122,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// The offset that a fetch would begin at.
+    /// Returns the offset at which a fetch from `from` would begin.
     pub async fn find(&self, at: &TopicPartition, from: FetchFrom) -> Result<u64, Error> {
         let fetch = Fetch {
             topic: at.topic.clone(),
@@ -135,7 +137,7 @@ impl ConsumerGroups {
     }
 }
 
-/// Where a reset goes that depends on the ends of the log only.
+/// Resolves a reset target that needs only the log start offset and the high watermark.
 fn within(tail: LogEnds, from: Option<u64>, to: ResetTo) -> u64 {
     let (start, end) = (tail.log_start, tail.high_watermark);
     match to {

@@ -1,4 +1,4 @@
-//! What the leader of a coordinator answers about its consumer groups.
+//! The handlers of consumer group calls on the leader of a coordinator.
 
 use super::ConsumerGroups;
 use super::bulk::CommitForward;
@@ -26,23 +26,23 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-/// How often what a member has received is committed for it, at most.
+/// The minimum interval between auto-commits for a member.
 const AUTO_COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// The longest time between two signs of life of a member: how soon it learns of a rebalance.
+/// The maximum heartbeat interval, which bounds how long a member takes to learn of a rebalance.
 const BEAT_EVERY_MAX: Duration = Duration::from_secs(3);
 
-/// How often a member is to be heard: a third of what its session lasts, so that two can be lost.
+/// Returns a member's heartbeat interval: at most a third of the session timeout, so that two heartbeats can be lost.
 pub(super) fn beat_every(session_timeout_ms: u32) -> Duration {
     (Duration::from_millis(u64::from(session_timeout_ms)) / 3).min(BEAT_EVERY_MAX)
 }
 
-/// One call about one group, at the coordinator of that group.
+/// The context of one call for one group on its coordinator.
 struct Serving<'a> {
     session: Session<'a>,
     name: &'a GroupName,
 }
 
-/// Answers calls by the methods of [`Serving`].
+/// Dispatches each call to a method of [`Serving`].
 macro_rules! serve {
     ($($call:ty => $method:ident),* $(,)?) => { $(
         impl Serve<$call> for ConsumerGroups {
@@ -90,7 +90,7 @@ impl Serve<ListGroups> for ConsumerGroups {
         let term = session.confirm().await?;
         let row = |name: GroupName| {
             let now = coordinator.classics.group_now(term, &name);
-            // One that is gone since is none.
+            // Skip a group that was deleted in the meantime.
             Some(Row::of(&name, &now.ok()?))
         };
         let rows = coordinator.classics.all_names().into_iter().filter_map(row).collect();
@@ -126,7 +126,7 @@ impl Serving<'_> {
         Ok(())
     }
 
-    /// Works on what a member that is read for was given.
+    /// Runs `work` on the delivery state of a member with `delivery=server`.
     fn reader<T>(&self, term: u64, spec: &MemberSpec, work: impl FnOnce(&mut Reader) -> T) -> T {
         work(self.session.coordinator.leadership(term).reader(self.name, spec))
     }
@@ -151,8 +151,8 @@ impl Serving<'_> {
         Ok(assignment)
     }
 
-    /// Redelivers what a member may not have processed. A join under its id shows that its process was restarted, and the
-    /// new process may go on polling although that join was refused.
+    /// Redelivers the records that a member may not have processed. A join under its ID shows that its process was
+    /// restarted, and the new process may continue polling even though that join was rejected.
     fn restart(&self, term: u64, member: &MemberId) {
         let Ok(group) = self.members() else { return };
         let spec = group.member(member).map(Member::spec);
@@ -178,7 +178,7 @@ impl Serving<'_> {
         Ok(())
     }
 
-    /// Stores where the group begins, for a member that wants only what comes from now on.
+    /// Stores the group's start offsets for a member that consumes only new records.
     async fn begin(&self, spec: &MemberSpec, metadata_revision: u64) {
         if !begins_late(spec) || spec.subscription == Subscription::nothing() {
             return;
@@ -186,12 +186,12 @@ impl Serving<'_> {
         let topics = self.session.groups.topics_since(metadata_revision).await;
         let stored = self.session.store_starts(self.name, Some(&spec.id), &topics).await;
         if let Err(why) = stored {
-            // It is stored with the assignment, or with the first poll.
-            tracing::debug!(group = %self.name, member = %spec.id, ?why, "no start was stored");
+            // The offsets are stored later, with the assignment or with the first poll.
+            tracing::debug!(group = %self.name, member = %spec.id, ?why, "cannot store the start offsets yet");
         }
     }
 
-    /// A sign of life; waits for news up to `wait`, and up to when the next sign is due.
+    /// Handles a heartbeat. Waits for an assignment change for up to `wait`, but not beyond the heartbeat interval.
     async fn beat(&self, call: &Beat) -> Result<MemberAssignment, NotServed> {
         let Beat { member, generation, wait, .. } = call;
         let (coordinator, generation) = (self.session.coordinator, *generation);
@@ -209,7 +209,7 @@ impl Serving<'_> {
                 Due::Steady(assignment) => assignment,
                 Due::Acknowledge => {
                     let assignment = self.acknowledge(member, group.generation()).await?;
-                    // The time that replication took must not be missing from the session.
+                    // Renew the session again, so that replication time does not count against it.
                     self.hear(term, member).await?;
                     self.members()?.member(member)?;
                     return Ok(assignment);
@@ -232,7 +232,8 @@ impl Serving<'_> {
             }
             sleep_until((Instant::now() + LOOK_AGAIN).min(until)).await;
             term = self.session.leads()?;
-            // One that was cut off meanwhile must not keep members in what others own by now.
+            // A coordinator that was isolated in the meantime must not confirm partitions that other members may own by
+            // now.
             if coordinator.group.renew_lease(self.session.deadline).await.is_err() {
                 return Err(NotServed::no_leader());
             }
@@ -290,7 +291,7 @@ impl Serving<'_> {
         if let Ok(now) = now
             && let Some(read) = now.read_by_classic(&partitions)
         {
-            let why = format!("members of the group read {}", read.topic);
+            let why = format!("members of the group are subscribed to topic {}", read.topic);
             return Err(Error::new(ErrorKind::GroupNotEmpty, why).into());
         }
         self.session.decide(&Command::DeleteOffsets { group, partitions }).await.map(drop)
@@ -308,7 +309,7 @@ impl Serving<'_> {
         Ok(DescribedBy { leader: self.session.groups.router.id(), group })
     }
 
-    /// What the group has stored. One that is unknown has stored nothing.
+    /// Returns the group's committed offsets. An unknown group has none.
     async fn committed(
         &self,
         call: &GetCommitted,
@@ -349,7 +350,7 @@ impl Serving<'_> {
         Ok(())
     }
 
-    /// Commits for a member that is read for what it has received, if that is news.
+    /// Commits the records that a member with `delivery=server` has received since its last commit, if any.
     async fn store_received(
         &self,
         term: u64,
@@ -368,7 +369,7 @@ impl Serving<'_> {
         Ok(())
     }
 
-    /// Commits offsets in the name of a member that is read for.
+    /// Commits offsets on behalf of a member with `delivery=server`.
     async fn store(
         &self,
         spec: &MemberSpec,
@@ -377,7 +378,7 @@ impl Serving<'_> {
     ) -> Result<(), NotServed> {
         let image = self.session.groups.router.image();
         let row = |(partition, offset): (TopicPartition, u64)| {
-            // One that was deleted meanwhile needs no offset.
+            // A topic that was deleted in the meantime needs no offset.
             let topic_id = image.topic(&partition.topic).ok()?.id;
             let offset = Offset::new(offset);
             let metadata = String::new();
@@ -407,7 +408,8 @@ impl Serving<'_> {
         Ok(Ok(()))
     }
 
-    /// The group's members as of now, if this one is read for. It is a sign of life.
+    /// Renews the member's session and returns the term and the current group. Fails unless the member uses
+    /// `delivery=server`.
     async fn read_for(&self, member: &MemberId) -> Result<(u64, Arc<Group>), NotServed> {
         let term = self.session.confirm().await?;
         self.hear(term, member).await?;
@@ -416,13 +418,13 @@ impl Serving<'_> {
         match delivery {
             Delivery::Server => Ok((term, group)),
             Delivery::Client => {
-                let message = format!("member {member} fetches by itself: it joined so");
+                let message = format!("member {member} joined with delivery=client, so it must fetch records itself");
                 Err(Error::new(ErrorKind::InvalidRequest, message).into())
             }
         }
     }
 
-    /// Begins a poll: what was received is noted, what is revoked is let go, what is new is taken.
+    /// Begins a poll: settles the previous delivery, releases revoked partitions, and takes over newly assigned ones.
     async fn begin_poll(
         &self,
         call: &BeginPoll,
@@ -447,8 +449,9 @@ impl Serving<'_> {
         if commits_itself(spec) && (commit_now || beat == Due::Acknowledge) {
             match self.store_received(term, spec, CommitRule::Forward).await {
                 Err(NotServed::Failed(error)) => {
-                    // It comes again with the next poll, or to the next owner: twice, not never.
-                    tracing::debug!(group = %self.name, %member, %error, "not committed for it");
+                    // The next poll retries the commit. At worst the next owner gets the records again, so none are
+                    // lost.
+                    tracing::debug!(group = %self.name, %member, %error, "auto-commit failed");
                 }
                 done => done?,
             }
@@ -471,15 +474,15 @@ impl Serving<'_> {
         Ok(Ok(BegunPoll { assignment, start, reset, beat_every }))
     }
 
-    /// Ends a poll.
+    /// Ends a poll by advancing the member's positions, and returns the delivery number.
     async fn end_poll(&self, call: &EndPoll) -> Result<Result<u64, Denied>, NotServed> {
         let EndPoll { member, ticket, advances, by, .. } = call;
         let (term, group) = self.read_for(member).await?;
         let spec = group.member(member)?.spec();
         let begun = advances.iter().filter(|step| step.before.is_none());
         if reset_of(spec) == OffsetReset::Latest && begun.clone().next().is_some() {
-            // Where `latest` was found is kept: after a change of the coordinator it would be found
-            // anew, beyond what came meanwhile.
+            // Commit the offset that `latest` resolved to. Otherwise a new coordinator would resolve it again and skip
+            // the records produced in between.
             let begun = begun.map(|step| (step.at.clone(), step.from));
             self.store(spec, begun, CommitRule::Forward).await?;
         }
@@ -489,7 +492,7 @@ impl Serving<'_> {
         }))
     }
 
-    /// The identities that the topics of partitions have now.
+    /// Returns the current IDs of the topics of `partitions`.
     fn topic_ids(&self, partitions: &Partitions) -> BTreeMap<TopicName, Uuid> {
         let image = self.session.groups.router.image();
         let mut ids = BTreeMap::new();
@@ -503,7 +506,7 @@ impl Serving<'_> {
         ids
     }
 
-    /// The committed offsets of partitions, of topics as they are now.
+    /// Returns the committed offsets of `partitions`, ignoring offsets from earlier topics of the same name.
     fn stored(&self, partitions: &Partitions) -> BTreeMap<TopicPartition, u64> {
         let image = self.session.groups.router.image();
         self.session.coordinator.groups.look(|groups| {
@@ -560,7 +563,7 @@ fn check_owned<'a>(
     }
 }
 
-/// What a group has stored. One that is unknown has stored nothing.
+/// Returns a group's committed offsets. An unknown group has none.
 fn committed(
     groups: &Groups,
     name: &GroupName,
@@ -579,7 +582,7 @@ fn committed(
     }
 }
 
-/// Whether what a member has received is committed for it.
+/// Returns whether auto-commit is enabled for a member.
 fn commits_itself(spec: &MemberSpec) -> bool {
     spec.settings.get(AUTO_COMMIT).is_none_or(|value| value != "false")
 }
@@ -587,6 +590,6 @@ fn commits_itself(spec: &MemberSpec) -> bool {
 fn unexpected(applied: &Applied) -> Error {
     Error::new(
         ErrorKind::Internal,
-        format!("a coordinator's answer of the wrong kind: {applied:?}"),
+        format!("unexpected response from the coordinator: {applied:?}"),
     )
 }

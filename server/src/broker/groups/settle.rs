@@ -1,4 +1,4 @@
-//! Calls that depend on what became of a member's last delivery: the node that answered the poll knows.
+//! Calls that depend on whether a member's last delivery arrived, which only the node that served the poll knows.
 
 use super::ConsumerGroups;
 use super::calls::HasArrived;
@@ -10,12 +10,12 @@ use raft::NodeId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long another node may take to tell what became of its answer.
+/// The timeout for another node to report whether its response arrived.
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
 
 impl ConsumerGroups {
-    /// Makes a call that depends on what became of a member's last delivery: what this node knows of it goes with the
-    /// call, and another node that answered is asked.
+    /// Makes a call that depends on whether a member's last delivery arrived. The call carries this node's receipt. If
+    /// another node served the last poll, that node is queried and the call is repeated.
     pub(super) async fn ask_settled<C, T>(
         &self,
         group: &GroupName,
@@ -39,8 +39,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// Whether the answer with a delivery arrived, as far as the node says that answered. If that one cannot be asked,
-    /// nobody knows, and it did not.
+    /// Returns whether delivery `number` arrived, according to node `by`, which sent it. If that node is unreachable,
+    /// the delivery counts as lost.
     async fn has_arrived(
         &self,
         group: &GroupName,
