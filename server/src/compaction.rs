@@ -1,28 +1,29 @@
-//! Compaction: of each key the last record is kept. What is compacted is decided once, by the partition's
-//! leader, and replicated; every replica then works on its own files.
+//! Log compaction, which keeps the latest record of each key. The partition leader decides how far to compact and
+//! replicates the decision. Each replica then rewrites its own files.
 //!
 //! ```text
-//!   Cleaning ── what the topic asks for ──┐
+//!   Cleaning ── the topic's settings ─────┐
 //!   the log's segments ───────────────────┼─ due ─▶ Compact ──(command in the partition's log)──▶ Compactions
-//!   Compactions ── what was decided ──────┘                                                          │ goal
+//!   Compactions ── earlier decisions ─────┘                                                          │ goal
 //!                                      pass ── on each replica: its sealed segments up to the goal ◀──┘
 //! ```
 //!
-//! A pass towards a goal removes a record below `upto` if a later one below `upto` has its key, and a
-//! tombstone (a key without a value) below `tombstones_below` whatever its key. So what is left depends
-//! on the log and the goal alone, not on when, how often or in how many steps a replica worked: all come
-//! to hold the same records. Records without a key are kept; a compacted topic takes no new ones.
+//! A pass towards a goal removes a record below `upto` if a later record below `upto` has the same key. It also removes
+//! every tombstone (a key without a value) below `tombstones_below`. The result therefore depends only on the log and
+//! the goal, not on when, how often or in how many steps a replica ran, so all replicas converge on the same records.
+//! Existing records without a key are kept, but a compacted topic rejects new ones.
 //!
 //! | sealed segments up to the high watermark | tombstones of earlier compactions | decision |
 //! |---|---|---|
-//! | at least `min.cleanable.dirty.ratio` of their bytes came after the last goal | any | a goal up to their end |
-//! | fewer did | some were kept for `delete.retention.ms` | the last goal's end, without those |
-//! | fewer did | none were | nothing |
+//! | at least `min.cleanable.dirty.ratio` of their bytes are above the last goal | any | compact up to their end |
+//! | below that ratio | some are older than `delete.retention.ms` | keep `upto`, remove those tombstones |
+//! | below that ratio | none has expired | do nothing |
 //!
 //! Segments that `min.compaction.lag.ms` still protects do not count. Records that `max.compaction.lag.ms` makes
 //! overdue are compacted regardless of this table, even in the active segment, which each replica then seals.
 //!
-//! Offsets never change: a batch keeps its span, one without records is a header.
+//! Offsets never change. A batch keeps its offset range, and a batch that loses all its records is reduced to its
+//! header.
 
 mod keys;
 mod lag;
@@ -38,51 +39,52 @@ use raft::Offset;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Compactions whose tombstones wait: one more takes the place of the latest, so that none waits for ever.
+/// The maximum number of tracked compactions whose tombstones have not expired. At the limit, a new compaction replaces
+/// the most recent one, so that the older ones still expire.
 const WAITING_MAX: usize = 16;
 
-/// What a topic asks for.
+/// The compaction settings of a topic.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cleaning {
-    /// The part of a log's bytes that is new before it is worth the work.
+    /// The minimum fraction of a log's bytes that must be uncompacted before compaction runs.
     pub dirty_ratio_min: f64,
-    /// How long a tombstone is kept at least after a compaction has seen it.
+    /// The minimum time that a tombstone is retained after the first compaction that covers it.
     pub tombstones_kept: Duration,
 }
 
-/// How far a log is to be compacted.
+/// The offsets up to which a log must be compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Goal {
-    /// Below it each key has one record.
+    /// The offset below which each key has at most one record.
     pub upto: Offset,
-    /// Below it there are no tombstones; at most `upto`.
+    /// The offset below which tombstones are removed. It never exceeds `upto`.
     pub tombstones_below: Offset,
 }
 
-/// A decision of the leader's.
+/// A compaction decision, proposed by the partition leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
-    /// What is to be reached.
+    /// The goal that every replica must reach.
     pub goal: Goal,
-    /// When it was decided, ms since the Unix epoch, by the leader's clock.
+    /// The time of the decision on the leader's clock, in milliseconds since the Unix epoch.
     pub at_ms: i64,
 }
 
-/// What was decided so far: a partition's replicated state.
+/// The compaction decisions so far, which are part of a partition's replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Compactions {
     goal: Goal,
-    /// Up to where compactions went, and when, of those whose tombstones are still kept; ascending.
+    /// The end offset and time of each compaction whose tombstones are still retained, in ascending order.
     waiting: Vec<(Offset, i64)>,
 }
 
 impl Compactions {
-    /// What replicas are to reach.
+    /// Returns the goal that the replicas must reach.
     pub fn goal(&self) -> Goal {
         self.goal
     }
 
-    /// Takes in a decision. A goal never goes back, whatever a former leader decided late.
+    /// Applies a decision. The goal never moves backwards, even if a stale decision of a former leader arrives late.
     pub fn apply(&mut self, compact: Compact) {
         let Goal { upto, tombstones_below } = compact.goal;
         let grows = upto > self.goal.upto;
@@ -96,7 +98,7 @@ impl Compactions {
         }
     }
 
-    /// Below where tombstones were kept long enough.
+    /// Returns the offset below which tombstones have been retained for at least `kept`.
     fn expired(&self, kept: Duration, now_ms: i64) -> Offset {
         let is_over =
             |at: i64| now_ms.checked_sub(at).is_some_and(|age| i128::from(age) >= ms(kept));
@@ -148,7 +150,7 @@ impl Cleaning {
     }
 }
 
-/// Bytes as a number that can be multiplied with a ratio; exact up to 4 TiB.
+/// Converts bytes to KiB, rounding up, for multiplication with a ratio. Saturates at 4 TiB.
 fn kib(bytes: u64) -> f64 {
     u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).into()
 }
@@ -170,7 +172,7 @@ mod tests {
         Goal { upto: Offset::new(upto), tombstones_below: Offset::new(tombstones_below) }
     }
 
-    /// Decisions (upto, tombstones below, at), in order.
+    /// Applies the decisions `(upto, tombstones_below, at_ms)` in order.
     fn decided(decisions: &[(u64, u64, i64)]) -> Compactions {
         let mut compactions = Compactions::default();
         for (upto, tombstones_below, at_ms) in decisions {
@@ -180,7 +182,7 @@ mod tests {
         compactions
     }
 
-    /// The decision on sealed segments (next offset, KiB), of a log that is committed up to `high`.
+    /// Returns the goal that is due for sealed segments `(next offset, KiB)` in a log with high watermark `high`.
     fn due(
         cleaning: Cleaning,
         sealed: &[(u64, u64)],
@@ -227,7 +229,7 @@ mod tests {
         let before = decided(&[(20, 0, NOW)]);
         let sealed = [(10, 60), (20, 60), (30, 60), (40, 60)];
         assert_eq!(due(CLEANING, &sealed[..3], (0, 50), &before), None, "a third is new");
-        assert_eq!(due(CLEANING, &sealed, (0, 50), &before), Some(goal(40, 0)), "half is");
+        assert_eq!(due(CLEANING, &sealed, (0, 50), &before), Some(goal(40, 0)), "half is new");
         let rarely = Cleaning { dirty_ratio_min: 0.6, ..CLEANING };
         assert_eq!(due(rarely, &sealed, (0, 50), &before), None);
         let always = Cleaning { dirty_ratio_min: 0.0, ..CLEANING };
@@ -259,7 +261,7 @@ mod tests {
         let old = decided(&[(10, 0, NOW - kept - 1), (20, 0, NOW - kept)]);
         assert_eq!(due(CLEANING, &sealed, (0, 20), &old), Some(goal(20, 20)));
         let gone = decided(&[(10, 0, 0), (20, 0, 0), (20, 20, 1)]);
-        assert_eq!(due(CLEANING, &sealed, (0, 20), &gone), None, "once");
+        assert_eq!(due(CLEANING, &sealed, (0, 20), &gone), None, "already removed");
         let for_ever = Cleaning { tombstones_kept: Duration::MAX, ..CLEANING };
         assert_eq!(due(for_ever, &sealed, (0, 20), &old), None);
     }
@@ -293,7 +295,7 @@ mod tests {
     fn a_goal_never_goes_back() {
         let late = decided(&[(40, 20, 5), (30, 10, 4), (30, 30, 4)]);
         assert_eq!(late.goal(), goal(40, 30));
-        assert_eq!(decided(&[(10, 99, 0)]).goal(), goal(10, 10), "nor are later tombstones taken");
+        assert_eq!(decided(&[(10, 99, 0)]).goal(), goal(10, 10), "tombstones_below is capped");
     }
 
     #[test]

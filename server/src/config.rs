@@ -1,6 +1,6 @@
-//! The settings of a node: one struct, whose fields are flags, variables and keys of a file.
+//! Node configuration: one struct whose fields are flags, environment variables and configuration file keys.
 //!
-//! A value comes from the first of: flag, `OTTLA_*` environment, the file of `--config`, the defaults.
+//! In order of precedence, a value comes from a flag, an `OTTLA_*` variable, the `--config` file or the default.
 
 mod explain;
 mod file;
@@ -29,290 +29,291 @@ pub use topic_settings::TopicSettings;
 pub use trace_url::TraceUrl;
 pub use web::{ConsoleAccess, ConsoleColour, HostName, WebOrigin};
 
-/// Which engine keeps the frames.
+/// The storage engine for log entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Engine {
-    /// Segment files, each of 64 MiB.
+    /// Segment files, 64 MiB each by default.
     #[default]
     Segment,
-    /// Entries in sled.
+    /// The sled embedded database.
     Sled,
 }
 
-/// How the log lines look.
+/// The format of log output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum LogFormat {
-    /// Lines of text.
+    /// Plain text lines.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// A founding node: `id=host:port`.
+/// An initial member of a cluster, written as `id=host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founder {
     /// The id of the node.
     pub id: u64,
-    /// Where peers reach it.
+    /// The node's peer address.
     pub peer: String,
 }
 
-/// How a node finds its cluster at its first start. Afterwards its data directory knows.
+/// How a node finds its cluster on first start. Later starts use the state in the data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// It founds a cluster with these nodes (itself among them); alone, if there are none.
+    /// Bootstraps a cluster of these nodes, which include this one. An empty list means a single-node cluster.
     Found(Vec<Founder>),
-    /// It asks one of these peer addresses to take it in.
+    /// Joins an existing cluster through one of these peer addresses.
     Join(Vec<String>),
 }
 
-/// The settings of one node. This is the one table of them: a field is a flag, with its help and its default, an `OTTLA_*`
-/// variable, and a key of the file of `--config`.
+/// The settings of one node. Each field defines a flag with its help and default, an `OTTLA_*` environment variable,
+/// and a key of the `--config` file.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a separate flag")]
 pub struct Config {
-    /// This node's id, from 1; never given to another disk
+    /// Unique node id, starting at 1; never reuse it with another data directory
     #[arg(long, env = "OTTLA_NODE_ID", value_name = "N", default_value = "1")]
     pub node_id: u64,
     /// Directory for this node's data
     #[arg(long, env = "OTTLA_DATA", value_name = "DIR", default_value = "ottla-data")]
     pub data: PathBuf,
-    /// Where HTTP listens
+    /// Address of the HTTP listener
     #[arg(long, env = "OTTLA_HTTP", value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     pub http: String,
-    /// Where others are told to reach HTTP [default: the bound address]
+    /// HTTP address to advertise to clients [default: the bound address]
     #[arg(long, env = "OTTLA_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     pub advertise_http: Option<String>,
-    /// Also serves HTTP under this host name, or *.NAME for all below it; repeatable
+    /// Additional host name to accept in HTTP requests, or *.NAME for all subdomains; repeatable
     #[arg(long = "http-host", env = "OTTLA_HTTP_HOST", value_name = "NAME", value_delimiter = ',')]
     pub http_hosts: Vec<HostName>,
-    /// Lets pages of this origin use HTTP, written as browsers do; repeatable [default: none]
+    /// Web origin allowed to make cross-origin HTTP requests; repeatable [default: none]
     #[arg(long = "cors-origin", env = "OTTLA_CORS_ORIGIN", value_name = "ORIGIN")]
     #[arg(value_delimiter = ',')]
     pub cors_origins: Vec<WebOrigin>,
-    /// The console, which a browser gets at / of the HTTP address
+    /// Access mode of the web console, served at / on the HTTP address
     #[arg(long, env = "OTTLA_CONSOLE", value_enum, default_value = "on")]
     pub console: ConsoleAccess,
-    /// What the console calls the cluster, such as production
+    /// Cluster name shown in the console, such as production
     #[arg(long, env = "OTTLA_CONSOLE_NAME", value_name = "NAME", hide_short_help = true)]
     pub console_name: Option<String>,
-    /// The colour that goes with that name
+    /// Colour of the cluster name in the console
     #[arg(long, env = "OTTLA_CONSOLE_COLOUR", value_enum, default_value = "teal")]
     #[arg(hide_short_help = true)]
     pub console_colour: ConsoleColour,
-    /// Where clients of Kafka's protocol are listened to, or none; several listeners have names: NAME=HOST:PORT
+    /// Address of the Kafka listener, or none; for several listeners, use NAME=HOST:PORT
     #[arg(long, env = "OTTLA_KAFKA", value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
     #[arg(value_delimiter = ',')]
     pub kafka: Vec<KafkaListener>,
-    /// Where they are told to reach the listener of that name [default: the bound address]
+    /// Address to advertise to Kafka clients, per listener name [default: the bound address]
     #[arg(long, env = "OTTLA_ADVERTISE_KAFKA", value_name = "HOST:PORT", value_delimiter = ',')]
     pub advertise_kafka: Vec<KafkaListener>,
-    /// Makes topics that clients of Kafka's protocol ask for and that are not there
+    /// Create missing topics when Kafka clients request them
     #[arg(long, env = "OTTLA_AUTO_CREATE_TOPICS", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL")]
     pub auto_create_topics: bool,
-    /// Partitions of a new topic that says none
+    /// Default number of partitions for new topics
     #[arg(long, env = "OTTLA_NEW_TOPIC_PARTITIONS", value_name = "N", default_value_t = 1)]
     #[arg(hide_short_help = true, value_parser = clap::value_parser!(u32).range(1..))]
     pub new_topic_partitions: u32,
-    /// Settings of new topics that are made without these, as NAME=VALUE,…: retention.ms=86400000
+    /// Default settings for new topics, as NAME=VALUE,… (for example retention.ms=86400000)
     #[arg(long, env = "OTTLA_NEW_TOPIC_SETTINGS", value_name = "SETTINGS", default_value = "")]
     #[arg(hide_short_help = true)]
     pub new_topic_settings: TopicSettings,
-    /// Where peers are listened to
+    /// Address of the listener for other nodes
     #[arg(long, env = "OTTLA_PEER", value_name = "HOST:PORT", default_value = "127.0.0.1:7001")]
     pub peer: String,
-    /// Where peers are told to reach this node [default: the bound address]
+    /// Address to advertise to other nodes [default: the bound address]
     #[arg(long, env = "OTTLA_ADVERTISE_PEER", value_name = "HOST:PORT")]
     pub advertise_peer: Option<String>,
-    /// Lets it be reached from other machines, where anybody who reaches it is administrator
+    /// Allow access from other machines without authentication; every client is an administrator
     #[arg(long, env = "OTTLA_INSECURE", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL")]
     pub insecure: bool,
-    /// Encrypts all connections and has everybody log in, with the files of this node that `ottla security init` made
+    /// Require TLS and authentication, using this node's directory from `ottla security init`
     #[arg(long, env = "OTTLA_SECURE", value_name = "DIR")]
     pub secure: Option<PathBuf>,
-    /// With secure: also takes connections without TLS, whose callers may do everything, while a cluster changes over
+    /// With --secure: also accept plaintext connections, with full permissions, while migrating a cluster to TLS
     #[arg(long, env = "OTTLA_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
     pub allow_plaintext: bool,
-    /// With secure: takes no client that shows no certificate
+    /// With --secure: reject clients that present no certificate
     #[arg(long, env = "OTTLA_REQUIRE_CLIENT_CERTIFICATES", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
     pub require_client_certificates: bool,
-    /// With secure: serves /metrics without a login; they name topics and consumer groups
+    /// With --secure: serve /metrics without authentication; metrics reveal topic and consumer group names
     #[arg(long, env = "OTTLA_PUBLIC_METRICS", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", default_value = "false", hide_default_value = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", hide_short_help = true)]
     pub public_metrics: bool,
-    /// With secure: rules that name users by certificates of other authorities, as Kafka's ssl.principal.mapping.rules
+    /// With --secure: rules that map certificates from other CAs to user names, as in Kafka's
+    /// ssl.principal.mapping.rules
     #[arg(long, env = "OTTLA_CERTIFICATE_NAMES", value_name = "RULES", hide_short_help = true)]
     #[arg(default_value = "DEFAULT")]
     pub certificate_names: String,
-    /// With secure: also takes tokens (JWT) that this identity provider signed
+    /// With --secure: also accept tokens (JWT) signed by this identity provider
     #[arg(long, env = "OTTLA_OIDC_ISSUER", value_name = "URL", hide_short_help = true)]
     pub oidc_issuer: Option<String>,
-    /// For whom such tokens have to be: their claim aud
+    /// Required audience (aud claim) of the identity provider's tokens
     #[arg(long, env = "OTTLA_OIDC_AUDIENCE", value_name = "NAME", default_value = "ottla")]
     #[arg(hide_short_help = true)]
     pub oidc_audience: String,
-    /// Their claim that names the user
+    /// Token claim that contains the user name
     #[arg(long, env = "OTTLA_OIDC_USER_CLAIM", value_name = "CLAIM", default_value = "sub")]
     #[arg(hide_short_help = true)]
     pub oidc_user_claim: String,
     /// Prefix for the identity provider's user names, such as sso:, to keep them apart from local users
     #[arg(long, env = "OTTLA_OIDC_USER_PREFIX", value_name = "PREFIX", hide_short_help = true)]
     pub oidc_user_prefix: Option<String>,
-    /// A user of the identity provider that is an administrator; repeatable [default: none]
+    /// Identity provider user to treat as an administrator; repeatable [default: none]
     #[arg(long = "oidc-admin", env = "OTTLA_OIDC_ADMIN", value_name = "USER")]
     #[arg(value_delimiter = ',', hide_short_help = true)]
     pub oidc_admins: Vec<String>,
-    /// Writes who changed what, who was refused, and from where, to this file: a JSON object a line
+    /// File for the audit log of changes and denied requests, with user and source address, as JSON lines
     #[arg(long, env = "OTTLA_AUDIT_FILE", value_name = "PATH", hide_short_help = true)]
     pub audit_file: Option<PathBuf>,
-    /// Writes the same lines to this topic, such as `__audit`, which is made if it is missing
+    /// Topic for the audit log, such as `__audit`; created if it does not exist
     #[arg(long, env = "OTTLA_AUDIT_TOPIC", value_name = "TOPIC", hide_short_help = true)]
     #[arg(value_parser = |name: &str| TopicName::new(name).map_err(|invalid| invalid.message))]
     pub audit_topic: Option<TopicName>,
-    /// File with the secret that all nodes of a cluster share [default: one for each user and machine]
+    /// File with the secret shared by all nodes of the cluster [default: one for each user and machine]
     #[arg(long, env = "OTTLA_CLUSTER_SECRET_FILE", value_name = "PATH")]
     pub cluster_secret_file: Option<PathBuf>,
-    /// Milliseconds after which other nodes get the replicas of one that does not answer, or 0 for never
+    /// Time after which the replicas of an unreachable node are reassigned, in milliseconds; 0 disables repair
     #[arg(long = "repair-after-ms", env = "OTTLA_REPAIR_AFTER_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "900000", hide_short_help = true)]
     pub repair_after: Duration,
-    /// Milliseconds in which every segment is read once to find damage, or 0 for never
+    /// Period in which every segment is read once to detect corruption, in milliseconds; 0 disables scrubbing
     #[arg(long = "scrub-every-ms", env = "OTTLA_SCRUB_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub scrub_every: Duration,
-    /// Milliseconds between looks whether some nodes have much more than others, or 0 for never
+    /// Interval between replica balance checks, in milliseconds; 0 disables them
     #[arg(long = "balance-every-ms", env = "OTTLA_BALANCE_EVERY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "60000", hide_short_help = true)]
     pub balance_every: Duration,
-    /// Bytes a second that new replicas are sent, and are received, or 0 for no limit
+    /// Rate limit for sending and for receiving data of new replicas, in bytes per second; 0 means unlimited
     #[arg(long, env = "OTTLA_MOVE_BYTES_PER_SECOND", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "67108864")]
     pub move_bytes_per_second: u64,
-    /// Milliseconds it goes on to serve after SIGTERM, while load balancers see that /readyz says 503
+    /// Time to keep serving after SIGTERM while /readyz returns 503 to load balancers, in milliseconds
     #[arg(long = "drain-ms", env = "OTTLA_DRAIN_MS", value_name = "MS", default_value = "0")]
     #[arg(value_parser = milliseconds, hide_short_help = true)]
     pub drain: Duration,
-    /// Rack; replicas spread over racks
+    /// Rack of this node; the replicas of a partition are spread across racks
     #[arg(long, env = "OTTLA_RACK")]
     pub rack: Option<String>,
-    /// Founds a cluster of these nodes and their peer addresses, this one among them
+    /// Bootstrap a cluster from these node ids and peer addresses, including this node
     #[arg(long, env = "OTTLA_INITIAL", value_name = "ID=HOST:PORT", value_delimiter = ',')]
     pub initial: Vec<Founder>,
-    /// Joins the cluster of any of these peer addresses
+    /// Join an existing cluster through any of these peer addresses
     #[arg(long, env = "OTTLA_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// Writes the bound addresses to this file as JSON, for ports given as 0
+    /// Write the bound addresses to this file as JSON; useful with port 0
     #[arg(long, env = "OTTLA_ADDRESSES_FILE", value_name = "PATH")]
     pub addresses_file: Option<PathBuf>,
-    /// Storage engine that keeps the logs
+    /// Storage engine for partition logs
     #[arg(long, env = "OTTLA_ENGINE", value_enum, default_value = "segment")]
     pub engine: Engine,
-    /// Form of the log lines
+    /// Format of log output
     #[arg(long, env = "OTTLA_LOG_FORMAT", value_enum, default_value = "text")]
     pub log_format: LogFormat,
-    /// Which log lines: error, warn, info, debug, or a filter such as raft=debug,info
+    /// Log level: error, warn, info, debug, or a filter such as raft=debug,info
     #[arg(long, env = "OTTLA_LOG_LEVEL", value_name = "FILTER", default_value = "info")]
     pub log_level: String,
-    /// Milliseconds after which the log tells of a request, and what it waited for, or 0 for never
+    /// Log requests slower than this, with a breakdown of their time, in milliseconds; 0 disables it
     #[arg(long = "slow-request-ms", env = "OTTLA_SLOW_REQUEST_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "1000", hide_short_help = true)]
     pub slow_request: Duration,
-    /// Receiver of OpenTelemetry that traces of requests are sent to (OTLP over HTTP), or none
+    /// OpenTelemetry endpoint for request traces (OTLP over HTTP), or none
     #[arg(long, env = "OTTLA_TRACE_URL", value_name = "URL", default_value = "none")]
     #[arg(hide_short_help = true)]
     pub trace_url: TraceUrl,
-    /// One of so many requests is traced whose caller names no trace, or 0 for none
+    /// Trace one in N requests that have no traceparent; 0 disables sampling
     #[arg(long, env = "OTTLA_TRACE_EVERY", value_name = "N", default_value = "1000")]
     #[arg(hide_short_help = true)]
     pub trace_every: u32,
-    /// Bytes after which a segment is sealed
+    /// Size at which a segment is sealed, in bytes
     #[arg(long, env = "OTTLA_SEGMENT_BYTES", value_name = "BYTES", default_value = "67108864")]
     #[arg(hide_short_help = true)]
     pub segment_bytes: u64,
-    /// Milliseconds between looks at what retention removes
+    /// Interval between retention checks, in milliseconds
     #[arg(long = "retention-check-ms", env = "OTTLA_RETENTION_CHECK_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "300000", hide_short_help = true)]
     pub retention_check: Duration,
-    /// Coordinators of consumer groups that are made when the first group comes, 1 to 256
+    /// Number of group coordinators to create when the first consumer group is used, 1 to 256
     #[arg(long, env = "OTTLA_COORDINATORS", value_name = "COUNT", default_value = "16")]
     #[arg(hide_short_help = true)]
     pub coordinators: u32,
-    /// Milliseconds that a changed consumer group waits for more changes
+    /// Time a consumer group waits for further changes before it rebalances, in milliseconds
     #[arg(long = "rebalance-delay-ms", env = "OTTLA_REBALANCE_DELAY_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "50", hide_short_help = true)]
     pub rebalance_delay: Duration,
-    /// Milliseconds that a consumer group keeps the committed offsets of topics it no longer reads
+    /// Time a consumer group retains committed offsets of topics it no longer reads, in milliseconds
     #[arg(long = "offset-retention-ms", env = "OTTLA_OFFSET_RETENTION_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "604800000", hide_short_help = true)]
     pub offset_retention: Duration,
-    /// The highest feature level to support: that of this version, but for tests of upgrades
+    /// Highest feature level to support; lower it only to test upgrades
     #[arg(long, env = "OTTLA_FEATURE_LEVEL", value_name = "LEVEL", hide = true)]
     #[arg(default_value_t = FEATURE_LEVEL)]
     pub feature_level: u32,
-    /// Memory for recent entries over all logs
+    /// Size of the cache of recent entries, shared by all logs, in bytes
     #[arg(long, env = "OTTLA_TAIL_CACHE_BYTES", value_name = "BYTES", default_value = "67108864")]
     #[arg(hide_short_help = true)]
     pub tail_cache_bytes: usize,
-    /// Free bytes of the disk below which it is told as low [default: 5 %, at most 10 GiB]
+    /// Free disk space below which the disk is reported as low, in bytes [default: 5 %, at most 10 GiB]
     #[arg(long, env = "OTTLA_DISK_LOW_BYTES", value_name = "BYTES", hide_short_help = true)]
     pub disk_low_bytes: Option<u64>,
-    /// Free bytes of the disk below which no records are taken [default: 2 %, at most 1 GiB]
+    /// Free disk space below which records are rejected, in bytes [default: 2 %, at most 1 GiB]
     #[arg(long, env = "OTTLA_DISK_FULL_BYTES", value_name = "BYTES", hide_short_help = true)]
     pub disk_full_bytes: Option<u64>,
-    /// Bytes of the disk held in reserve for trims and starts on a full disk [default: 1 %, 4 to 16 MiB]
+    /// Disk space reserved for trimming and starting on a full disk, in bytes [default: 1 %, 4 to 16 MiB]
     #[arg(long, env = "OTTLA_DISK_RESERVE_BYTES", value_name = "BYTES", hide_short_help = true)]
     pub disk_reserve_bytes: Option<u64>,
-    /// Milliseconds between rounds of heartbeats, in which the partitions of a node take turns
+    /// Interval between heartbeat rounds, which the node's partitions share in rotation, in milliseconds
     #[arg(long = "heartbeat-ms", env = "OTTLA_HEARTBEAT_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "150", hide_short_help = true)]
     pub heartbeat: Duration,
-    /// Shortest silence before an election, in milliseconds
+    /// Minimum election timeout, in milliseconds
     #[arg(long = "election-min-ms", env = "OTTLA_ELECTION_MIN_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "600", hide_short_help = true)]
     pub election_min: Duration,
-    /// Longest silence before an election, in milliseconds
+    /// Maximum election timeout, in milliseconds
     #[arg(long = "election-max-ms", env = "OTTLA_ELECTION_MAX_MS", value_name = "MS")]
     #[arg(value_parser = milliseconds, default_value = "1000", hide_short_help = true)]
     pub election_max: Duration,
-    /// Most replicas that a broker is given, the same on all nodes; each takes up to 2 MB of memory
+    /// Maximum replicas per broker, each using up to 2 MB of memory; set the same value on all nodes
     #[arg(long, env = "OTTLA_REPLICAS_MAX", value_name = "N", default_value = "4000")]
     #[arg(hide_short_help = true)]
     pub replicas_max: usize,
-    /// Most payload bytes that wait to be committed
+    /// Maximum payload bytes waiting to be committed
     #[arg(long, env = "OTTLA_PROPOSAL_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "134217728")]
     pub proposal_bytes_max: usize,
-    /// Most bytes of produce requests being worked on
+    /// Maximum bytes of in-flight produce requests
     #[arg(long, env = "OTTLA_PRODUCE_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "134217728")]
     pub produce_bytes_max: usize,
-    /// Most fetches being answered or waiting
+    /// Maximum number of in-flight fetches, including those waiting for records
     #[arg(long, env = "OTTLA_FETCHES_MAX", value_name = "N", default_value = "4096")]
     #[arg(hide_short_help = true)]
     pub fetches_max: usize,
-    /// Most bytes of an HTTP request body
+    /// Maximum size of an HTTP request body, in bytes
     #[arg(long, env = "OTTLA_HTTP_BODY_BYTES_MAX", value_name = "BYTES", hide_short_help = true)]
     #[arg(default_value = "67108864")]
     pub http_body_bytes_max: usize,
-    /// Most HTTP requests being answered
+    /// Maximum number of in-flight HTTP requests
     #[arg(long, env = "OTTLA_HTTP_REQUESTS_MAX", value_name = "N", default_value = "4096")]
     #[arg(hide_short_help = true)]
     pub http_requests_max: usize,
-    /// Most connections of clients of Kafka's protocol
+    /// Maximum number of Kafka client connections
     #[arg(long, env = "OTTLA_KAFKA_CONNECTIONS_MAX", value_name = "N", default_value = "8192")]
     #[arg(hide_short_help = true)]
     pub kafka_connections_max: usize,
-    /// Most HTTP connections
+    /// Maximum number of HTTP connections
     #[arg(long, env = "OTTLA_HTTP_CONNECTIONS_MAX", value_name = "N", default_value = "8192")]
     #[arg(hide_short_help = true)]
     pub http_connections_max: usize,
@@ -321,14 +322,14 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         let matches = flags().get_matches_from([NAME]);
-        Self::from_arg_matches(&matches).expect("the defaults are values of their flags")
+        Self::from_arg_matches(&matches).expect("every default is valid for its flag")
     }
 }
 
-/// How errors of clap would call the command; they are shown without it.
+/// The command name that clap requires. It is not part of the errors that users see.
 const NAME: &str = "ottla";
 
-/// The flags alone, without the environment.
+/// Returns a command with the node's flags that ignores environment variables.
 fn flags() -> Command {
     Config::augment_args(Command::new(NAME)).mut_args(|flag| flag.env(None::<&'static str>))
 }
@@ -340,30 +341,30 @@ fn milliseconds(text: &str) -> Result<Duration, std::num::ParseIntError> {
 /// The highest feature level that this build supports. It is raised with the first replicated command, format or value
 /// that the previous release cannot read.
 pub const FEATURE_LEVEL: u32 = 2;
-/// The most bytes that a batch of our own log inflates to when its records are looked at.
+/// The maximum decompressed size of a stored batch when the node reads its records.
 pub const INFLATED_BATCH_BYTES_MAX: usize = 128 << 20;
 
-/// The least bytes of a segment: a batch of the largest size fits twice.
+/// The minimum segment size, in bytes.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
-/// The most coordinators of consumer groups: each is a Raft group on up to three nodes.
+/// The maximum number of group coordinators. Each is a Raft group on up to three nodes.
 pub const COORDINATORS_MAX: u32 = 256;
-/// The longest a changed consumer group waits for more changes: its members wait too.
+/// The maximum rebalance delay. The members of a group wait for the whole delay.
 const REBALANCE_DELAY_MAX: Duration = Duration::from_mins(1);
-/// The longest time that a node serves after it was told to stop.
+/// The maximum time that a node keeps serving after it is asked to stop.
 const DRAIN_MAX: Duration = Duration::from_mins(10);
-/// The least time between two looks at retention: each looks at every segment of the node.
+/// The minimum interval between retention checks, each of which examines every segment of the node.
 const RETENTION_CHECK_MIN: Duration = Duration::from_millis(10);
-/// The shortest offset retention. Zero is refused because other settings use it for "never".
+/// The minimum offset retention. Zero is rejected because it means "never" in other settings.
 const OFFSET_RETENTION_MIN: Duration = Duration::from_secs(1);
 
-/// Why a node does not start. Names the fields.
+/// An invalid configuration that prevents a node from starting. The message names the settings involved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
 
 impl Config {
-    /// How the node finds its cluster at its first start.
+    /// Returns how the node finds its cluster on first start.
     pub fn bootstrap(&self) -> Bootstrap {
         if self.join.is_empty() {
             Bootstrap::Found(self.initial.clone())
@@ -372,18 +373,18 @@ impl Config {
         }
     }
 
-    /// Refuses what cannot work, naming the fields in conflict.
+    /// Validates the configuration. The error names the invalid or conflicting settings.
     pub fn check(&self) -> Result<(), ConfigError> {
         let refuse = |why: String| Err(ConfigError(why));
         if self.node_id == 0 {
             return refuse("node-id is 0: ids begin at 1".into());
         }
         if self.node_id > NodeId::MAX.0 {
-            return refuse(format!("node-id is {}: the highest is {}", self.node_id, NodeId::MAX));
+            return refuse(format!("node-id is {}: the maximum is {}", self.node_id, NodeId::MAX));
         }
         if self.heartbeat.is_zero() || self.heartbeat * 2 > self.election_min {
             return refuse(format!(
-                "heartbeat-ms {} and election-min-ms {}: an election timeout covers at least two \
+                "heartbeat-ms {} and election-min-ms {}: the election timeout must cover at least two \
                  heartbeats",
                 self.heartbeat.as_millis(),
                 self.election_min.as_millis()
@@ -454,7 +455,7 @@ impl Config {
     }
 
     fn check_log_level(&self) -> Result<(), ConfigError> {
-        // A word alone would be taken for the name of a module, of which everything is then told.
+        // A bare word that is not a level would be parsed as a module name and enable all of that module's output.
         let is_level = |part: &str| {
             let level = part.split_once('=').map_or(part, |(_, level)| level).trim();
             !level.is_empty() && level.parse::<LevelFilter>().is_ok()
@@ -463,7 +464,7 @@ impl Config {
             return Ok(());
         }
         Err(ConfigError(format!(
-            "log-level {:?}: give off, error, warn, info, debug or trace, or a filter such as \
+            "log-level {:?}: expected off, error, warn, info, debug or trace, or a filter such as \
              raft=debug,info",
             self.log_level
         )))
@@ -473,16 +474,16 @@ impl Config {
         let refuse = |why: String| Err(ConfigError(why));
         if self.allow_plaintext && self.secure.is_none() {
             return refuse(
-                "allow-plaintext is for nodes that have secure; others take nothing else".into(),
+                "allow-plaintext requires secure; an unsecured node accepts only plaintext".into(),
             );
         }
         if self.require_client_certificates && (self.secure.is_none() || self.allow_plaintext) {
             return refuse(
-                "require-client-certificates needs secure, without allow-plaintext".into(),
+                "require-client-certificates requires secure and excludes allow-plaintext".into(),
             );
         }
         if self.oidc_issuer.is_some() && self.secure.is_none() {
-            return refuse("oidc-issuer is for nodes that have secure: others ask nobody".into());
+            return refuse("oidc-issuer requires secure: an unsecured node does not authenticate".into());
         }
         if self.oidc_issuer.is_none()
             && (self.oidc_user_prefix.is_some() || !self.oidc_admins.is_empty())
@@ -490,7 +491,7 @@ impl Config {
             return refuse("oidc-admin and oidc-user-prefix require oidc-issuer".into());
         }
         if !self.initial.is_empty() && !self.join.is_empty() {
-            let why = "initial and join exclude each other: a node founds a cluster or joins one";
+            let why = "initial and join are mutually exclusive: a node either bootstraps a cluster or joins one";
             return refuse(why.into());
         }
         if let Some(address) = self.join.iter().find(|at| !is_host_port(at)) {
@@ -504,11 +505,11 @@ impl Config {
         let mut addresses: Vec<&str> = self.initial.iter().map(|one| &*one.peer).collect();
         addresses.sort_unstable();
         if let Some([address, _]) = addresses.array_windows().find(|[a, b]| a == b) {
-            return refuse(format!("initial says of two nodes that they are at {address}"));
+            return refuse(format!("initial lists two nodes with the address {address}"));
         }
         if !ids.is_empty() && !ids.contains(&self.node_id) {
             return refuse(format!(
-                "initial names nodes {ids:?}, but node-id is {}: a founder names itself too",
+                "initial lists nodes {ids:?}, but node-id is {}: the list must include this node",
                 self.node_id
             ));
         }
@@ -516,13 +517,13 @@ impl Config {
     }
 }
 
-/// Whether somebody can be dialled there.
+/// Returns whether `address` has the form `HOST:PORT` with a nonzero port.
 fn is_host_port(address: &str) -> bool {
     let port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
     address.rsplit_once(':').is_some_and(|(host, after)| !host.is_empty() && port(after))
 }
 
-/// What every limit stays below: the permits of a semaphore, and the bytes of a 32-bit count.
+/// The upper bound of every limit, so that it fits a semaphore's permits and a 32-bit byte count.
 const LIMIT_MAX: usize = 1 << 31;
 
 impl FromStr for Founder {
@@ -547,9 +548,9 @@ impl fmt::Display for Founder {
     }
 }
 
-/// The candidate that `name` most probably means, if any is near.
+/// Returns the candidate that is most similar to `name`, if any is similar enough.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    /// Below this two names have little in common.
+    /// The similarity score that a candidate must exceed.
     const NEAR: f64 = 0.7;
     candidates
         .map(|candidate| (strsim::jaro_winkler(name, candidate), candidate))
@@ -604,7 +605,7 @@ mod tests {
         let expected = Bootstrap::Found(vec![founder(1, "a:7001"), founder(2, "b:7001")]);
         assert_eq!((config.check(), config.bootstrap()), (Ok(()), expected));
         assert!(refusal(&["--initial", "1=a:1,1=b:1"]).contains("twice"));
-        assert!(refusal(&["--initial", "1=a:1,2=a:1"]).contains("two nodes that they are at a:1"));
+        assert!(refusal(&["--initial", "1=a:1,2=a:1"]).contains("two nodes with the address a:1"));
         assert!(refusal(&["--join", "a:1,b"]).contains("\"b\" is not HOST:PORT"));
         for bad in ["a:1", "0=a:1", "x=a:1", "1=a", "1=a:", "1=:1", "1=a:0", "1=a:70000", "1=a:b"] {
             assert!(bad.parse::<Founder>().is_err(), "{bad}");

@@ -1,4 +1,4 @@
-//! An error for a caller: a kind from the shared table of errors, with the details of this case.
+//! The error returned to clients: a kind from the shared error table, with the details of the failure.
 
 pub use protocol::{ErrorKind, Row, WriteOutcome};
 
@@ -7,58 +7,58 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// An error on its way to the caller.
+/// An error to be returned to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Error {
     /// The kind of error, which has a status and a code.
     pub kind: ErrorKind,
-    /// Names the thing and the limit.
+    /// A description that names the object and the limit involved.
     pub message: String,
-    /// The valid range of offsets, with [`ErrorKind::OffsetOutOfRange`]; the end with `EndMoved`.
+    /// The valid offset range for [`ErrorKind::OffsetOutOfRange`], or the current end of the log for `EndMoved`.
     pub range: Option<(u64, u64)>,
-    /// When a retry makes sense.
+    /// How long the client should wait before it retries.
     pub retry_after: Option<Duration>,
-    /// What an idempotent producer needs to go on.
+    /// The sequence number or epoch that an idempotent producer needs in order to continue.
     pub due: Option<Due>,
 }
 
-/// What an idempotent producer was not, and should have been.
+/// The value that the partition expected from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
-    /// At this sequence number; with [`ErrorKind::OutOfOrderSequence`].
+    /// The expected sequence number, returned with [`ErrorKind::OutOfOrderSequence`].
     Sequence(i32),
-    /// At this epoch at least; with [`ErrorKind::ProducerFenced`].
+    /// The minimum producer epoch, returned with [`ErrorKind::ProducerFenced`].
     Epoch(i16),
 }
 
 impl Error {
-    /// An error of a kind, with its message.
+    /// Creates an error with a kind and a message.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), range: None, retry_after: None, due: None }
     }
 
-    /// With the valid range of offsets, `start..end`.
+    /// Attaches the valid offset range, `start..end`.
     #[must_use]
     pub fn with_range(mut self, start: u64, end: u64) -> Self {
         self.range = Some((start, end));
         self
     }
 
-    /// With the time after which a retry makes sense.
+    /// Attaches the time that the client should wait before it retries.
     #[must_use]
     pub fn with_retry_after(mut self, after: Duration) -> Self {
         self.retry_after = Some(after);
         self
     }
 
-    /// With what an idempotent producer needs to go on.
+    /// Attaches the sequence number or epoch expected from an idempotent producer.
     #[must_use]
     pub fn with_due(mut self, due: Due) -> Self {
         self.due = Some(due);
         self
     }
 
-    /// The status and the code of the error.
+    /// Returns the status and the code of the error.
     pub fn row(&self) -> Row {
         self.kind.row()
     }

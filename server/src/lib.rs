@@ -1,23 +1,23 @@
 //! A node of Ottla, a replicated, partitioned event log. Each partition is one Raft group. [`Server`] starts one.
 //!
-//! The modules by layer, highest first; an import points down, never up (`tests/it/tidy.rs`):
+//! The modules by layer, highest first. A module never imports from a higher layer (checked by `tests/it/tidy.rs`):
 //!
 //! ```text
-//!   7  server                 start, stop, own every task
-//!   6  http kafka             requests to calls of the broker, results to answers
-//!   5  broker                 the one interface to the cluster, on any node
-//!   4  metadata coordinator   which topics exist and where they live; consumer groups
+//!   7  server                 starts and stops the node, and owns every task
+//!   6  http kafka             translate requests to broker calls, and results to responses
+//!   5  broker                 the single interface to the cluster, on any node
+//!   4  metadata coordinator   topics and their replica placement; consumer groups
 //!   3  partition              one log to produce to and fetch from
 //!      retention compaction   which records are kept
 //!      security               authentication and authorization
-//!      producers              idempotent producers: what is sent twice is appended once
+//!      producers              idempotent producers: a retried batch is appended once
 //!   2  config error process tasks   plain values
-//!      callers                who is connected, and what of memory that takes
-//!      stages                 where the time of a request goes
+//!      callers                client connections and their memory limits
+//!      stages                 the latency breakdown of a request
 //!
-//!   raft      (crate)         Raft groups, their roles and connections; knows no topic
+//!   raft      (crate)         Raft groups, their roles and connections; independent of topics
 //!   storage   (crate)         logs on disk; synchronous
-//!   protocol  (crate)         record batches, names, errors and JSON shapes; nothing that runs
+//!   protocol  (crate)         record batches, names, errors and JSON types; no I/O
 //! ```
 
 #[cfg(not(fuzzing))]
@@ -45,18 +45,18 @@ pub mod tasks;
 #[cfg(not(fuzzing))]
 pub use server::{Cause, Endpoints, Failure, Server, free_port};
 
-// For the fuzzer only the decoders of these are compiled to code, which is a small part of them.
+// A fuzzing build generates code only for the decoders, which are a small part of these modules.
 #[cfg(fuzzing)]
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "what serves has no entry")]
+#[allow(dead_code, unused_imports, unreachable_pub, reason = "fuzzing only calls decoders")]
 mod broker;
 #[cfg(fuzzing)]
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "what serves has no entry")]
+#[allow(dead_code, unused_imports, unreachable_pub, reason = "fuzzing only calls decoders")]
 mod http;
 #[cfg(fuzzing)]
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "what serves has no entry")]
+#[allow(dead_code, unused_imports, unreachable_pub, reason = "fuzzing only calls decoders")]
 mod kafka;
 
-/// What the fuzzer (`tests/fuzz`) reaches of the interfaces.
+/// Entry points for the fuzzer (`tests/fuzz`).
 #[cfg(fuzzing)]
 pub mod fuzzing {
     pub use crate::broker::fuzzing as broker;

@@ -1,13 +1,13 @@
-//! One log to produce to and fetch from: a Raft group seen as a partition.
+//! A partition: the produce and fetch interface on top of a Raft group.
 //!
 //! ```text
-//!   append  ── a batch's way into the log; an idempotent producer's, once
-//!   find    ── where an epoch ends, the latest time, whether there is more
-//!   machine ── what replicas agree on beside the records: the producers, how far it is compacted
+//!   append  ── appends batches, deduplicating those of idempotent producers
+//!   find    ── looks up epoch end offsets, the maximum timestamp, and whether records are available
+//!   machine ── replicated state other than records: producer state and compaction goals
 //! ```
 //!
-//! Invariants: nothing at or above the high watermark is ever returned; only a replica that is
-//! `Leading` answers, so what it calls the high watermark covers every acknowledged record.
+//! Invariants: no record at or above the high watermark is ever returned. Only a replica in the `Leading` role serves
+//! requests, so the high watermark that it reports covers every acknowledged record.
 
 mod append;
 mod find;
@@ -29,34 +29,34 @@ use std::io;
 use storage::planted;
 use tokio::time::{Instant, sleep_until};
 
-/// Where a fetch begins.
+/// The start position of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FetchFrom {
     /// At this offset.
     Offset(u64),
-    /// At the log start.
+    /// At the log start offset.
     Earliest,
-    /// At the end: only what comes.
+    /// At the high watermark, so that only new records are returned.
     Latest,
-    /// So many records before the end.
+    /// This many offsets before the high watermark.
     Last(u64),
     /// At the first record with this timestamp (ms) or a later one.
     Timestamp(i64),
 }
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Freshness {
-    /// Committed records that the leader knows; never an uncommitted one. A leader that was cut off does not know
-    /// what is acknowledged elsewhere: it answers until its lease is over, even if a successor was elected meanwhile. The
-    /// read can therefore miss the records of the last five sixths of `election-min-ms`.
+    /// Reads the records that the leader knows to be committed, and never an uncommitted record. An isolated leader
+    /// keeps serving reads until its lease expires, even if a new leader has been elected. The read can therefore miss
+    /// records acknowledged during the last five sixths of `election-min-ms`.
     #[default]
     Leader,
-    /// Everything acknowledged before the request began (ReadIndex).
+    /// Reads every record that was acknowledged before the request began (ReadIndex).
     Linearizable,
 }
 
-/// The ends of a partition.
+/// The offset range of a partition, with its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnds {
     /// The first offset that can be read.
@@ -65,21 +65,21 @@ pub struct LogEnds {
     pub high_watermark: u64,
     /// The node that leads the partition.
     pub leader: NodeId,
-    /// The term of the leader.
+    /// The leader epoch, which is the leader's Raft term.
     pub leader_epoch: u64,
 }
 
-/// Why a partition cannot be read here.
+/// The reason why this replica cannot serve a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refused {
-    /// Another replica leads, or none does, or this one does not know yet what is committed.
+    /// This replica is not the leader, or is a new leader that does not know the commit index yet.
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
     /// The offset is not in the valid range `start..=end`.
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: u64,
         /// The first offset that can be read.
         start: u64,
@@ -88,9 +88,9 @@ pub enum Refused {
     },
     /// Leadership could not be confirmed in time.
     TimedOut,
-    /// The replica has stopped, or cannot be read now.
+    /// The replica has stopped or is temporarily unreadable.
     Broken(String),
-    /// The log is damaged there, or its disk fails.
+    /// The log is corrupt at the requested position, or the disk is failing.
     Damaged(String),
 }
 
@@ -113,34 +113,34 @@ impl From<io::Error> for Refused {
     }
 }
 
-/// What to read and how long to wait for it.
+/// The parameters of a fetch from one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
-    /// Where it begins.
+    /// The start position of the fetch.
     pub from: FetchFrom,
-    /// Batches are added until this is reached; at least one comes.
+    /// The size at which no more batches are added. The first batch is returned even if it is larger.
     pub bytes_max: usize,
-    /// What to wait for.
+    /// The minimum number of bytes to wait for.
     pub bytes_min: usize,
-    /// Until when to wait for `bytes_min`.
+    /// The time at which to stop waiting for `bytes_min`.
     pub wait_until: Instant,
     /// Whether the leader is confirmed before the read.
     pub freshness: Freshness,
-    /// Until when leadership must be confirmed, where that is needed.
+    /// The deadline for confirming leadership, if that is required.
     pub deadline: Instant,
-    /// Whether an offset before the log start means the log start: where records go by compaction alone,
-    /// a reader of what is gone gets the next that there is.
+    /// Whether an offset below the log start offset is moved up to it instead of being rejected. In a topic that is
+    /// only compacted, a fetch of a removed offset returns the next available record.
     pub skips_removed: bool,
 }
 
-/// What was read.
+/// The result of a fetch.
 #[derive(Debug, Clone)]
 pub struct Found {
-    /// Where it began.
+    /// The resolved start offset.
     pub from: u64,
     /// Whole batches; the first may begin before `from`.
     pub batches: Vec<RecordBatch>,
-    /// The ends when it was read.
+    /// The partition's offset range at the time of the read.
     pub tail: LogEnds,
 }
 
@@ -152,23 +152,23 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// The partition of `group` on `node`.
+    /// Creates the partition interface for the replica of `group` on `node`.
     pub fn new(group: Group, node: NodeId) -> Self {
         Self { group, node }
     }
 
-    /// Whether this replica leads, ready to serve.
+    /// Returns whether this replica is the leader and ready to serve.
     pub fn leads_here(&self) -> bool {
         self.leads().is_ok()
     }
 
-    /// How many replicas are in sync, the leader counted; `None` on one that does not lead.
+    /// Returns the number of in-sync replicas including the leader, or `None` if this replica is not the leader.
     pub fn in_sync(&self) -> Option<usize> {
         let followers = self.group.replicas()?;
         Some(1 + followers.iter().filter(|follower| follower.voter && follower.in_sync).count())
     }
 
-    /// Moves the log start up to `offset`, which must not lie beyond the high watermark.
+    /// Advances the log start offset to `offset`, which must not exceed the high watermark.
     pub async fn trim(&self, offset: Offset, deadline: Instant) -> Result<Outcome, Refused> {
         let tail = self.tail(Freshness::Linearizable, deadline).await?;
         if offset.get() > tail.high_watermark {
@@ -177,7 +177,7 @@ impl Partition {
         Ok(self.group.trim(offset, deadline).await)
     }
 
-    /// The ends of the log.
+    /// Returns the log start offset and the high watermark at the requested consistency level.
     pub async fn tail(&self, freshness: Freshness, deadline: Instant) -> Result<LogEnds, Refused> {
         let term = self.leads()?;
         let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
@@ -195,14 +195,14 @@ impl Partition {
         Ok(tail)
     }
 
-    /// Reads committed batches; waits for `bytes_min` of them until `wait_until`.
+    /// Reads committed batches, waiting until `wait_until` for at least `bytes_min` bytes.
     pub async fn fetch(&self, reading: Reading) -> Result<Found, Refused> {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
         let from = self.resolve(&reading).await?;
         let mut batches: Vec<RecordBatch> = Vec::new();
         let (mut next, mut bytes) = (from, 0);
-        // Whether the last batch has records that are asked for.
+        // Whether the last batch contains any of the requested records.
         let mut gives = true;
         loop {
             let term = self.leads()?;
@@ -214,8 +214,8 @@ impl Partition {
             drop(reads);
             for batch in read {
                 next = end_of(&batch);
-                // One without records that are asked for only says how far was read: it is not what is
-                // waited for, and another takes its place.
+                // A batch without requested records only marks how far the log was read. It does not count towards
+                // `bytes_min`, and the next batch replaces it.
                 if !gives {
                     batches.pop();
                 }
@@ -226,7 +226,7 @@ impl Partition {
             let watermark = self.group.watermark();
             let tail = self.seen(term, &watermark);
             if batches.is_empty() && next.get() < tail.log_start {
-                // Trimmed since it was resolved.
+                // The log was trimmed after the start offset was resolved.
                 if !reading.skips_removed {
                     return Err(out_of_range(next.get(), &tail));
                 }
@@ -235,11 +235,11 @@ impl Partition {
             }
             let enough = bytes >= reading.bytes_min || bytes >= reading.bytes_max;
             if !enough && next > before && next.get() < tail.high_watermark {
-                // A purge ended the read, or all it found was compacted away: there is more.
+                // A purge cut the read short, or it found only compacted batches. More records follow.
                 continue;
             }
             if enough || Instant::now() >= reading.wait_until {
-                // After a wait others may have records that this leader has not heard of.
+                // During the wait, a new leader may have accepted records that this one does not know about.
                 let _confirms = stages::begin(Stage::Confirm, Some(self.group.id()));
                 self.group.renew_lease(reading.deadline).await?;
                 return Ok(Found { from: from.get(), batches, tail });
@@ -251,15 +251,15 @@ impl Partition {
                 () = sleep_until(reading.wait_until) => {}
             }
             if self.leads().is_err() && !batches.is_empty() {
-                // Deposed meanwhile. What it has is committed.
+                // Leadership was lost during the wait, but the batches already read are committed.
                 return Ok(Found { from: from.get(), batches, tail });
             }
         }
     }
 
-    /// The offset that `reading` begins at.
+    /// Resolves the start position of `reading` to an offset.
     async fn resolve(&self, reading: &Reading) -> Result<Offset, Refused> {
-        // `latest` means everything acknowledged before, wherever it was acknowledged.
+        // `latest` must follow every previously acknowledged record, whichever leader acknowledged it.
         let freshness = match reading.from {
             FetchFrom::Latest => Freshness::Linearizable,
             FetchFrom::Offset(_)
@@ -280,8 +280,8 @@ impl Partition {
             }
         };
         let tail = if offset > tail.high_watermark {
-            // An isolated leader does not know yet that it was deposed: what lies beyond its
-            // watermark may well be acknowledged elsewhere, and "out of range" is a definite answer.
+            // An isolated leader may not know that it was deposed, so an offset above its high watermark may have been
+            // acknowledged by a new leader. "Out of range" is a definitive error, so confirm first.
             self.tail(Freshness::Linearizable, reading.deadline).await?
         } else {
             tail
@@ -295,7 +295,7 @@ impl Partition {
         Ok(Offset::new(offset))
     }
 
-    /// The first record at or after `from` with this timestamp or a later one.
+    /// Returns the offset of the first record at or after `from` whose timestamp is at least `timestamp`.
     async fn first_since(
         &self,
         timestamp: i64,
@@ -306,10 +306,10 @@ impl Partition {
                 return Ok(None);
             };
             let base = header.base_offset;
-            // The log start may lie within a batch, and below it nothing is read.
+            // The log start offset may be inside a batch, and reads below it return nothing.
             let read = self.group.read(base.max(from), 1).await?;
             let Some(batch) = read.into_iter().next() else { return Ok(None) };
-            // Inflating takes milliseconds: not on a thread that others wait for.
+            // Decompression takes milliseconds, so it must not block a runtime thread.
             let decoded = blocking(move || {
                 let records = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
                 let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
@@ -322,15 +322,15 @@ impl Partition {
                 Ok(Ok(Some(offset))) => {
                     return Ok(Some(Offset::new(u64::try_from(offset).unwrap_or(0))));
                 }
-                // All that is late enough was trimmed or compacted away.
+                // All matching records of this batch were trimmed or compacted away.
                 Ok(Ok(None)) => from = header.next_offset(),
-                // A batch that cannot be inflated is still found, at its first record.
+                // A batch that cannot be decompressed matches at its first record.
                 Ok(Err(_)) | Err(_) => return Ok(Some(base.max(from))),
             }
         }
     }
 
-    /// The term this replica leads, ready to serve.
+    /// Returns the current term if this replica is the leader and ready to serve.
     fn leads(&self) -> Result<Term, Refused> {
         if let GroupHealth::Broken(why) = self.group.health() {
             return Err(Refused::Broken(why));
@@ -354,7 +354,7 @@ impl Partition {
     }
 }
 
-/// Whether an acknowledgement by a majority means that it is on their disks.
+/// Returns whether, under `policy`, a quorum acknowledgement means that the write has been flushed to disk.
 pub fn is_durable(policy: FlushPolicy) -> bool {
     match policy {
         FlushPolicy::Always => true,
@@ -370,21 +370,21 @@ fn gone() -> Refused {
     Refused::NotLeader { leader: None }
 }
 
-/// Whether a batch has a record at or after an offset.
+/// Returns whether a batch has a record at or after offset `from`.
 async fn reaches(batch: &RecordBatch, from: Offset) -> bool {
     let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
     let (records, is_whole) = (batch.record_count(), batch.record_count() == batch.span());
     if records == 0 || is_whole || batch.base_offset() >= from {
         return records > 0;
     }
-    // Of one with holes those that are left may all lie before.
+    // In a compacted batch, all remaining records may be below `from`.
     let batch = batch.clone();
     let looked = blocking(move || {
         let records = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
         let found = records.iter_from(from).next().is_some();
         Ok::<_, BatchError>(found)
     });
-    // What cannot be read is given: its reader will see why.
+    // An undecodable batch is returned anyway, so that the client sees the error.
     !matches!(looked.await, Ok(Ok(false)))
 }
 

@@ -1,4 +1,4 @@
-//! Memory of requests and answers, counted as it is used: in all, for each address and for each connection.
+//! Memory accounting for requests and responses: per node, per client address and per connection.
 //!
 //! A share is reserved before the memory is allocated, and released when it is dropped. Bytes that are announced but
 //! have not arrived are not counted.
@@ -11,44 +11,44 @@ use std::sync::Arc;
 use storage::MemoryPart;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Budgets are counted in these.
+/// The granularity of memory accounting: one semaphore permit stands for this many bytes.
 const UNIT_BYTES: usize = 1024;
 
-/// Places that may be taken at the same time.
+/// A limit on the number of concurrent requests or streams.
 #[derive(Debug, Clone)]
 pub(crate) struct Places {
     left: Arc<Semaphore>,
     most: usize,
-    /// Whose they are, and of what.
+    /// A description of what is limited, for error messages.
     what: &'static str,
 }
 
-/// A place that is taken, in each of several counts.
+/// One permit from each of several concurrency limits, released on drop.
 #[derive(Debug)]
 pub(crate) struct Place {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// Bytes that may be used at the same time.
+/// A memory pool: a limit on the number of bytes in use at the same time.
 #[derive(Debug, Clone)]
 pub(crate) struct Purse {
     left: Arc<Semaphore>,
     most: usize,
-    /// Whose it is, and of what.
+    /// A description of the pool, for error messages.
     what: &'static str,
 }
 
-/// What the bytes of one caller come from: all these purses at once.
+/// The limits that apply to one client. Every reservation is charged to all of the pools.
 #[derive(Debug, Clone)]
 pub(crate) struct Budget {
     purses: Vec<Purse>,
-    /// The places of its streams that follow a log.
+    /// The limits on the client's streams that follow a log.
     follows: Vec<Places>,
-    /// The turns of large inflations.
+    /// The permits for large decompressions.
     pub(crate) inflations: Arc<Inflations>,
 }
 
-/// Bytes in use.
+/// A memory reservation against a budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Budget,
@@ -56,32 +56,32 @@ pub(crate) struct Share {
     permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// An answer being written, and its share.
+/// A response buffer together with its memory reservation.
 #[derive(Debug)]
 pub(crate) struct Answer {
     bytes: BytesMut,
     share: Share,
 }
 
-/// Bytes on their way to a reader: the share is given back once the last of them was taken.
+/// Bytes that keep their memory reservation until the last reference to them is dropped.
 struct Counted {
     bytes: Bytes,
     _share: Share,
 }
 
 impl Places {
-    /// So many places.
+    /// Creates a limit of `most` concurrent permits.
     pub(crate) fn new(most: usize, what: &'static str) -> Self {
         Self { left: Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS))), most, what }
     }
 }
 
 impl Place {
-    /// A place in each of these counts, or in none.
+    /// Acquires one permit from each limit. Fails, holding no permit, if any limit is exhausted.
     pub(crate) fn take<'a>(of: impl IntoIterator<Item = &'a Places>) -> Result<Self, Error> {
         let take = |Places { left, most, what }: &Places| {
             Arc::clone(left).try_acquire_owned().map_err(|_full| {
-                let message = format!("there are {most} {what} already, which is the limit");
+                let message = format!("the limit of {most} {what} has been reached");
                 Error::new(ErrorKind::Busy, message)
             })
         };
@@ -90,7 +90,7 @@ impl Place {
 }
 
 impl Purse {
-    /// A purse of so many bytes.
+    /// Creates a pool of `most` bytes.
     pub(crate) fn new(most: usize, what: &'static str) -> Self {
         let units = (most / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
         Self { left: Arc::new(Semaphore::new(units)), most, what }
@@ -98,12 +98,12 @@ impl Purse {
 }
 
 impl Budget {
-    /// A budget out of these purses.
+    /// Creates a budget that charges all of `purses`.
     pub(crate) fn new(purses: Vec<Purse>, inflations: Arc<Inflations>) -> Self {
         Self { purses, follows: Vec::new(), inflations }
     }
 
-    /// The memory that is taken of its first purse, which is that of all callers.
+    /// Returns the usage of the first pool, which is the one that all clients share.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
         let Some(Purse { left, most, .. }) = self.purses.first() else {
             return MemoryPart::without_limit(name, 0);
@@ -112,31 +112,31 @@ impl Budget {
         MemoryPart::new(name, most.saturating_sub(left), *most)
     }
 
-    /// The same, and out of these purses as well.
+    /// Returns a copy of this budget that also charges the pools in `more`.
     pub(crate) fn with(&self, more: [&Purse; 2]) -> Self {
         let purses = self.purses.iter().chain(more).cloned().collect();
         Self { purses, ..self.clone() }
     }
 
-    /// The same, with places for streams in these counts as well.
+    /// Adds another limit on the streams that follow a log.
     pub(crate) fn with_follows(mut self, follows: &Places) -> Self {
         self.follows.push(follows.clone());
         self
     }
 
-    /// The place of one more stream that follows a log.
+    /// Acquires a permit for one more stream that follows a log.
     pub(crate) fn follow(&self) -> Result<Place, Error> {
         Place::take(&self.follows)
     }
 
-    /// Nothing of it yet.
+    /// Returns an empty reservation against this budget.
     pub(crate) fn share(&self) -> Share {
         Share { budget: self.clone(), units: 0, permits: Vec::new() }
     }
 }
 
 impl Share {
-    /// Makes it cover so many bytes in all; it never shrinks.
+    /// Grows the reservation to `bytes` in total. A reservation never shrinks.
     pub(crate) fn cover(&mut self, bytes: usize) -> Result<(), Error> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
         let Some(more) = units.checked_sub(self.units).filter(|more| *more > 0) else {
@@ -146,7 +146,7 @@ impl Share {
         for Purse { left, most, what } in &self.budget.purses {
             let permit = Arc::clone(left).try_acquire_many_owned(more).map_err(|_full| {
                 let message =
-                    format!("{bytes} bytes do not fit into what is left of {what}: {most}");
+                    format!("cannot reserve {bytes} bytes within the limit on {what}: {most}");
                 Error::new(ErrorKind::Busy, message)
             })?;
             taken.push(permit);
@@ -161,37 +161,37 @@ impl Share {
         Ok(())
     }
 
-    /// The budget that it is of.
+    /// Returns the budget that this reservation is charged to.
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
     }
 }
 
 impl Answer {
-    /// An empty answer.
+    /// Creates an empty response buffer.
     pub(crate) fn new(budget: &Budget) -> Self {
         Self { bytes: BytesMut::new(), share: budget.share() }
     }
 
-    /// Its share, to be asked before it grows much.
+    /// Returns the reservation, which the caller must grow before it appends a large amount of data.
     pub(crate) fn share(&mut self) -> &mut Share {
         &mut self.share
     }
 
-    /// The bytes, which hold their share until they are written.
+    /// Returns the response bytes, which hold the reservation until they have been written.
     pub(crate) fn finish(self) -> Bytes {
         let Self { bytes, share } = self;
         counted(bytes.freeze(), share)
     }
 
-    /// Other bytes instead, which hold the same share.
+    /// Transforms the response with `by` and transfers the reservation to the result.
     pub(crate) fn replaced(self, by: impl FnOnce(BytesMut) -> Bytes) -> Bytes {
         let Self { bytes, share } = self;
         counted(by(bytes), share)
     }
 }
 
-/// Bytes that hold a share until they are written.
+/// Wraps `bytes` so that they hold `share` until they have been written and dropped.
 pub(crate) fn counted(bytes: Bytes, share: Share) -> Bytes {
     Bytes::from_owner(Counted { bytes, _share: share })
 }

@@ -1,10 +1,10 @@
-//! How long a request keeps its thread busy: what Kafka's `request_percentage` limits.
+//! Measures the thread time that a request uses, which Kafka's `request_percentage` quota limits.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-/// Does some work, and adds up the time in which it ran. The time in which it waited does not count.
+/// Runs a future and returns its output with the total time spent polling it. Time spent waiting is not counted.
 pub(crate) async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let (mut work, mut busy) = (pin!(work), Duration::ZERO);
     let output = poll_fn(|context| {

@@ -1,4 +1,4 @@
-//! Permits for large decompressions: only a few run at once, so that other requests have the threads.
+//! Permits for large decompressions. Only a few run at once, so that threads remain available for other requests.
 
 use crate::error::{Error, ErrorKind};
 use crate::stages::{self, Stage};
@@ -6,12 +6,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Up to here nothing waits for a turn.
+/// The largest size that is processed inline, without a permit.
 pub(crate) const AT_ONCE_BYTES: usize = 1024 * 1024;
-/// Requests that wait for a turn; each holds a thread.
+/// The maximum number of requests that wait for a permit. Each one blocks a thread.
 const WAITING_MAX: usize = 32;
 
-/// The turns of large inflations.
+/// A blocking semaphore that limits concurrent large decompressions.
 #[derive(Debug)]
 pub(crate) struct Inflations {
     queue: Mutex<Queue>,
@@ -25,11 +25,11 @@ struct Queue {
     waiting: usize,
 }
 
-/// A turn, given back when it is dropped.
+/// A decompression permit, released on drop.
 struct Turn<'a>(&'a Inflations);
 
 impl Inflations {
-    /// So many turns at a time, each waited for at most so long.
+    /// Creates a semaphore with `most` permits. A request waits at most `wait_max` for a permit.
     pub(crate) fn new(most: usize, wait_max: Duration) -> Self {
         let queue = Mutex::new(Queue { free: most, waiting: 0 });
         Self { queue, freed: Condvar::new(), wait_max }
@@ -51,11 +51,11 @@ impl Inflations {
             queue.free = left;
             return Ok(Turn(self));
         }
-        let message = "too many large bodies or batches are being inflated already";
+        let message = "too many large request bodies or batches are already being decompressed";
         Err(Error::new(ErrorKind::Busy, message))
     }
 
-    /// Does something long in a turn of its own; other requests go on meanwhile.
+    /// Acquires a permit and runs the long, blocking `work` without stalling other requests.
     pub(crate) fn aside<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
         let in_turn = || {
             let _turn = self.turn()?;
@@ -72,7 +72,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Works on so many bytes; on many, other requests go on meanwhile.
+/// Runs `work`, which processes `bytes` bytes. Large inputs use `block_in_place`, so that other requests continue.
 pub(crate) fn beside<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) if bytes > AT_ONCE_BYTES => {

@@ -1,12 +1,12 @@
-//! Who is at the other end of a connection, as far as budgets go: an address (of IPv6 its network of 64 bits)
-//! and one of its connections. Requests and answers are charged to the budgets of both.
+//! Per-client resource limits. A client is an IP address (for IPv6, its /64 network) with its connections. Requests and
+//! responses are charged to the budgets of both the address and the connection.
 //!
 //! ```text
-//!   Callers ── Caller ── a connection, and what it may take
-//!     budget      bytes and places, counted as they are used
-//!     inflations  turns of large inflations
-//!     busy        how long work keeps its thread busy
-//!     strangers   connections that have not logged in
+//!   Callers ── Caller ── a connection and its limits
+//!     budget      memory reservations and concurrency permits
+//!     inflations  permits for large decompressions
+//!     busy        the thread time that a request uses
+//!     strangers   connections that have not authenticated
 //! ```
 
 mod budget;
@@ -27,48 +27,48 @@ use strangers::Strangers;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-/// Between two lines of the log about what is wrong with callers.
+/// The minimum interval between log messages about misbehaving clients.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// What one address, and one connection of it, may take.
+/// The resource limits of one client address and of each of its connections.
 #[derive(Debug, Clone)]
 pub(crate) struct CallerLimits {
-    /// Connections of one address.
+    /// The maximum number of connections per address.
     pub(crate) connections: usize,
-    /// Bytes of the requests of one address.
+    /// The maximum bytes of request bodies per address.
     pub(crate) bodies_bytes: usize,
-    /// Of these, bytes of the requests of one connection.
+    /// The part of `bodies_bytes` that one connection may use.
     pub(crate) bodies_bytes_per_connection: usize,
-    /// Bytes of the answers to one address.
+    /// The maximum bytes of responses per address.
     pub(crate) answers_bytes: usize,
-    /// Of these, bytes of the answers on one connection.
+    /// The part of `answers_bytes` that one connection may use.
     pub(crate) answers_bytes_per_connection: usize,
-    /// Requests of one address being answered.
+    /// The maximum number of in-flight requests per address, not counting reads.
     pub(crate) requests: usize,
-    /// Requests of one address being answered that read.
+    /// The maximum number of in-flight read requests per address.
     pub(crate) reads: usize,
-    /// Streams to one address that follow a log.
+    /// The maximum number of streams per address that follow a log.
     pub(crate) follows: usize,
 }
 
-/// The addresses that are connected; at most one each connection.
+/// The connected client addresses. There is at most one entry per open connection.
 #[derive(Debug)]
 pub(crate) struct Callers {
     limits: CallerLimits,
     connected: Mutex<HashMap<IpAddr, Address>>,
     strangers: Strangers,
-    /// When the log was told last what is wrong with one of them.
+    /// When a misbehaving client was last logged.
     told: Mutex<Option<Instant>>,
 }
 
-/// What requests and answers are counted in.
+/// The memory pools for request bodies and for responses.
 #[derive(Debug, Clone)]
 struct Purses {
     bodies: Purse,
     answers: Purse,
 }
 
-/// The places of one address.
+/// The concurrency limits of one address.
 #[derive(Debug, Clone)]
 struct Seats {
     requests: Places,
@@ -76,7 +76,7 @@ struct Seats {
     follows: Places,
 }
 
-/// What an address has while it is connected.
+/// The state of an address that has at least one connection.
 #[derive(Debug)]
 struct Address {
     connections: usize,
@@ -84,7 +84,7 @@ struct Address {
     seats: Seats,
 }
 
-/// One connection. Requests carry it.
+/// A handle to one client connection, attached to each of its requests.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller(Arc<Connection>);
 
@@ -95,14 +95,14 @@ struct Connection {
     seats: Seats,
     address: IpAddr,
     callers: Arc<Callers>,
-    /// Its number among the strangers, until it is admitted.
+    /// The connection's key in `Strangers`, where it stays until it is admitted.
     number: u64,
     admitted: Once,
     evicted: CancellationToken,
 }
 
 impl Callers {
-    /// The callers of a node that starts: none.
+    /// Creates a registry with no connected clients.
     pub(crate) fn new(limits: CallerLimits) -> Self {
         Self {
             limits,
@@ -112,7 +112,8 @@ impl Callers {
         }
     }
 
-    /// Whether the log may be told once more what is wrong with a caller: anybody can make that happen.
+    /// Returns whether a client error may be logged now. These messages are rate-limited because any client can cause
+    /// them.
     pub(crate) fn may_tell(&self) -> bool {
         let mut told = self.told.lock();
         let may = told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
@@ -122,12 +123,12 @@ impl Callers {
         may
     }
 
-    /// Waits for a place for the next connection; those that were never admitted make room for it.
+    /// Waits for a permit for the next connection, evicting overdue unauthenticated connections while none is free.
     pub(crate) async fn place(&self, places: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         self.strangers.make_room(places).await
     }
 
-    /// Somebody connects, unless the address has as many connections as it may.
+    /// Registers a new connection. Returns `None` if the address has reached its connection limit.
     pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Caller> {
         let (address, limits) = (network(address), &self.limits);
         let mut connected = self.connected();
@@ -141,8 +142,8 @@ impl Callers {
         let bodies = limits.bodies_bytes_per_connection;
         let answers = limits.answers_bytes_per_connection;
         let own = Purses {
-            bodies: Purse::new(bodies, "the bytes of request bodies of one connection"),
-            answers: Purse::new(answers, "the bytes of answers on one connection"),
+            bodies: Purse::new(bodies, "request body bytes of one connection"),
+            answers: Purse::new(answers, "response bytes of one connection"),
         };
         let (callers, admitted, evicted) =
             (Arc::clone(self), Once::new(), CancellationToken::new());
@@ -162,12 +163,12 @@ impl Address {
         let bodies = limits.bodies_bytes;
         let answers = limits.answers_bytes;
         let purses = Purses {
-            bodies: Purse::new(bodies, "the bytes of request bodies of one address"),
-            answers: Purse::new(answers, "the bytes of answers to one address"),
+            bodies: Purse::new(bodies, "request body bytes of one address"),
+            answers: Purse::new(answers, "response bytes of one address"),
         };
         let seats = Seats {
-            requests: Places::new(limits.requests, "requests of this address being answered"),
-            reads: Places::new(limits.reads, "requests of this address that read being answered"),
+            requests: Places::new(limits.requests, "in-flight requests of this address"),
+            reads: Places::new(limits.reads, "in-flight read requests of this address"),
             follows: Places::new(limits.follows, "streams that follow a log for this address"),
         };
         Self { connections: 0, purses, seats }
@@ -175,27 +176,27 @@ impl Address {
 }
 
 impl Caller {
-    /// Notes that somebody has logged in on it, or need not: from now on it keeps its place.
+    /// Marks the connection as authenticated, or as not requiring authentication, so that it can no longer be evicted.
     pub(crate) fn admit(&self) {
         self.0.admitted.call_once(|| self.0.callers.strangers.forget(self.0.number));
     }
 
-    /// Cancelled when it has to make room for others.
+    /// Returns a token that is cancelled when the connection is evicted in favour of a new one.
     pub(crate) fn evicted(&self) -> CancellationToken {
         self.0.evicted.clone()
     }
 
-    /// The places of its address for requests that read, or for others.
+    /// Returns the address's limit on read requests if `reads` is true, and otherwise its limit on other requests.
     pub(crate) fn seats(&self, reads: bool) -> &Places {
         if reads { &self.0.seats.reads } else { &self.0.seats.requests }
     }
 
-    /// What request bodies are counted in, besides the whole budget of `all`.
+    /// Returns the budget for request bodies: the node-wide budget `all` plus the pools of the address and connection.
     pub(crate) fn bodies(&self, all: &Budget) -> Budget {
         all.with([&self.0.of_address.bodies, &self.0.own.bodies])
     }
 
-    /// What answers are counted in, besides the whole budget of `all`.
+    /// Returns the budget for responses: the node-wide budget `all` plus the limits of the address and connection.
     pub(crate) fn answers(&self, all: &Budget) -> Budget {
         let purses = all.with([&self.0.of_address.answers, &self.0.own.answers]);
         purses.with_follows(&self.0.seats.follows)
@@ -215,7 +216,7 @@ impl Drop for Connection {
     }
 }
 
-/// Whoever has one address of IPv6 has 2^64 of them.
+/// Returns the address that limits are keyed by. For IPv6 this is the /64 network, since one host can use all of it.
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
@@ -270,7 +271,7 @@ mod tests {
         let (one, two, other) = (enter("10.0.0.1"), enter("10.0.0.1"), enter("10.0.0.2"));
         let taken = Place::take([one.seats(true)]).unwrap();
         let error = Place::take([two.seats(true)]).unwrap_err();
-        assert!(error.message.contains("there are 1 requests of this address"), "{error}");
+        assert!(error.message.contains("limit of 1 in-flight read requests"), "{error}");
         Place::take([two.seats(false)]).unwrap();
         Place::take([other.seats(true)]).unwrap();
         drop(taken);

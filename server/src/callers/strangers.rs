@@ -1,5 +1,5 @@
-//! Connections on which nobody has logged in yet. On a full port they make room, so that strangers with many addresses
-//! cannot keep users out by holding connections open.
+//! Tracks connections that have not authenticated yet. They are evicted when a listener reaches its connection limit,
+//! so that unauthenticated clients with many addresses cannot lock users out by holding connections open.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -10,12 +10,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection may take to log in while its port is full.
+/// The time that a connection has to authenticate while its listener is at the connection limit.
 const LOGIN_MAX: Duration = Duration::from_secs(3);
-/// Between two looks at a full port.
+/// The interval between eviction checks while a listener is at the connection limit.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Since when each of them is connected, and what ends it.
+/// The unauthenticated connections, each with its connection time and the token that closes it.
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
     connected: Mutex<HashMap<u64, (Instant, CancellationToken)>>,
@@ -23,23 +23,24 @@ pub(super) struct Strangers {
 }
 
 impl Strangers {
-    /// Notes a new connection, which ends when the token is cancelled. Returns its number.
+    /// Registers a new connection, which closes when `evicted` is cancelled, and returns its number.
     pub(super) fn enter(&self, evicted: CancellationToken) -> u64 {
         let number = self.entered.fetch_add(1, Ordering::Relaxed);
         self.connected.lock().insert(number, (Instant::now(), evicted));
         number
     }
 
-    /// Forgets a connection that has logged in, or has ended.
+    /// Removes a connection that has authenticated or closed.
     pub(super) fn forget(&self, number: u64) {
         self.connected.lock().remove(&number);
     }
 
-    /// Waits for one of a port's places. While there is none, it ends the connections that are overdue.
+    /// Waits for one of a listener's connection permits. While none is free, evicts connections that have not
+    /// authenticated within `LOGIN_MAX`.
     pub(super) async fn make_room(&self, places: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         loop {
             if let Ok(place) = timeout(LOOK_EVERY, Arc::clone(places).acquire_owned()).await {
-                return place.expect("the places are never closed");
+                return place.expect("the connection semaphore is never closed");
             }
             let mut connected = self.connected.lock();
             for (_, (_, evicted)) in

@@ -1,19 +1,19 @@
-//! Which offset each key has last: a bounded map from a key's 128-bit hash.
+//! A bounded map from the 128-bit hash of a key to the key's latest offset.
 //!
-//! The hash is two of the standard library's keyed ones. Their keys are this process's own and never seen,
-//! so collisions cannot be crafted; among a million keys the chance of one is 1 in 10^26.
+//! The hash combines two keyed hashers of the standard library. Their keys are random and never leave the process, so
+//! collisions cannot be crafted. Among a million keys, the probability of a collision is 1 in 10^26.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// Keys that are known at once: a table of 2^20 places when full. More make more passes.
+/// The maximum number of keys in the map, which fills a table of 2^20 slots. More keys require more rounds.
 pub const KEYS_MAX: usize = 7 << 17;
-/// What a place of the table takes: hash, offset, and a byte of the table's own.
+/// The size of one table slot: the hash, the offset and one control byte.
 const PLACE_BYTES: usize = 25;
-/// The most memory that the keys take which are known at once.
+/// The maximum memory that the key map uses, in bytes.
 pub const KEYS_BYTES_MAX: usize = PLACE_BYTES << 20;
 
-/// The last offset of each key that was noted.
+/// The latest offset of each recorded key.
 #[derive(Debug)]
 pub struct LatestKeys {
     hashers: [RandomState; 2],
@@ -22,30 +22,30 @@ pub struct LatestKeys {
 }
 
 impl LatestKeys {
-    /// None yet, and at most so many.
+    /// Creates an empty map that counts as full at `keys_max` keys.
     pub fn new(keys_max: usize) -> Self {
         let hashers = [RandomState::new(), RandomState::new()];
         Self { hashers, latest: HashMap::new(), keys_max }
     }
 
-    /// Notes that a key is at an offset.
+    /// Records that `key` occurs at `offset`.
     pub fn note(&mut self, key: &[u8], offset: u64) {
         let latest = self.latest.entry(self.hashers.each_ref().map(|hasher| hasher.hash_one(key)));
         let latest = latest.or_insert(offset);
         *latest = (*latest).max(offset);
     }
 
-    /// The memory that the table takes; one that is seven eighths full is doubled.
+    /// Returns the memory that the table uses, in bytes. The table doubles when it is seven eighths full.
     pub fn memory_bytes(&self) -> usize {
         self.latest.capacity() / 7 * 8 * PLACE_BYTES
     }
 
-    /// Whether no more should be noted.
+    /// Returns whether the map has reached its key limit.
     pub fn is_full(&self) -> bool {
         self.latest.len() >= self.keys_max
     }
 
-    /// Whether a later offset than this was noted of the key.
+    /// Returns whether `key` was recorded at an offset greater than `offset`.
     pub fn supersede(&self, key: &[u8], offset: u64) -> bool {
         let hash = self.hashers.each_ref().map(|hasher| hasher.hash_one(key));
         self.latest.get(&hash).is_some_and(|latest| *latest > offset)
@@ -66,7 +66,7 @@ mod tests {
         keys.note(b"", 4);
         assert!(keys.is_full());
         assert!(keys.supersede(b"a", 6));
-        assert!(!keys.supersede(b"a", 7), "not by itself");
+        assert!(!keys.supersede(b"a", 7), "a record does not supersede itself");
         assert!(keys.supersede(b"", 3));
         assert!(!keys.supersede(b"b", 0));
     }

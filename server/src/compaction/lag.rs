@@ -1,12 +1,14 @@
 //! The age at which records are compacted: `min.compaction.lag.ms` and `max.compaction.lag.ms` (KIP-58, KIP-354).
 //!
-//! As in retention, a record ages from its append. The log stores one append time per segment, which is too coarse for the
-//! maximum lag, so every replica also samples its high watermark in memory. A new leader therefore has the times already.
+//! As in retention, a record's age is measured from its append time. The log stores one append time per segment, which
+//! is too coarse for the maximum lag, so every replica also samples its high watermark in memory. A new leader
+//! therefore already has the samples.
 
 use raft::Offset;
 use std::collections::VecDeque;
 
-/// The number of intervals into which the maximum lag is divided, and so the most spans that a partition keeps.
+/// The number of intervals into which the maximum lag is divided, which is also the maximum number of spans per
+/// partition.
 const SPANS_MAX: u16 = 64;
 
 /// The bounds on the age at which a topic's records are compacted.
@@ -45,7 +47,7 @@ struct Span {
 }
 
 impl AppendTimes {
-    /// Starts with a log whose records from `start` on were appended at `since_ms` or later.
+    /// Creates a tracker for a log whose records from offset `start` were appended at `since_ms` or later.
     pub(crate) fn new(start: Offset, since_ms: i64) -> Self {
         Self { spans: VecDeque::new(), end: start, sampled_ms: since_ms }
     }

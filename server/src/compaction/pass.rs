@@ -1,14 +1,14 @@
-//! One replica's work towards a goal, step by step, so that whoever runs it can pause in between.
+//! Compacts one replica's log up to a goal. The work is divided into steps, so that the caller can pause between them.
 //!
 //! ```text
-//!   round: gather ── keys of what is new, until the goal or until no more fit
-//!          sweep  ── each sealed segment below that, the oldest first: what they supersede goes
-//!   as many rounds as the keys need
+//!   round: gather ── collect the keys of uncompacted records, until the goal is reached or the key map is full
+//!          sweep  ── rewrite each sealed segment below that offset, oldest first, without superseded records
+//!   rounds repeat until the goal is reached
 //! ```
 //!
-//! What a round leaves has one record per key below its end, so the next gathers from there on only. A
-//! crash between any two steps loses the progress, never a record: the older records of a key go before
-//! its tombstone does, because segments are swept from the oldest on.
+//! After a round, each key has one record below the round's end offset, so the next round gathers keys only from that
+//! offset. A crash between two steps loses progress but never a record. Segments are swept oldest first, so the older
+//! records of a key are removed before its tombstone.
 
 use super::Goal;
 use super::keys::{KEYS_MAX, LatestKeys};
@@ -20,55 +20,55 @@ use std::io;
 use std::mem;
 use storage::{Log, StoredEntry, planted};
 
-/// What is read at once.
+/// The number of bytes that one gather step reads.
 const READ_BYTES: usize = 4 << 20;
 
-/// A pass over a log.
+/// A compaction pass over one log.
 pub struct Pass {
     log: Log,
     goal: Goal,
-    /// Below it each key has one record here.
+    /// The offset below which each key has at most one record on this replica.
     clean: Offset,
     keys_max: usize,
     phase: Phase,
     swept: Swept,
 }
 
-/// What a pass found and did.
+/// The result of a compaction pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Swept {
-    /// Bytes that went.
+    /// The number of bytes removed.
     pub bytes_removed: u64,
-    /// The first offset below the goal that still has a record; the goal's end if none has.
+    /// The first offset below the goal that still has a record, or the goal's `upto` if there is none.
     pub first_kept: Offset,
 }
 
 enum Phase {
-    /// Keys of records below `next` are known.
+    /// The keys of the records below `next` have been collected.
     Gather { next: Offset, keys: LatestKeys },
-    /// Segments are left to sweep.
+    /// The listed segments remain to be swept.
     Sweep { below: Offset, keys: LatestKeys, segments: VecDeque<Index> },
     /// The goal is reached.
     Done,
 }
 
 impl Pass {
-    /// A pass over a log that was brought to `reached` before.
+    /// Creates a pass towards `goal` for a log that has already been compacted to `reached`.
     pub fn new(log: Log, reached: Goal, goal: Goal) -> Self {
         Self::with_keys_max(log, reached, goal, KEYS_MAX)
     }
 
-    /// The same, with another bound on the keys that are known at once.
+    /// Creates a pass that collects at most about `keys_max` keys per round.
     pub fn with_keys_max(log: Log, reached: Goal, goal: Goal, keys_max: usize) -> Self {
         let clean = reached.upto;
         let phase = Phase::Gather { next: clean, keys: LatestKeys::new(keys_max) };
         Self { log, goal, clean, keys_max, phase, swept: Swept::default() }
     }
 
-    /// Does the next piece of work; returns about how many bytes were read, or nothing once all is done.
+    /// Performs the next step. Returns the approximate number of bytes read, or `None` once the pass is complete.
     ///
     /// # Errors
-    /// Of the disk. Another pass may be begun; what this one has done stays.
+    /// Fails on an I/O error. Completed steps remain in effect, and the caller may start a new pass.
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         match mem::replace(&mut self.phase, Phase::Done) {
             Phase::Gather { next, keys } => self.gather(next, keys).map(Some),
@@ -77,12 +77,12 @@ impl Pass {
         }
     }
 
-    /// What was found and done; complete once [`Pass::step`] has nothing more to do.
+    /// Returns the result so far, which is final once [`Pass::step`] has returned `None`.
     pub fn swept(&self) -> Swept {
         self.swept
     }
 
-    /// The memory that the keys take which it knows.
+    /// Returns the memory that the key map uses, in bytes.
     pub fn memory_bytes(&self) -> usize {
         match &self.phase {
             Phase::Gather { keys, .. } | Phase::Sweep { keys, .. } => keys.memory_bytes(),
@@ -100,7 +100,7 @@ impl Pass {
         let mut bytes = 0;
         let read = self.log.read(next, self.goal.upto, READ_BYTES)?;
         if read.is_empty() {
-            // Only a purge takes records from below the high watermark: the next step begins after it.
+            // Only a purge removes batches below the high watermark. The next step then starts after the purged range.
             let why = format!("no batch from offset {next} to {}", self.goal.upto);
             let purged = self.log.state().purged.is_some_and(|marker| marker.next_offset > next);
             if !purged {
@@ -127,7 +127,7 @@ impl Pass {
             // Segments of replicas may end at different entries.
             self.log.seal()?;
         }
-        // A replica may have applied what it has not flushed yet, and no such segment is rewritten.
+        // A replica may have applied entries that it has not flushed yet, and unflushed segments are never rewritten.
         self.log.sync()?;
         let mut begin = Offset::ZERO;
         let mut segments = VecDeque::new();
@@ -175,7 +175,7 @@ impl Pass {
     }
 }
 
-/// What decides about the records of a segment.
+/// The filter that decides which records of a segment are kept.
 struct Sweep<'a> {
     below: Offset,
     tombstones_below: Offset,
@@ -184,7 +184,7 @@ struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// The batch without the records that go, if any go.
+    /// Returns the batch without its superseded records and expired tombstones, or `None` if it is unchanged.
     fn edit(&mut self, entry: &StoredEntry) -> io::Result<Option<bytes::Bytes>> {
         let base = entry.header.base_offset;
         if batch::is_empty(&entry.payload) {
@@ -210,8 +210,8 @@ impl Sweep<'_> {
                 Ok(left.map(RecordBatch::into_bytes))
             }
             Err(error) => {
-                // Nobody can tell its keys: it stays as it is.
-                tracing::warn!(offset = %base, %error, "a batch is not compacted");
+                // The keys of this batch cannot be read, so it is left unchanged.
+                tracing::warn!(offset = %base, %error, "compaction skipped an unreadable batch");
                 self.first_kept = self.first_kept.min(base);
                 Ok(None)
             }
@@ -226,7 +226,7 @@ impl Sweep<'_> {
     }
 }
 
-/// Notes the keys of a batch. What cannot be read supersedes nothing.
+/// Records the keys of a batch. A record that cannot be decoded supersedes nothing.
 fn note(batch: &RecordBatch, keys: &mut LatestKeys) {
     let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return };
     for record in records.iter().map_while(Result::ok) {
@@ -252,7 +252,7 @@ mod tests {
 
     const SEGMENT_BYTES: u64 = 8 << 10;
 
-    /// Keys (0: none) and whether there is a value, batch by batch.
+    /// For each batch, its records as a key number (0 for no key) and whether the record has a value.
     type Batches = Vec<Vec<(u8, bool)>>;
 
     fn batches() -> impl Strategy<Value = Batches> {
@@ -295,7 +295,7 @@ mod tests {
         (store, log)
     }
 
-    /// Offset, key number, has a value: of each record that is left.
+    /// Returns the offset, the key number and the presence of a value for each remaining record.
     fn read(log: &Log) -> Vec<(u64, u8, bool)> {
         let mut found = Vec::new();
         let mut next = Offset::ZERO;
@@ -316,7 +316,7 @@ mod tests {
         }
     }
 
-    /// What compaction leaves, by the definition.
+    /// Returns the records that must remain according to the definition of compaction.
     fn model(batches: &Batches, goal: Goal) -> Vec<(u64, u8, bool)> {
         let all: Vec<(u64, u8, bool)> = (0..)
             .zip(batches.iter().flatten())
@@ -333,7 +333,7 @@ mod tests {
         all.into_iter().filter(stays).collect()
     }
 
-    /// The goal at the end of batches: so many have it, so many have no tombstones.
+    /// Returns the goal that compacts the first `upto` batches and removes the tombstones of the first `tombstones`.
     fn goal(batches: &Batches, upto: usize, tombstones: usize) -> Goal {
         let end = |count: usize| {
             let count = count.min(batches.len());
@@ -370,7 +370,7 @@ mod tests {
             }
             reached = next;
         }
-        // Whoever has forgotten what was reached comes to the same.
+        // A replica that has lost its progress reaches the same result.
         run(Pass::with_keys_max(log.clone(), Goal::default(), reached, keys_max));
         assert_eq!(read(&log), model(batches, reached));
         let all = u64::try_from(batches.iter().flatten().count()).unwrap();
@@ -402,7 +402,7 @@ mod tests {
             for _ in 0..steps {
                 pass.step().unwrap();
             }
-            // What a reader from the beginning makes of it is the same before, meanwhile and after.
+            // A consumer that reads from the start builds the same table before, during and after the pass.
             let table = |records: &[(u64, u8, bool)]| -> BTreeMap<u8, u64> {
                 let mut table = BTreeMap::new();
                 for (at, key, has_value) in records.iter().filter(|(_, key, _)| *key > 0) {

@@ -1,35 +1,35 @@
-//! A setting of nodes in words: what it does, what it is by default, and which values are refused.
+//! Describes a node setting: its purpose, its default and the values that it rejects.
 
 use super::live::read;
 use super::{LIVE, flags};
 use serde::Serialize;
 
-/// Values that a setting with bounds does not take.
+/// Probe values that a bounded setting rejects. The resulting errors describe its bounds.
 const EXTREMES: [&str; 2] = ["0", "18446744073709551615"];
 
-/// A setting of nodes.
+/// The description of a node setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ExplainedSetting {
-    /// Its name, as flag and in the file of settings.
+    /// The name of the setting, as a flag and as a configuration file key.
     pub name: String,
-    /// What it does, with its unit.
+    /// The help text of the setting, including its unit.
     pub documentation: String,
-    /// The value of a node that is not told another one, if there is one for all.
+    /// The default value, if it is the same on every node.
     pub default: Option<String>,
-    /// Why values beyond its bounds are refused.
+    /// The error messages for values outside the setting's bounds.
     pub bounds: Vec<String>,
-    /// Whether it can change while nodes run.
+    /// Whether the setting can be changed without a restart.
     pub is_live: bool,
 }
 
-/// The names of all settings of nodes.
+/// Returns the names of all node settings that are not hidden.
 pub fn setting_names() -> Vec<String> {
     let command = flags();
     let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
     shown.filter_map(|flag| flag.get_long().map(str::to_owned)).collect()
 }
 
-/// Explains the setting of that name, if there is one.
+/// Returns the description of the named setting, or `None` if it does not exist.
 pub fn explain(name: &str) -> Option<ExplainedSetting> {
     let command = flags();
     let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name))?;

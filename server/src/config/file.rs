@@ -1,4 +1,4 @@
-//! The file of `--config`: TOML whose keys are the flags.
+//! The `--config` file: a TOML file whose keys are the flag names.
 
 use super::{ConfigError, NAME, flags, nearest};
 use clap::Command;
@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use toml::{Spanned, Value};
 
-/// The settings that a file has. They stand in place of the defaults, so that flags and variables win over them.
+/// The settings in a configuration file. They replace the defaults, so flags and environment variables override them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SettingsFile(BTreeMap<String, Vec<String>>);
 
 impl SettingsFile {
-    /// Reads a file. Unknown keys and wrong values name their line.
+    /// Parses a configuration file. Errors for unknown keys and invalid values include the line number.
     pub fn read(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let refuse = |byte: usize, why: &str| {
             ConfigError(format!("{}:{}: {why}", path.display(), line_of(text, byte)))
@@ -28,7 +28,7 @@ impl SettingsFile {
         Ok(Self(settings))
     }
 
-    /// The command whose flags have these settings as their defaults.
+    /// Returns `command` with these settings as the defaults of its flags.
     pub fn below(self, command: Command) -> Command {
         command.mut_args(|flag| match flag.get_long().and_then(|key| self.0.get(key)) {
             Some(words) => flag.default_values(words.clone()),
@@ -37,7 +37,7 @@ impl SettingsFile {
     }
 }
 
-/// A value as its flag takes it; a list is a flag that is given several times.
+/// Converts a TOML value to flag arguments. An array corresponds to a repeated flag.
 fn words(value: Value) -> Vec<String> {
     match value {
         Value::String(text) => vec![text],
@@ -50,7 +50,7 @@ fn words(value: Value) -> Vec<String> {
     }
 }
 
-/// Whether a flag of that name takes this.
+/// Checks that the flag `key` exists and accepts these arguments.
 fn check(key: &str, words: &[String]) -> Result<(), String> {
     let command = flags();
     let keys = || command.get_arguments().filter_map(|flag| flag.get_long());

@@ -1,13 +1,13 @@
-//! Listeners of Kafka's protocol. Their clients reconnect to the addresses that they are told, so clients that reach the
-//! brokers in different ways need listeners of their own.
+//! Kafka listeners. Kafka clients reconnect to the advertised addresses, so clients that reach the brokers over
+//! different networks need separate listeners.
 
 use super::ConfigError;
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of a listener that has none.
+/// The name given to an unnamed listener.
 const DEFAULT_NAME: &str = "default";
-/// What stands for no listener.
+/// The address that disables a listener.
 const NONE: &str = "none";
 
 /// An address with the name of its listener: `[NAME=]HOST:PORT`.
@@ -20,12 +20,12 @@ pub struct KafkaListener {
 }
 
 impl KafkaListener {
-    /// The listener of this name.
+    /// Creates a listener on `address` with the default name.
     pub fn new(address: &str) -> Self {
         Self { name: DEFAULT_NAME.to_owned(), address: address.to_owned() }
     }
 
-    /// Whether there is to be a listener.
+    /// Returns whether the listener is enabled.
     pub fn listens(&self) -> bool {
         self.address != NONE
     }
@@ -40,7 +40,7 @@ impl FromStr for KafkaListener {
             && name.len() <= 64
             && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_name {
-            return Err(format!("{name:?} is no name of a listener: letters, digits, - and _ are"));
+            return Err(format!("invalid listener name {name:?}: use 1 to 64 letters, digits, - and _"));
         }
         let has_port = address
             .rsplit_once(':')
@@ -61,7 +61,7 @@ impl fmt::Display for KafkaListener {
     }
 }
 
-/// Refuses two listeners of a name, and an address for one that does not exist.
+/// Rejects duplicate listener names, and advertised addresses for listeners that do not exist.
 pub(super) fn check(
     listeners: &[KafkaListener],
     advertised: &[KafkaListener],
@@ -69,7 +69,7 @@ pub(super) fn check(
     for (at, listener) in listeners.iter().enumerate() {
         if listeners.iter().take(at).any(|other| other.name == listener.name) {
             let name = &listener.name;
-            return Err(ConfigError(format!("kafka names two listeners {name:?}")));
+            return Err(ConfigError(format!("kafka defines two listeners named {name:?}")));
         }
     }
     let is_known = |said: &&KafkaListener| {
@@ -78,7 +78,7 @@ pub(super) fn check(
     match advertised.iter().find(|said| !is_known(said)) {
         None => Ok(()),
         Some(KafkaListener { name, .. }) => {
-            Err(ConfigError(format!("advertise-kafka names {name:?}, which kafka does not")))
+            Err(ConfigError(format!("advertise-kafka names listener {name:?}, which kafka does not define")))
         }
     }
 }

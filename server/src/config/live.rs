@@ -1,6 +1,7 @@
-//! Settings of nodes that can be changed while they run, for all nodes of a cluster at once.
+//! Dynamic node settings, which can be changed for all nodes of a cluster without a restart.
 //!
-//! A node has its own value of each, from its flags, its environment or its file. One that is set for the cluster goes before it.
+//! Each node has a local value for each setting, from its flags, environment or configuration file. A cluster-wide
+//! value overrides the local one.
 
 use super::{Config, ConfigError, NAME, flags, nearest};
 use clap::FromArgMatches as _;
@@ -14,19 +15,19 @@ use tokio::time::{Instant, sleep};
 
 macro_rules! live {
     ($($name:literal $field:ident $show:expr;)*) => {
-        /// Their names, as flags have them.
+        /// The flag names of the dynamic settings.
         pub const LIVE: &[&str] = &[$($name),*];
 
-        /// Takes one of them over from other settings.
+        /// Copies the dynamic setting `name` from one configuration to another.
         fn take(to: &mut Config, name: &str, from: &Config) {
             match name {
                 $($name => to.$field = from.$field.clone(),)*
-                // Of a later version.
+                // Ignore settings that a later version introduced.
                 _ => {}
             }
         }
 
-        /// The value of one of them, as its flag takes it.
+        /// Returns the value of the dynamic setting `name` in the syntax of its flag.
         fn shown(config: &Config, name: &str) -> String {
             match name {
                 $($name => $show(&config.$field),)*
@@ -55,44 +56,44 @@ fn milliseconds(time: &Duration) -> String {
     time.as_millis().to_string()
 }
 
-/// What is set for all nodes of a cluster, by name.
+/// The cluster-wide setting values, by name.
 pub type ClusterSettings = BTreeMap<String, String>;
 
-/// The settings of a node as they are now; clones are the same.
+/// The effective configuration of a running node. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct LiveConfig(Arc<Layers>);
 
 #[derive(Debug)]
 struct Layers {
-    /// The node's own, and what is set for the cluster.
+    /// The node's local configuration and the cluster-wide settings.
     both: Mutex<(Config, ClusterSettings)>,
-    /// The first with the second above it.
+    /// The local configuration with the cluster-wide settings applied.
     now: watch::Sender<Arc<Config>>,
 }
 
 impl LiveConfig {
-    /// Those of a node that knows of no cluster yet.
+    /// Creates the configuration of a node that has not loaded any cluster-wide settings yet.
     pub fn new(own: Config) -> Self {
         let now = watch::Sender::new(Arc::new(own.clone()));
         Self(Arc::new(Layers { both: Mutex::new((own, ClusterSettings::new())), now }))
     }
 
-    /// All settings, those of the cluster before the node's own.
+    /// Returns the effective configuration, in which cluster-wide values override local ones.
     pub fn now(&self) -> Arc<Config> {
         Arc::clone(&self.0.now.borrow())
     }
 
-    /// The same, and each later one.
+    /// Returns a receiver for the effective configuration and its updates.
     pub fn changes(&self) -> watch::Receiver<Arc<Config>> {
         self.0.now.subscribe()
     }
 
-    /// Notes what is set for the cluster.
+    /// Replaces the cluster-wide settings.
     pub fn set_cluster(&self, settings: &ClusterSettings) {
         self.change(|_, cluster| cluster.clone_from(settings));
     }
 
-    /// Takes over the node's own settings that can change while it runs.
+    /// Updates the node's local values of the dynamic settings from `next`.
     pub fn set_own(&self, next: &Config) {
         self.change(|own, _| LIVE.iter().for_each(|name| take(own, name, next)));
     }
@@ -103,7 +104,7 @@ impl LiveConfig {
         change(own, cluster);
         let mut now = own.clone();
         for (name, value) in &*cluster {
-            // Checked before it was set, if perhaps by another version.
+            // The value was validated when it was set, but possibly by a different version.
             if let Ok(read) = read(name, value) {
                 take(&mut now, name, &read);
             }
@@ -115,20 +116,21 @@ impl LiveConfig {
         });
     }
 
-    /// Waits for as long as a setting says, also if that changes meanwhile.
+    /// Sleeps for the duration that `of` selects from the configuration, adjusting if the setting changes meanwhile.
     pub async fn pause(&self, of: impl Fn(&Config) -> Duration) {
         let (mut changes, began) = (self.changes(), Instant::now());
         loop {
             let wait = of(&changes.borrow_and_update());
             tokio::select! {
                 () = sleep(wait.saturating_sub(began.elapsed())) => return,
-                // It stays open for as long as this is here.
+                // The channel stays open while `self` exists.
                 _ = changes.changed() => {}
             }
         }
     }
 
-    /// Each of them with its value, that of this node as the default, and what it does.
+    /// Returns each dynamic setting with its effective value and help text. The node's local value is shown as the
+    /// default.
     pub fn views(&self) -> Vec<SettingView> {
         let (command, now, both) = (flags(), self.now(), self.0.both.lock());
         let (own, cluster) = &*both;
@@ -147,12 +149,12 @@ impl LiveConfig {
     }
 }
 
-/// Refuses a change of what is set for the cluster that no node could follow; gives the defaults with that value.
+/// Validates a change to a cluster-wide setting, and returns the default configuration with that value applied.
 pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError> {
     if !LIVE.contains(&name) {
         let is_of_node = flags().get_arguments().any(|flag| flag.get_long() == Some(name));
         let why = if is_of_node {
-            format!("{name} belongs to each node: change its flag or file, and restart it")
+            format!("{name} is a per-node setting: change the node's flag or file, and restart it")
         } else {
             let near = nearest(name, LIVE.iter().copied());
             let near = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
@@ -167,7 +169,7 @@ pub fn check_live(name: &str, value: Option<&str>) -> Result<Config, ConfigError
     Ok(config)
 }
 
-/// The defaults with one other value.
+/// Returns the default configuration with `name` set to `value`.
 pub(super) fn read(name: &str, value: &str) -> Result<Config, String> {
     let matches = flags().try_get_matches_from([NAME.to_owned(), format!("--{name}={value}")]);
     let config = matches.and_then(|matches| Config::from_arg_matches(&matches));
@@ -191,7 +193,7 @@ mod tests {
         assert_eq!(live.now().log_level, "raft=debug,info");
         let view = live.views().into_iter().find(|view| view.name == "log-level").unwrap();
         assert_eq!((view.default.as_str(), view.is_default), ("warn", false));
-        // A file that was read again counts below it, and only for what can change.
+        // A reloaded file ranks below the cluster-wide settings, and changes only dynamic settings.
         let next = Config { node_id: 7, repair_after: Duration::from_secs(5), ..own };
         live.set_own(&next);
         let now = live.now();

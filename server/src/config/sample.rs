@@ -1,12 +1,12 @@
-//! A file of settings to begin with.
+//! Generates a sample configuration file.
 
 use super::{Config, NAME};
 use clap::{Args as _, Command};
 use std::fmt::Write as _;
 
-/// Every setting with its help, as a comment with its default: a node started with it is as one started without.
+/// Returns a configuration file that lists every setting with its help and default. All lines are commented out.
 pub fn sample() -> String {
-    let mut text = "# Settings of a node, for `ottla server --config FILE`. Flags and OTTLA_* variables win over them.\n"
+    let mut text = "# Node settings for `ottla server --config FILE`. Flags and OTTLA_* variables override them.\n"
         .to_owned();
     for flag in Config::augment_args(Command::new(NAME)).get_arguments() {
         let (Some(name), false) = (flag.get_long(), flag.is_hide_set()) else { continue };
@@ -18,7 +18,7 @@ pub fn sample() -> String {
             Some(value) => format!("{value:?}"),
             None => "…".to_owned(),
         };
-        write!(text, "\n# {help}\n# {name} = {value}\n").expect("a string takes all text");
+        write!(text, "\n# {help}\n# {name} = {value}\n").expect("writing to a string cannot fail");
     }
     text
 }

@@ -1,10 +1,10 @@
-//! Settings of topics in one value: `retention.ms=86400000,cleanup.policy=compact,delete`.
+//! A list of topic settings in a single value, such as `retention.ms=86400000,cleanup.policy=compact,delete`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// The settings that new topics get, unless they are made with others.
+/// The default settings for new topics. Settings in the create request override them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicSettings(pub BTreeMap<String, String>);
 
@@ -20,9 +20,9 @@ impl FromStr for TopicSettings {
                     settings.insert(name.to_owned(), value.to_owned());
                     last = Some(name);
                 }
-                // A value may be a list itself.
+                // A value may itself be a comma-separated list.
                 (None, Some(value)) => *value = format!("{value},{part}"),
-                (None, None) => return Err(format!("{part:?} is no NAME=VALUE")),
+                (None, None) => return Err(format!("{part:?} is not NAME=VALUE")),
             }
         }
         Ok(Self(settings))

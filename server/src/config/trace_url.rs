@@ -1,20 +1,20 @@
-//! Where traces go, as a setting.
+//! The setting for the trace export endpoint.
 
 use reqwest::Url;
 use std::fmt;
 use std::str::FromStr;
 
-/// The address of a receiver of traces, without the path that OTLP adds; or none.
+/// The optional base URL of a trace receiver, without the path that OTLP appends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TraceUrl(Option<String>);
 
-/// How none is written.
+/// The value that disables trace export.
 const NONE: &str = "none";
-/// What OTLP adds. Some give the address with it.
+/// The path that OTLP appends. It is stripped if the user includes it in the URL.
 const PATH: &str = "/v1/traces";
 
 impl TraceUrl {
-    /// The address, if there is one.
+    /// Returns the base URL, or `None` if trace export is disabled.
     pub fn address(&self) -> Option<&str> {
         self.0.as_deref()
     }
@@ -30,11 +30,11 @@ impl FromStr for TraceUrl {
         let url: Option<Url> = text.parse().ok();
         let is_web = |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none();
         let Some(url) = url.filter(is_web) else {
-            return Err(format!("give none, or a URL such as http://collector:4318, not {text:?}"));
+            return Err(format!("expected none or a URL such as http://collector:4318, not {text:?}"));
         };
         if !url.username().is_empty() || url.password().is_some() {
-            let why = "no user or password in it: whoever may read settings would see them";
-            return Err(format!("{why}. A Collector, such as http://collector:4318, can add them"));
+            let why = "the URL must not contain a user or password, because settings are not secret";
+            return Err(format!("{why}; use a Collector, such as http://collector:4318, to add them"));
         }
         Ok(Self(Some(text.strip_suffix(PATH).unwrap_or(text).to_owned())))
     }

@@ -1,30 +1,30 @@
-//! What a node is called on the web, and whose pages may use it: names and origins as settings.
+//! Web settings: the host names that a node serves, the allowed CORS origins and the console options.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A name under which HTTP clients reach a node: `ottla.example`, `*.ottla.example` for every name below it,
-/// or `*` for any name at all. Lower case, without a port.
+/// A host name by which HTTP clients reach a node: `ottla.example`, `*.ottla.example` for all its subdomains, or `*`
+/// for any name. It is lower case and has no port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostName(String);
 
-/// An origin as browsers write it: `https://console.example` or `http://localhost:3000`.
+/// A web origin in the form that browsers send, such as `https://console.example` or `http://localhost:3000`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebOrigin(String);
 
-/// What the console in a browser may do.
+/// The access mode of the web console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum ConsoleAccess {
-    /// What its user may.
+    /// Allow everything that the user has permission to do.
     #[default]
     On,
-    /// Nothing but show.
+    /// Allow viewing only.
     ReadOnly,
-    /// There is none.
+    /// Disable the console.
     Off,
 }
 
-/// The colour by which people tell one cluster's console from another's.
+/// The colour that distinguishes the consoles of different clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 #[expect(missing_docs, reason = "colours")]
 pub enum ConsoleColour {
@@ -39,7 +39,7 @@ pub enum ConsoleColour {
 }
 
 impl HostName {
-    /// Whether this stands for a name, which is in lower case and has no port.
+    /// Returns whether this pattern matches `name`, which must be lower case and have no port.
     pub fn covers(&self, name: &str) -> bool {
         match self.0.strip_prefix('*') {
             Some("") => true,
@@ -48,13 +48,13 @@ impl HostName {
         }
     }
 
-    /// The name of the machine, where the system tells it.
+    /// Returns the machine's host name, if the operating system reports one.
     pub fn of_machine() -> Option<Self> {
         let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
         name.trim().parse().ok().filter(|name: &Self| !name.0.starts_with('*'))
     }
 
-    /// The name of an address `HOST:PORT`, if it has one.
+    /// Returns the host of a `HOST:PORT` address, if it is a valid host name.
     pub fn of_address(address: &str) -> Option<Self> {
         let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
         host.parse().ok()
@@ -62,7 +62,7 @@ impl HostName {
 }
 
 impl WebOrigin {
-    /// As browsers write it.
+    /// Returns the origin in the form that browsers send.
     pub fn as_str(&self) -> &str {
         &self.0
     }

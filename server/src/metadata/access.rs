@@ -1,4 +1,5 @@
-//! Who can log in, and what is allowed to whom: the same on every broker, so that each decides by itself.
+//! Users, tokens, ACLs and quotas. They are replicated to every broker, so that each authenticates and authorizes
+//! locally.
 
 use crate::error::{Error, ErrorKind};
 use crate::security::quota::{Quota, QuotaOwner};
@@ -11,30 +12,30 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The number of user deletions that are remembered. Beyond it, the oldest is forgotten.
 const DELETED_USERS_MAX: usize = 10_000;
 
-/// A user as the cluster knows him.
+/// A user account stored in the cluster metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// What his password is recognised by.
+    /// The verifiers for the user's password.
     pub password: Password,
-    /// Whether he may do everything.
+    /// Whether the user is an administrator, with all permissions.
     pub is_admin: bool,
-    /// His roles: access rules can be about them.
+    /// The user's roles, which ACLs can name as principals.
     pub roles: BTreeSet<String>,
 }
 
-/// What is to be new of a user; the rest stays.
+/// A partial update of a user. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
     /// The password to set for the user.
     pub password: Option<Password>,
-    /// Whether he may do everything.
+    /// Whether the user is an administrator.
     pub is_admin: Option<bool>,
-    /// All his roles.
+    /// The complete new set of roles.
     pub roles: Option<BTreeSet<String>>,
 }
 
 impl User {
-    /// The user after a change.
+    /// Returns a copy of the user with `change` applied.
     #[must_use]
     pub fn with(&self, change: &UserChange) -> Self {
         Self {
@@ -45,7 +46,7 @@ impl User {
     }
 }
 
-/// The users and the access rules of a cluster.
+/// The users, tokens, ACLs and quotas of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTable {
     users: BTreeMap<UserName, User>,
@@ -132,17 +133,17 @@ impl AccessTable {
         self.deleted = deleted;
     }
 
-    /// Every token, by what it is recognised by.
+    /// Returns all tokens with their hashes.
     pub fn tokens(&self) -> impl Iterator<Item = (&TokenHash, &Token)> {
         self.tokens.iter()
     }
 
-    /// The token that is recognised by this.
+    /// Returns the token with this hash.
     pub fn token(&self, hash: &TokenHash) -> Option<&Token> {
         self.tokens.get(hash)
     }
 
-    /// Sets a token, or removes it; whether that is new. Its user has to be there.
+    /// Sets or removes a token, and returns whether the table changed. The token's user must exist.
     pub(super) fn set_token(
         &mut self,
         hash: TokenHash,
@@ -156,34 +157,34 @@ impl AccessTable {
             *other != hash && (&it.user, &it.name) == (&token.user, &token.name)
         };
         if self.tokens().any(is_taken) {
-            let message = format!("user {} has a token {:?} already", token.user, token.name);
+            let message = format!("user {} already has a token {:?}", token.user, token.name);
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         Ok(self.tokens.insert(hash, token.clone()) != Some(token))
     }
 
-    /// How access rules call a user: by his name and by his roles.
+    /// Returns the ACL principals of a user: one for the user name and one for each role.
     pub fn principals(&self, user: &UserName) -> Vec<String> {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
         std::iter::once(user.principal()).chain(roles.map(|role| format!("Role:{role}"))).collect()
     }
 
-    /// Every quota, by whose it is.
+    /// Returns all quotas with their owners.
     pub fn quotas(&self) -> impl Iterator<Item = (&QuotaOwner, &Quota)> {
         self.quotas.iter()
     }
 
-    /// Whether anybody has one.
+    /// Returns whether any quota is set.
     pub fn has_quotas(&self) -> bool {
         !self.quotas.is_empty()
     }
 
-    /// The quota of exactly these.
+    /// Returns the quota of exactly this owner, without falling back to defaults.
     pub fn quota(&self, owner: &QuotaOwner) -> Option<&Quota> {
         self.quotas.get(owner)
     }
 
-    /// Sets a quota, or removes it if it limits nothing; whether that is new.
+    /// Sets a quota, or removes it if it has no limits. Returns whether the table changed.
     pub(super) fn set_quota(&mut self, owner: QuotaOwner, quota: Quota) -> bool {
         if quota == Quota::default() {
             return self.quotas.remove(&owner).is_some();
@@ -191,22 +192,22 @@ impl AccessTable {
         self.quotas.insert(owner, quota) != Some(quota)
     }
 
-    /// Every user, by name.
+    /// Returns all users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = (&UserName, &User)> {
         self.users.iter()
     }
 
-    /// The user of that name.
+    /// Returns the user with this name.
     pub fn user(&self, name: &UserName) -> Option<&User> {
         self.users.get(name)
     }
 
-    /// Every rule, in order.
+    /// Returns all ACLs in sorted order.
     pub fn rules(&self) -> impl Iterator<Item = &Rule> + Clone {
         self.rules.iter()
     }
 
-    /// The most bytes that the codec makes of it.
+    /// Returns an upper bound on the encoded size of the table.
     pub(super) fn bytes(&self) -> usize {
         let users: usize = self.users.iter().map(|(name, user)| user_bytes(name, user)).sum();
         let quotas: usize = self.quotas.keys().map(QuotaOwner::bytes).sum();
@@ -215,7 +216,8 @@ impl AccessTable {
         users + self.rules.iter().map(Rule::bytes).sum::<usize>() + quotas + tokens + deleted
     }
 
-    /// Sets or removes a user; whether that is new. Somebody stays who may do everything.
+    /// Sets or removes a user, and returns whether the table changed. Rejects removing or demoting the last
+    /// administrator.
     pub(super) fn set_user(&mut self, name: UserName, user: Option<User>) -> Result<bool, Error> {
         let before = self.users.get(&name);
         if before == user.as_ref() {
@@ -225,7 +227,7 @@ impl AccessTable {
         let stays = user.as_ref().is_some_and(|user| user.is_admin);
         let others = self.users.iter().any(|(other, user)| *other != name && user.is_admin);
         if was_admin && !stays && !others {
-            let message = format!("user {name} is the last administrator: make another one first");
+            let message = format!("user {name} is the last administrator: create another one first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         if let Some(user) = user {
@@ -237,7 +239,7 @@ impl AccessTable {
         Ok(true)
     }
 
-    /// Adds and removes rules; whether that is new.
+    /// Adds and removes ACLs, and returns whether the table changed.
     pub(super) fn change_rules(&mut self, add: Vec<Rule>, remove: &[Rule]) -> bool {
         let before = self.rules.clone();
         self.rules.retain(|rule| !remove.contains(rule));
@@ -246,7 +248,7 @@ impl AccessTable {
     }
 }
 
-/// The most bytes that the codec makes of a user.
+/// Returns an upper bound on the encoded size of a user.
 pub(super) fn user_bytes(name: &UserName, user: &User) -> usize {
     let verifiers = crate::security::Mechanism::ALL.map(|it| user.password.verifier(it));
     let verifiers: usize =

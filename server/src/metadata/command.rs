@@ -1,5 +1,6 @@
-//! What is replicated in group 0. Whatever is not a function of the image (ids, placements) was chosen
-//! by the proposer and stands in the command, so that every replica folds to the same image.
+//! The commands replicated in the metadata group (group 0). The proposer chooses every value that cannot be derived
+//! from the image, such as ids and placements, and includes it in the command, so that all replicas compute the same
+//! image.
 
 use super::access::User;
 use super::level::Software;
@@ -14,21 +15,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Why replicas move.
+/// The reason for a replica reassignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveCause {
-    /// Somebody asked for it.
+    /// An operator requested it.
     Operator,
-    /// A broker is to be emptied.
+    /// A broker is being decommissioned.
     Decommission,
-    /// A broker was gone for too long, or a replica was damaged.
+    /// A broker was unreachable for too long, or a replica was damaged.
     Repair,
-    /// Some brokers had much more than others.
+    /// The load was unevenly distributed over the brokers.
     Balance,
 }
 
 impl MoveCause {
-    /// Its name in answers.
+    /// Returns the name used in API responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Operator => "operator",
@@ -39,36 +40,36 @@ impl MoveCause {
     }
 }
 
-/// Where the replicas of one group are to be.
+/// The target replicas of one Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPlacement {
     /// The Raft group whose replicas are placed.
     pub group: GroupId,
-    /// Its replicas, the preferred leader first.
+    /// The target replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
 }
 
-/// A change of the metadata.
+/// A change to the cluster metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Gives the cluster its identity. The first one counts, later ones change nothing.
+    /// Sets the cluster id. Only the first such command has an effect.
     Found {
-        /// The identity of the cluster.
+        /// The id of the cluster.
         cluster: Uuid,
     },
-    /// A broker says who and where it is.
+    /// Registers a broker with its identity and addresses.
     Register(Registration),
-    /// Makes a topic.
+    /// Creates a topic.
     CreateTopic {
         /// The name of the topic.
         name: TopicName,
-        /// The identity of the topic.
+        /// The id of the topic.
         id: Uuid,
         /// The revision of the image the placement was computed from.
         placed_at: u64,
         /// The replicas of each partition, preferred leader first.
         placement: Vec<Vec<NodeId>>,
-        /// Its settings, checked by the proposer.
+        /// The topic settings, validated by the proposer.
         settings: BTreeMap<String, String>,
     },
     /// Appends partitions to a topic.
@@ -80,32 +81,32 @@ pub enum Command {
         /// The replicas of each new partition.
         placement: Vec<Vec<NodeId>>,
     },
-    /// Sets (`Some`) or resets (`None`) settings, checked by the proposer.
+    /// Sets (`Some`) or resets (`None`) topic settings, which the proposer has validated.
     AlterTopic {
         /// The topic whose settings change.
         name: TopicName,
-        /// Name to value.
+        /// The new values, by setting name.
         changes: BTreeMap<String, Option<String>>,
     },
-    /// Removes a topic; its group ids are never used again.
+    /// Deletes a topic. Its Raft group ids are never reused.
     DeleteTopic {
         /// The topic to delete.
         name: TopicName,
-        /// Its identity: a topic made anew under the name is not meant.
+        /// The id of the topic, so that a topic recreated under the same name is not deleted.
         id: Uuid,
     },
-    /// Makes the coordinators of consumer groups. The first one counts, later ones change nothing:
-    /// which coordinator a consumer group has depends on how many there are.
+    /// Creates the group coordinators. Only the first such command has an effect, because the mapping from consumer
+    /// groups to coordinators depends on their number.
     CreateCoordinators {
         /// The revision of the image the placement was computed from.
         placed_at: u64,
-        /// The replicas of each, preferred leader first.
+        /// The replicas of each coordinator, preferred leader first.
         placement: Vec<Vec<NodeId>>,
     },
-    /// Takes a revision of the image and changes nothing else: no other command ever gets that one, so
-    /// it numbers the block of producer ids that is reserved.
+    /// Increments the image revision and changes nothing else. The new revision is unique to this command, so it
+    /// identifies the reserved block of producer ids.
     ReserveProducerIds,
-    /// A broker runs a version of Ottla.
+    /// Records the Ottla version that a broker runs.
     NoteSoftware {
         /// The broker that reports its version.
         broker: NodeId,
@@ -117,80 +118,81 @@ pub enum Command {
         /// The version that the cluster is raised to.
         software: Software,
     },
-    /// A broker says where clients of Kafka's protocol reach it.
+    /// Records the advertised addresses of a broker's Kafka listeners.
     NoteListeners {
         /// The broker that reports its listeners.
         broker: NodeId,
-        /// The address that each of its listeners tells clients.
+        /// The advertised address of each listener.
         listeners: Listeners,
     },
-    /// The replicas of groups are to be elsewhere. What is said replaces what was said before; where the replicas are
-    /// already, it calls a move off.
+    /// Reassigns the replicas of Raft groups. A new target replaces the previous one, and a target equal to the current
+    /// replicas cancels the move.
     MoveReplicas {
         /// The revision of the image the placement was computed from.
         placed_at: u64,
-        /// The groups with their places.
+        /// The groups with their target replicas.
         moves: Vec<NewPlacement>,
-        /// Why they move.
+        /// The reason for the reassignment.
         cause: MoveCause,
     },
-    /// The members of a group are those that a move wanted.
+    /// Completes a move after the group's membership has reached the target.
     FinishMove {
         /// The Raft group whose move is complete.
         group: GroupId,
-        /// The revision of the image that asked for the move.
+        /// The revision of the image in which the move was requested.
         since: u64,
     },
-    /// A broker is to get no replicas, or no leaderships either, or is as usual again.
+    /// Sets a broker's state, which determines whether it may receive replicas and leaderships.
     SetBrokerState {
         /// The broker whose state changes.
         broker: NodeId,
-        /// What it is to be.
+        /// The new state of the broker.
         state: BrokerState,
     },
-    /// A broker leaves the cluster for good. Nobody else is ever registered with its id.
+    /// Removes a broker permanently. Its id can never be registered again.
     RemoveBroker {
         /// The broker to remove.
         broker: NodeId,
     },
-    /// Brokers are gone for good, and groups have lost their majority with them.
+    /// Recovers Raft groups that lost their quorum because brokers are permanently gone.
     Recover {
-        /// The brokers; nobody else is ever registered with their ids.
+        /// The lost brokers. Their ids can never be registered again.
         lost: Vec<NodeId>,
-        /// Of each such group the replica that goes on alone with what it has, and then those that are to join it.
+        /// For each affected group, the surviving replica that continues alone with its own log, followed by the
+        /// replicas that will join it.
         survivors: Vec<NewPlacement>,
     },
-    /// Sets a user, or removes him.
+    /// Sets or removes a user.
     SetUser {
         /// The name of the user to set or remove.
         name: UserName,
-        /// His password and what he is; nothing to remove him.
+        /// The user's password, administrator flag and roles, or `None` to remove the user.
         user: Option<User>,
     },
-    /// Adds access rules and removes others.
+    /// Adds and removes ACLs.
     ChangeRules {
-        /// The rules that there are to be.
+        /// The ACLs to add.
         add: Vec<Rule>,
-        /// The rules that there are to be no more.
+        /// The ACLs to remove.
         remove: Vec<Rule>,
     },
-    /// Sets how much somebody may write and read in a second.
+    /// Sets or removes a client quota.
     SetQuota {
-        /// Whose quota it is.
+        /// The clients that the quota applies to.
         owner: QuotaOwner,
-        /// Its limits; without any it is removed.
+        /// The limits. A quota without limits is removed.
         quota: Quota,
     },
-    /// Sets a token that a user logs in with, or removes it.
+    /// Sets or removes an authentication token.
     SetToken {
-        /// What it is recognised by.
+        /// The hash that identifies the token.
         hash: TokenHash,
-        /// Whose it is; nothing to remove it.
+        /// The token's user, name and expiry, or `None` to remove the token.
         token: Option<Token>,
     },
-    /// Sets (`Some`) or resets (`None`) settings of all brokers, checked by the proposer.
+    /// Sets (`Some`) or resets (`None`) cluster-wide broker settings, which the proposer has validated.
     SetClusterSettings {
-        /// Name to value.
+        /// The new values, by setting name.
         changes: BTreeMap<String, Option<String>>,
     },
     /// Deletes a user with its tokens, ACLs and quotas, and records the deletion. Requires feature level 2.
@@ -200,7 +202,7 @@ pub enum Command {
         /// The proposer's time, in milliseconds since the Unix epoch.
         at_ms: i64,
     },
-    /// Creates a topic that is claimed from its first moment. Requires feature level 2.
+    /// Creates a topic and, in the same step, claims it as the copy of another topic. Requires feature level 2.
     CreateCopy {
         /// The name of the topic.
         name: TopicName,
@@ -222,13 +224,13 @@ pub enum Command {
 /// Why a committed command changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The image moved on since the placement was computed: compute it again.
+    /// The image has changed since the placement was computed, so the proposer must recompute it.
     Stale,
-    /// The caller's fault.
+    /// The command is invalid, and the error is returned to the client.
     Rejected(Error),
 }
 
-/// The answer to a command: the revision of the image that has it.
+/// The result of a command: the revision of the image that includes it.
 pub type Answer = Result<u64, Refusal>;
 
 #[cfg(test)]
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_command_does_not_change() {
-        // Golden bytes: commands lie in logs that a later version must still read.
+        // Golden bytes: commands are stored in logs that later versions must still read.
         let command = Command::CreateTopic {
             name: TopicName::new("t").unwrap(),
             id: Uuid::from_u128(7),

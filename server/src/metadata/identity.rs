@@ -1,4 +1,5 @@
-//! Which node and which cluster a data directory belongs to, whom it knew, and which of its replicas came with a move.
+//! Node-local state in the data directory: its node and cluster ids, the known peers, and the replicas that were added
+//! by a move.
 
 use super::registration::Registration;
 use raft::{GroupId, NodeId};
@@ -12,23 +13,23 @@ const IDENTITY: &[u8] = b"identity";
 const PEER: &[u8] = b"peer/";
 const ARRIVAL: &[u8] = b"arrival/";
 
-/// What a data directory says of itself.
+/// The identity stored in a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The node whose data it holds.
     pub node: NodeId,
-    /// Names the directory: a wiped one gets another.
+    /// The id of the directory. A wiped directory gets a new id.
     pub disk: Uuid,
-    /// The cluster it belongs to; nil before it is known.
+    /// The id of the cluster, or nil until it is known.
     pub cluster: Uuid,
-    /// The first voters of the metadata group, if this node is one of them; empty if it joined.
-    /// Noted before the group is opened: a node that restarts without its flags must not found a
-    /// cluster that it was told to join.
+    /// The initial voters of the metadata group if this node is one of them, or empty if it joined later. They are
+    /// saved before the group is opened, so that a joining node that restarts without its flags does not bootstrap a
+    /// new cluster.
     pub founders: Vec<NodeId>,
 }
 
 impl Identity {
-    /// Reads the identity, or makes one for `node` in a new directory; durable on return.
+    /// Reads the identity, or creates one for `node` in a new directory. It is durable when this returns.
     ///
     /// # Errors
     /// `InvalidInput` if the directory belongs to another node.
@@ -47,58 +48,59 @@ impl Identity {
         Ok(identity)
     }
 
-    /// What a directory says; nothing, if it is new.
+    /// Reads the identity, or returns `None` for a new directory.
     pub fn read(state: &State) -> io::Result<Option<Self>> {
         state.get(Table::Node, IDENTITY)?.map(|row| storage::codec::decode(&row)).transpose()
     }
 
-    /// Writes it; durable on return.
+    /// Writes the identity and flushes it to disk.
     pub fn write(&self, state: &State) -> io::Result<()> {
         state.put(Table::Node, IDENTITY, &storage::codec::encode(self))?;
         state.durable_flush()
     }
 }
 
-/// The peers this node last heard of: enough to find the cluster again, and to know their disks.
+/// Returns the last known peer registrations, which suffice to find the cluster again and to verify the peers' disk
+/// ids.
 pub fn peers(state: &State) -> io::Result<Vec<Registration>> {
     let rows = state.scan(Table::Node, PEER)?;
     rows.iter().map(|(_, row)| storage::codec::decode(row)).collect()
 }
 
-/// Notes a peer; durable with the next flush, and learned anew if that never comes.
+/// Saves a peer registration. It becomes durable with the next flush, and is learned again if a crash loses it.
 pub fn note_peer(state: &State, peer: &Registration) -> io::Result<()> {
     let key = [PEER, &peer.id.0.to_be_bytes()].concat();
     state.put(Table::Node, &key, &storage::codec::encode(peer))
 }
 
-/// How a replica came to this node with a move. One that founded its group has none.
+/// The record of a replica that a move added to this node. Initial members of a group have no such record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrival {
-    /// Which of the group's replicas on this node it is.
+    /// The number that distinguishes this replica from earlier replicas of the group on this node.
     pub incarnation: u32,
-    /// The revision of the metadata that placed it here: an earlier one says nothing of it.
+    /// The metadata revision that assigned the replica to this node. Earlier revisions do not apply to it.
     pub revision: u64,
 }
 
-/// The replicas that came to this node with a move.
+/// Returns the replicas that were added to this node by a move.
 pub fn arrivals(state: &State) -> io::Result<BTreeMap<GroupId, Arrival>> {
     let row = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let group =
             key.get(ARRIVAL.len()..).and_then(|id| Some(u64::from_be_bytes(id.try_into().ok()?)));
         let group =
-            group.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no group's row"))?;
+            group.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid arrival key"))?;
         Ok((GroupId::new(group), storage::codec::decode(row)?))
     };
     state.scan(Table::Node, ARRIVAL)?.iter().map(row).collect()
 }
 
-/// Notes how a replica came, before it has any files; durable on return.
+/// Durably records a replica's arrival. Must be called before the replica's files are created.
 pub fn note_arrival(state: &State, group: GroupId, arrival: Arrival) -> io::Result<()> {
     state.put(Table::Node, &arrival_key(group), &storage::codec::encode(&arrival))?;
     state.durable_flush()
 }
 
-/// Forgets a replica whose files are gone.
+/// Deletes the arrival record of a replica whose files have been removed.
 pub fn forget_arrival(state: &State, group: GroupId) -> io::Result<()> {
     state.delete(Table::Node, &arrival_key(group))
 }

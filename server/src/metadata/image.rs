@@ -1,14 +1,14 @@
-//! The cluster's metadata as of one committed command: a pure fold over commands.
+//! The metadata image: the cluster's metadata as of one committed command, computed as a pure fold over commands.
 //!
 //! Invariants:
 //!
-//! - `revision` grows by one with each command that changed something;
-//! - every group id in use is below `next_group`, and `next_group` only grows. So a group that is
-//!   below it and not in the image was deleted: a node that slept through the deletion sees that when
-//!   it wakes, and no list of deleted groups has to be kept;
-//! - the replicas of a partition, or of a coordinator, are distinct brokers, the preferred leader first;
-//! - its encoding is at most [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX) bytes;
-//! - there are no coordinators or, from one command on, as many as that command made: never others.
+//! - `revision` increases by one with each command that changes the image.
+//! - Every Raft group id in use is below `next_group`, which only increases. A group id that is below it and not in the
+//!   image has therefore been deleted. A node that was down during the deletion can detect this when it returns,
+//!   without a list of deleted groups.
+//! - The replicas of a partition or coordinator are on distinct brokers, with the preferred leader first.
+//! - The encoded image is at most [`IMAGE_BYTES_MAX`](super::IMAGE_BYTES_MAX) bytes.
+//! - The coordinators are created by a single command, and their number never changes afterwards.
 
 mod features;
 mod forms;
@@ -35,35 +35,36 @@ use std::sync::Arc;
 use storage::{GroupId, planted};
 use uuid::Uuid;
 
-/// The place of a partition, or of a coordinator of consumer groups.
+/// The replica assignment of a partition or a group coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Its Raft group.
+    /// The id of the Raft group.
     pub group: GroupId,
-    /// Its replicas, the preferred leader first.
+    /// The replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The replicas that come with a move; follows from the image's moves.
+    /// The replicas that a move in progress has added. They are derived from the image's moves.
     #[serde(skip)]
     pub joining: Vec<NodeId>,
 }
 
 impl Placement {
-    /// How many replicas the group should have. That is an odd number: it has one fewer while a damaged one is rebuilt.
+    /// Returns the intended number of replicas, which is always odd. The group has one replica fewer while a damaged
+    /// one is rebuilt.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len() | 1
     }
 
-    /// A group whose replicas stay where they are.
+    /// Creates a placement with no move in progress.
     pub fn new(group: GroupId, replicas: Vec<NodeId>) -> Self {
         Self { group, replicas, joining: Vec::new() }
     }
 
-    /// Whether a replica is on the node, or comes to it.
+    /// Returns whether `node` has a current or joining replica.
     pub fn is_on(&self, node: NodeId) -> bool {
         self.replicas.contains(&node) || self.joining.contains(&node)
     }
 
-    /// The nodes that may lead it: those with a replica, or with one that comes.
+    /// Returns the nodes that may lead the group: those with a current or joining replica.
     pub fn candidates(&self) -> Vec<NodeId> {
         self.replicas.iter().chain(&self.joining).copied().collect()
     }
@@ -72,15 +73,15 @@ impl Placement {
 /// A topic with its partitions and settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// The identity of the topic.
+    /// The id of the topic.
     pub id: Uuid,
-    /// What was set on it.
+    /// The settings of the topic.
     pub settings: Settings,
-    /// Its partitions, by number.
+    /// The placement of each partition, indexed by partition number.
     pub partitions: Vec<Placement>,
 }
 
-/// All there is to know.
+/// The complete cluster metadata at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     revision: u64,
@@ -89,43 +90,44 @@ pub struct Image {
     pub(super) topics: BTreeMap<TopicName, Arc<Topic>>,
     next_group: GroupId,
     pub(super) coordinators: Vec<Placement>,
-    /// The oldest version that understands this image.
+    /// The cluster's feature level, with the oldest version that can read this image.
     software: Software,
-    /// The versions that the brokers run, as far as they have told.
+    /// The version that each broker last reported.
     versions: BTreeMap<NodeId, Software>,
-    /// Where clients of Kafka's protocol reach the brokers.
+    /// The advertised Kafka listeners of each broker.
     listeners: BTreeMap<NodeId, Listeners>,
-    /// The groups whose replicas have moved, or are to.
+    /// The move state of each group that has been or is being reassigned.
     pub(super) relocations: BTreeMap<GroupId, Relocation>,
-    /// The brokers that are not as usual.
+    /// The state of each broker that is not active.
     states: BTreeMap<NodeId, BrokerState>,
-    /// The brokers that left for good, with the disk that each had.
+    /// The permanently removed brokers, with their disk ids.
     removed: BTreeMap<NodeId, Uuid>,
-    /// Users and access rules.
+    /// Users, tokens, ACLs and quotas.
     access: Arc<AccessTable>,
-    /// What is set for all brokers.
+    /// The cluster-wide broker settings.
     settings: ClusterSettings,
-    /// Of groups that move the replicas that came with an earlier move, which was not over: their groups may have them.
+    /// For each moving group, the replicas added by an earlier move that was replaced before it finished. They may
+    /// still be members of the group.
     given_up: BTreeMap<GroupId, Vec<NodeId>>,
     /// The sources of the topics that are copies. [`Image::encode`] writes them separately.
     #[serde(skip)]
     origins: Arc<Origins>,
-    /// Whose each group is; follows from `topics` and `coordinators`.
+    /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
     pub(super) groups: BTreeMap<GroupId, Owner>,
-    /// The name of each topic by its identity; follows from `topics`.
+    /// The name of each topic by id, derived from `topics`.
     #[serde(skip)]
     names: BTreeMap<Uuid, TopicName>,
 }
 
-/// The form of an image with replicas that were given up; `forms` has those before it.
+/// The format version that added `given_up`. The `forms` module decodes earlier versions.
 const FORM: u8 = 7;
 /// [`FORM`] followed by the deleted users. It is written only if there are any, which requires feature level 2.
 const FORM_WITH_DELETED_USERS: u8 = 8;
 /// [`FORM_WITH_DELETED_USERS`] followed by the origins of copies. It is written only if there are any.
 const FORM_WITH_ORIGINS: u8 = 9;
 
-/// Whose log a group's is.
+/// The partition or coordinator that a Raft group belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Owner {
     Partition(TopicName, PartitionId),
@@ -158,65 +160,65 @@ impl Default for Image {
 }
 
 impl Topic {
-    /// A partition's place.
+    /// Returns the placement of a partition, if it exists.
     pub fn partition(&self, partition: PartitionId) -> Option<&Placement> {
         self.partitions.get(usize::try_from(partition.0).ok()?)
     }
 
-    /// How many partitions it has; at least 1.
+    /// Returns the number of partitions, which is at least 1.
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.partitions.len()).expect("at most PARTITIONS_MAX")
     }
 
-    /// How many replicas each partition has.
+    /// Returns the number of replicas per partition.
     pub fn replication_factor(&self) -> u32 {
         let replicas = self.partitions.first().map_or(0, Placement::replication_factor);
-        u32::try_from(replicas).expect("at most one replica a broker")
+        u32::try_from(replicas).expect("at most one replica per broker")
     }
 }
 
 impl Image {
-    /// Grows with every change.
+    /// Returns the revision, which increases with every change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The cluster's identity; nil before it was founded.
+    /// Returns the cluster id, which is nil until the cluster has been bootstrapped.
     pub fn cluster(&self) -> Uuid {
         self.cluster
     }
 
-    /// The feature level of the cluster, with the oldest version that supports it.
+    /// Returns the feature level of the cluster, with the oldest version that supports it.
     pub fn software(&self) -> &Software {
         &self.software
     }
 
-    /// The version that a broker runs.
+    /// Returns the version that a broker last reported.
     pub fn version_of(&self, broker: NodeId) -> Option<&Software> {
         self.versions.get(&broker)
     }
 
-    /// Where clients of Kafka's protocol reach a broker.
+    /// Returns the advertised Kafka listeners of a broker.
     pub fn listeners_of(&self, broker: NodeId) -> Option<&Listeners> {
         self.listeners.get(&broker)
     }
 
-    /// Every broker that ever registered, by id.
+    /// Returns the registered brokers that have not been removed, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = &Registration> {
         self.brokers.values()
     }
 
-    /// The broker of that id.
+    /// Returns the registration of a broker.
     pub fn broker(&self, id: NodeId) -> Option<&Registration> {
         self.brokers.get(&id)
     }
 
-    /// What a broker is to do.
+    /// Returns whether a broker is active, draining or leaving.
     pub fn state_of(&self, broker: NodeId) -> BrokerState {
         self.states.get(&broker).copied().unwrap_or_default()
     }
 
-    /// Users and access rules.
+    /// Returns the users, tokens, ACLs and quotas.
     pub fn access(&self) -> &Arc<AccessTable> {
         &self.access
     }
@@ -226,51 +228,51 @@ impl Image {
         &self.origins
     }
 
-    /// What is set for all brokers.
+    /// Returns the cluster-wide broker settings.
     pub fn settings(&self) -> &ClusterSettings {
         &self.settings
     }
 
-    /// The brokers that left for good.
+    /// Returns the ids of the permanently removed brokers.
     pub fn removed(&self) -> impl Iterator<Item = NodeId> {
         self.removed.keys().copied()
     }
 
-    /// An id that was removed is never used again.
+    /// Rejects the id of a removed broker, which can never be reused.
     pub fn check_not_removed(&self, id: NodeId) -> Result<(), Error> {
         if !self.removed.contains_key(&id) || planted!(RemovedReturns) {
             return Ok(());
         }
         let message = format!(
-            "node {id} was removed from the cluster: to join again, start it with an id that no node ever had and an \
+            "node {id} was removed from the cluster: to join again, start it with a new, unused id and an \
              empty data directory"
         );
         Err(Error::new(ErrorKind::InvalidRequest, message))
     }
 
-    /// Every topic, by name.
+    /// Returns all topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = (&TopicName, &Arc<Topic>)> {
         self.topics.iter()
     }
 
-    /// The number of topics.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// A topic, or the error that says it is unknown.
+    /// Returns the topic with this name, or an `UnknownTopic` error.
     pub fn topic(&self, name: &TopicName) -> Result<&Arc<Topic>, Error> {
         self.topics
             .get(name)
             .ok_or_else(|| Error::new(ErrorKind::UnknownTopic, format!("no topic {name}")))
     }
 
-    /// The topic of an identity, if there is one.
+    /// Returns the name and topic with this topic id, if it exists.
     pub fn topic_of(&self, id: Uuid) -> Option<(&TopicName, &Arc<Topic>)> {
         self.topics.get_key_value(self.names.get(&id)?)
     }
 
-    /// A partition's place, or the error that says what is unknown.
+    /// Returns a partition's topic and placement, or an `UnknownTopic` or `UnknownPartition` error.
     pub fn partition(
         &self,
         name: &TopicName,
@@ -284,7 +286,7 @@ impl Image {
         })
     }
 
-    /// Which partition's group this is, if it is a partition's.
+    /// Returns the partition that a Raft group belongs to, or `None` if it is not a partition's group.
     pub fn group(
         &self,
         group: GroupId,
@@ -294,7 +296,7 @@ impl Image {
         Some((name, *partition, topic, topic.partition(*partition)?))
     }
 
-    /// Where a group's replicas are, be it a partition's or a coordinator's.
+    /// Returns the placement of a partition's or coordinator's Raft group.
     pub fn placed(&self, group: GroupId) -> Option<&Placement> {
         match self.groups.get(&group)? {
             Owner::Partition(..) => self.group(group).map(|(.., placed)| placed),
@@ -302,7 +304,7 @@ impl Image {
         }
     }
 
-    /// What a group is called in messages.
+    /// Returns the name of a Raft group for use in messages.
     pub fn name_of(&self, group: GroupId) -> String {
         match self.groups.get(&group) {
             _ if group == super::METADATA_GROUP => "the metadata".to_owned(),
@@ -312,17 +314,17 @@ impl Image {
         }
     }
 
-    /// Whether a group's log is a coordinator's.
+    /// Returns whether a Raft group belongs to a coordinator.
     pub fn is_coordinator(&self, group: GroupId) -> bool {
         matches!(self.groups.get(&group), Some(Owner::Coordinator(_)))
     }
 
-    /// The coordinators of consumer groups, with what they are called; none before the first use.
+    /// Returns the group coordinators with their names. There are none until a consumer group is first used.
     pub fn coordinators(&self) -> impl Iterator<Item = (String, &Placement)> {
         (0..).map(coordinator_name).zip(&self.coordinators)
     }
 
-    /// The coordinator of a consumer group, with what it is called, once there are any.
+    /// Returns the name and placement of a consumer group's coordinator, or `None` if no coordinators exist yet.
     pub fn coordinator_of(&self, consumer_group: &str) -> Option<(String, &Placement)> {
         let count = u32::try_from(self.coordinators.len()).expect("at most COORDINATORS_MAX");
         let at = murmur2(consumer_group.as_bytes()).checked_rem(count)?;
@@ -330,14 +332,14 @@ impl Image {
         self.coordinators.get(at).map(|placed| (coordinator_name(at), placed))
     }
 
-    /// Whether the group existed and is no more.
+    /// Returns whether the Raft group existed and has been deleted.
     pub fn is_deleted(&self, group: GroupId) -> bool {
         group != super::METADATA_GROUP
             && group < self.next_group
             && !self.groups.contains_key(&group)
     }
 
-    /// The partitions that have a replica on `node`.
+    /// Returns the partitions that have a current or joining replica on `node`.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = (&Topic, &Placement)> {
         self.topics.values().flat_map(move |topic| {
             let here = topic.partitions.iter().filter(move |p| p.is_on(node));
@@ -345,12 +347,12 @@ impl Image {
         })
     }
 
-    /// The coordinators that have a replica on `node`.
+    /// Returns the coordinators that have a current or joining replica on `node`.
     pub fn coordinators_on(&self, node: NodeId) -> impl Iterator<Item = &Placement> {
         self.coordinators.iter().filter(move |placed| placed.is_on(node))
     }
 
-    /// Folds one command in.
+    /// Applies one command and returns the resulting revision.
     #[expect(clippy::too_many_lines, reason = "one match lists all commands")]
     pub fn apply(&mut self, command: Command) -> Answer {
         self.check_size(&command)?;
@@ -432,7 +434,7 @@ impl Image {
         Ok(self.revision)
     }
 
-    /// The image as it stands in checkpoints.
+    /// Encodes the image for a checkpoint.
     pub fn encode(&self) -> Vec<u8> {
         match self.access.deleted_users() {
             deleted if !self.origins.is_empty() && !planted!(OriginNotStored) => {
@@ -443,7 +445,7 @@ impl Image {
         }
     }
 
-    /// Reads an image of this form or of an earlier one.
+    /// Decodes an image in the current format or an earlier one.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let form = storage::codec::version_of(bytes);
         let mut image = match Self::decode_earlier(form, bytes)? {
@@ -461,7 +463,7 @@ impl Image {
             }
             None => {
                 let why = format!(
-                    "the metadata has form {form}; this version knows forms up to {FORM_WITH_ORIGINS}"
+                    "the metadata has format {form}; this version supports formats up to {FORM_WITH_ORIGINS}"
                 );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
@@ -540,7 +542,7 @@ impl Image {
         Ok(true)
     }
 
-    /// Forgets a broker but for its id and its disk.
+    /// Removes a broker, keeping only its id and disk id in the list of removed brokers.
     pub(super) fn strike_out(&mut self, broker: NodeId) {
         let known = self.brokers.remove(&broker);
         self.removed.insert(broker, known.map(|known| known.disk).unwrap_or_default());
@@ -557,8 +559,8 @@ impl Image {
         Err(Refusal::Rejected(error))
     }
 
-    /// The structure that no proposer may get wrong; bounds that can change between versions are the
-    /// proposer's to check.
+    /// Checks the structural invariants of a placement. Limits that can change between versions are checked by the
+    /// proposer instead.
     pub(super) fn check_placement(
         &self,
         placed_at: u64,
@@ -646,7 +648,7 @@ impl Image {
     fn delete_topic(&mut self, name: &TopicName, id: Uuid) -> Result<bool, Refusal> {
         let topic = Arc::clone(self.topic(name).map_err(Refusal::Rejected)?);
         if topic.id != id {
-            let message = format!("topic {name} was made anew meanwhile");
+            let message = format!("topic {name} was recreated in the meantime");
             return Err(Refusal::Rejected(Error::new(ErrorKind::UnknownTopic, message)));
         }
         for placed in &topic.partitions {
@@ -667,17 +669,17 @@ fn coordinator_name(at: usize) -> String {
     format!("coordinator {at}")
 }
 
-/// What a node is told whose id belongs to another disk.
+/// Returns the error message for a node whose id is registered with a different disk.
 pub fn wiped_disk(id: NodeId, known: Uuid, came: Uuid) -> String {
     format!(
-        "node {id} is registered with disk {known} but came with disk {came}: \
-         give the wiped node a new id, or give it its disk back"
+        "node {id} is registered with disk {known} but started with disk {came}: \
+         give the wiped node a new id, or restore its original disk"
     )
 }
 
 #[cfg(test)]
 impl Image {
-    /// So many brokers, from 1 on, for tests.
+    /// Creates a test image with brokers 1 to `count`.
     pub(crate) fn with_brokers(count: u64) -> Self {
         let mut image = Self::default();
         for id in 1..=count {

@@ -1,4 +1,4 @@
-//! What the fold does, one test a rule.
+//! Tests of `Image::apply`, one per rule.
 
 use super::*;
 
@@ -165,7 +165,7 @@ fn a_deleted_group_is_known_as_deleted_and_never_used_again() {
     assert!(!image.is_deleted(GroupId::new(1)));
     image.apply(Command::DeleteTopic { name: name("a"), id: Uuid::from_u128(1) }).unwrap();
     assert!(image.is_deleted(GroupId::new(1)));
-    assert!(!image.is_deleted(GroupId::new(3)), "not yet given out");
+    assert!(!image.is_deleted(GroupId::new(3)), "not yet allocated");
     assert!(!image.is_deleted(crate::metadata::METADATA_GROUP));
     image.apply(create(&image, "a", 1)).unwrap();
     let (_, placed) = image.partition(&name("a"), PartitionId(0)).unwrap();

@@ -1,9 +1,9 @@
-//! The feature level of the cluster: the metadata commands and forms that all its nodes understand.
+//! The feature level of the cluster, which determines the metadata commands and formats that all its nodes understand.
 //!
-//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new cluster starts at the level of
-//! the node that bootstraps it. `ottla cluster finalize` raises the level once all brokers support a higher one.
-//! Nothing of a level is written before that, so a rolling upgrade can be undone until then. A build that does not support
-//! the cluster's level refuses to follow its metadata, and names the version that does.
+//! Each build supports the levels up to [`FEATURE_LEVEL`](crate::config::FEATURE_LEVEL). A new cluster starts at the
+//! level of the node that bootstraps it. `ottla cluster finalize` raises the level once all brokers support a higher
+//! one. No data that requires the new level is written before that, so a rolling upgrade can be rolled back until then.
+//! A build that does not support the cluster's level stops applying metadata and reports the version required.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -11,24 +11,24 @@ use std::fmt;
 /// The version of Ottla that a broker runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Software {
-    /// Its version, such as `0.1.0`.
+    /// The version number, such as `0.1.0`.
     pub version: String,
-    /// The highest feature level that it supports.
+    /// The highest feature level that this version supports.
     pub level: u32,
 }
 
 impl Software {
-    /// This build, as far as it is to support feature levels.
+    /// Returns the version of this build, with `level` as its highest supported feature level.
     pub fn here(level: u32) -> Self {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), level }
     }
 
-    /// The numbers of the version, which order versions.
+    /// Returns the numeric components of the version, for comparing versions.
     pub fn numbers(&self) -> Vec<u64> {
         self.version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect()
     }
 
-    /// Why a node that runs this version cannot follow a cluster, if it cannot.
+    /// Returns an error message if this version does not support the cluster's feature level.
     pub fn too_old_for(&self, cluster: &Self) -> Option<String> {
         (self.level < cluster.level).then(|| {
             format!(

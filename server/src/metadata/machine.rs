@@ -1,4 +1,4 @@
-//! The image as the state machine of group 0, published to the rest of the process.
+//! The state machine of the metadata group (group 0), which publishes each image to the rest of the process.
 
 use super::command::{Answer, Command};
 use super::image::Image;
@@ -8,22 +8,22 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Folds commands and publishes each image; readers hold an `Arc` and never wait for the fold.
+/// Applies commands and publishes each new image. Readers hold an `Arc` and never wait for a command to be applied.
 #[derive(Debug)]
 pub struct MetadataMachine {
     published: watch::Sender<Arc<Image>>,
-    /// The version that runs here.
+    /// The version that this node runs.
     software: Software,
 }
 
 impl MetadataMachine {
-    /// A machine with nothing folded yet, and where its images appear.
+    /// Creates a state machine with an empty image, and a receiver for the images that it publishes.
     pub fn new(software: Software) -> (Self, watch::Receiver<Arc<Image>>) {
         let (published, images) = watch::channel(Arc::new(Image::default()));
         (Self { published, software }, images)
     }
 
-    /// Refuses metadata of a level that is not known here: another image than that of the others would come of it.
+    /// Rejects metadata of an unsupported feature level, which would make this node's image diverge from the others.
     fn check_level(&self, cluster: &Software) -> io::Result<()> {
         let too_old = self.software.too_old_for(cluster);
         too_old.map_or(Ok(()), |why| Err(io::Error::new(io::ErrorKind::Unsupported, why)))

@@ -1,17 +1,16 @@
-//! Which brokers and topics exist, and where they live: the state machine of group 0.
+//! Cluster metadata: the brokers, the topics and their replica placement, as the state machine of Raft group 0.
 //!
 //! ```text
 //!   Command ──(replicated in group 0)──► Image::apply ──► Arc<Image> in a watch ──► readers, lock-free
 //!                                                               │
-//!   placement ── which replicas a new partition gets            └─► reconcile ── which groups to open,
-//!   image/moves ── where replicas are to be instead                                   remove, re-tune here
-//!   settings ── what can be set on a topic
-//!   access ── users, and what is allowed to whom
-//!   level ── what all nodes of the cluster understand
-//!   identity ── which node and cluster a data directory belongs to
+//!   placement ── replica assignment for new partitions          └─► reconcile ── which groups this node
+//!   image/moves ── replica reassignment                                          opens, removes or retunes
+//!   settings ── topic settings
+//!   access ── users, tokens, ACLs and quotas
+//!   level ── the feature level of the cluster
 //! ```
 //!
-//! Everything here but the identity is pure: no clock, no disk, no network.
+//! Every module here except `identity` is pure: it uses no clock, disk or network.
 
 pub mod access;
 pub mod command;
@@ -39,5 +38,5 @@ pub use size::IMAGE_BYTES_MAX;
 
 use storage::GroupId;
 
-/// The group whose log is the cluster's metadata.
+/// The Raft group that replicates the cluster metadata.
 pub const METADATA_GROUP: GroupId = GroupId::ZERO;

@@ -1,45 +1,45 @@
-//! Which brokers get the replicas of new partitions: a pure function.
+//! Assigns the replicas of new partitions to brokers, as a pure function.
 //!
-//! In this order, for each topic:
+//! The rules for each topic, in order of priority:
 //!
-//! 1. the replicas of a partition lie on distinct brokers: on those whose disk is full only where there are too few
-//!    others, and then it leads none that another can lead;
-//! 2. they lie on as many racks as there are;
-//! 3. every broker has equally many replicas of the topic (within 1, as far as racks allow), and
-//!    within that the brokers with the fewest replicas overall get the odd ones;
-//! 4. every broker is preferred leader of equally many partitions of the topic (within 1), and within
-//!    that equally many overall.
+//! 1. The replicas of a partition are on distinct brokers. A broker with a full disk is used only if there are too few
+//!    others, and is the preferred leader only if no other replica can be.
+//! 2. The replicas of a partition span as many racks as possible.
+//! 3. All brokers have the same number of replicas of the topic (within 1, as far as racks allow). The remainder goes
+//!    to the brokers with the fewest replicas overall.
+//! 4. All brokers are the preferred leader of the same number of the topic's partitions (within 1). Subject to that,
+//!    preferred leaders are balanced over all topics.
 //!
-//! A topic is balanced first because one hot topic is the common case; totals follow from giving the
-//! odd ones to the least loaded.
+//! Balance within a topic has priority because a single hot topic is the common case. The totals stay balanced because
+//! the remainder goes to the least loaded brokers.
 
 use super::image::{Image, Placement, Topic};
 use raft::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A broker to place on.
+/// A broker that can be assigned replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// The id of the broker.
     pub node: NodeId,
-    /// Its rack; brokers without one are each a rack of their own.
+    /// The broker's rack. Each broker without a rack counts as a separate rack.
     pub rack: Option<String>,
-    /// Whether its disk takes no records.
+    /// Whether the broker's disk is full and rejects records.
     pub is_full: bool,
-    /// What it has already.
+    /// The broker's current load.
     pub load: Load,
 }
 
-/// How much a broker has, of the topic first.
+/// The replica and leader counts of a broker, for the topic being placed and overall.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Replicas of the topic at hand.
+    /// The number of replicas of the topic being placed.
     pub topic_replicas: usize,
-    /// Replicas of all topics.
+    /// The number of replicas of all topics.
     pub all_replicas: usize,
-    /// Partitions of the topic at hand that prefer it as leader.
+    /// The number of partitions of the topic being placed whose preferred leader is this broker.
     pub topic_leaders: usize,
-    /// Partitions of all topics that prefer it as leader.
+    /// The number of partitions of all topics whose preferred leader is this broker.
     pub all_leaders: usize,
 }
 
@@ -58,8 +58,8 @@ impl Load {
     }
 }
 
-/// The brokers of an image with what they have, as if all disks had room; `growing` is the topic that gets more
-/// partitions.
+/// Returns the brokers of an image with their current load and with no disk marked as full. `growing` is the existing
+/// topic to which partitions are being added, if any.
 pub fn sites(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
     let mut loads: BTreeMap<NodeId, Load> =
         image.brokers().map(|broker| (broker.id, Load::default())).collect();
@@ -86,10 +86,10 @@ pub fn sites(image: &Image, growing: Option<&Topic>) -> Vec<Candidate> {
     image.brokers().map(site).collect()
 }
 
-/// The replicas of `partitions` new partitions, `factor` each, preferred leader first.
+/// Assigns `factor` replicas to each of `partitions` new partitions, preferred leader first.
 ///
 /// # Panics
-/// If there are fewer sites than `factor`, which the caller has refused before.
+/// Panics if `factor` is zero or exceeds the number of sites. The caller must reject such requests first.
 pub fn place(mut sites: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<NodeId>> {
     assert!(factor >= 1 && factor <= sites.len(), "{factor} replicas on {} brokers", sites.len());
     let sets: Vec<Vec<usize>> =
@@ -103,8 +103,8 @@ pub fn place(mut sites: Vec<Candidate>, partitions: usize, factor: usize) -> Vec
     sets.iter().zip(&leaders).map(ordered).collect()
 }
 
-/// The broker that suits best for one more replica beside `others`, if one can take it: on a rack of its own as far as
-/// there is one, then the least loaded.
+/// Chooses a broker for one more replica in addition to `others`, among the brokers that `takes` accepts. Prefers a
+/// disk that is not full, then the least used rack, then the lowest load.
 pub fn successor(
     sites: &mut [Candidate],
     others: &[NodeId],
@@ -125,7 +125,7 @@ pub fn successor(
     Some(node)
 }
 
-/// Takes `factor` sites, those with room first: rack by rack, the least loaded of each.
+/// Chooses `factor` sites. Prefers disks that are not full, then the least used rack, then the lowest load.
 fn choose_replicas(sites: &mut [Candidate], factor: usize) -> Vec<usize> {
     let mut chosen: Vec<usize> = Vec::with_capacity(factor);
     while chosen.len() < factor {
@@ -146,9 +146,9 @@ fn choose_replicas(sites: &mut [Candidate], factor: usize) -> Vec<usize> {
     chosen
 }
 
-/// Chooses the preferred leader of each set: greedily, then improved until no chain of hand-overs
-/// makes it more even. Each broker is in `k` or `k + 1` sets, so a choice within 1 exists, and a
-/// choice that no augmenting chain improves is one (the integrality of flows).
+/// Chooses the preferred leader of each replica set greedily, then improves the choice until no chain of leadership
+/// transfers makes it more even. Each broker is in `k` or `k + 1` sets, so a choice that is balanced within 1 exists.
+/// By the integrality of flows, a choice that no augmenting chain improves is such a choice.
 fn choose_leaders(sites: &mut [Candidate], sets: &[Vec<usize>]) -> Vec<usize> {
     let mut balance = Balance { leaders: Vec::with_capacity(sets.len()), sets, sites };
     for set in sets {
@@ -177,8 +177,9 @@ impl Balance<'_> {
         }
     }
 
-    /// Whether taking one partition from `from` and giving one to `to` is better: from a full disk to one with
-    /// room, else if it is more even of the topic, or equally even there and more even overall.
+    /// Returns whether moving one leadership from `from` to `to` is an improvement. In order of priority, it is one if
+    /// it leaves a full disk, if it balances the topic better, or if it keeps the topic's balance and improves the
+    /// overall balance.
     fn better(&self, from: usize, to: usize) -> bool {
         let is_full = |at: usize| self.sites.get(at).is_some_and(|site| site.is_full);
         if is_full(from) != is_full(to) {
@@ -189,7 +190,7 @@ impl Balance<'_> {
         from_topic > to_topic + 1 || (from_topic == to_topic + 1 && from_all > to_all + 1)
     }
 
-    /// Hands one partition on along a chain of brokers, if that is better.
+    /// Transfers one leadership along a chain of brokers. Returns `false` if no such transfer is an improvement.
     fn improve(&mut self) -> bool {
         (0..self.sites.len()).any(|from| {
             let Some(chain) = self.chain(from) else { return false };
@@ -205,8 +206,8 @@ impl Balance<'_> {
         })
     }
 
-    /// The shortest chain of (partition, its new leader) from `from` to a broker that should have
-    /// one more. Breadth first, so each broker is visited once.
+    /// Returns the shortest chain of `(partition, new leader)` transfers from `from` to a broker that should lead one
+    /// more partition. The search is breadth-first and visits each broker once.
     fn chain(&self, from: usize) -> Option<Vec<(usize, usize)>> {
         let mut came_by: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);

@@ -1,14 +1,14 @@
-//! What a node has to do so that its groups are those the image gives it: a pure comparison.
+//! Compares a node's replicas with those that the image assigns to it, and plans the changes, as a pure function.
 //!
-//! | on this node | in the image | do |
+//! | on this node | in the image | action |
 //! |---|---|---|
 //! | not open | hosted here | open |
-//! | open, kept otherwise | hosted here | tune its log |
-//! | an earlier replica of the group (see [`raft::Member`]) | hosted here | remove, then open |
-//! | an earlier replica, whose group lost its majority | the only one that is left | close, then open with its files |
+//! | open with outdated log settings | hosted here | update the log settings |
+//! | an earlier incarnation (see [`raft::Member`]) | hosted here | remove, then open |
+//! | an earlier incarnation, in a group that lost its quorum | the only survivor | close, then open with its files |
 //! | open or on disk | hosted elsewhere | remove |
 //! | open or on disk | deleted | remove |
-//! | on disk | not yet known, or as it was before a move: the image is still behind | nothing |
+//! | on disk | unknown, or placed as before a move, because the image is stale | none |
 
 use super::identity::Arrival;
 use super::image::{Image, Placement};
@@ -17,44 +17,44 @@ use raft::{GroupId, GroupSpec, NodeId};
 use std::collections::BTreeMap;
 use storage::planted;
 
-/// A group's files on this node.
+/// The state of a group's replica on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
-    /// On disk, not open: left from before the start, or broken.
+    /// The replica is on disk but not open, because it predates this start or has failed.
     Closed,
-    /// Open, its log kept so.
+    /// The replica is open with these log settings.
     Open(Tuning),
-    /// Could not be opened; an operator has to look.
+    /// The replica could not be opened and needs an operator's attention.
     Broken,
 }
 
 /// The replicas on a node.
 #[derive(Debug, Clone, Default)]
 pub struct Holdings {
-    /// The state of each.
+    /// The state of each replica.
     pub held: BTreeMap<GroupId, Held>,
-    /// What is written down of those that came with a move.
+    /// The arrival records of the replicas that were added by a move.
     pub arrivals: BTreeMap<GroupId, Arrival>,
 }
 
-/// What is to be done.
+/// The actions that bring a node's replicas in line with the image.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
     /// Groups to open.
     pub open: Vec<GroupSpec>,
-    /// Groups to remove with their files, and to open anew.
+    /// Groups to remove with their files and then reopen empty.
     pub replace: Vec<GroupSpec>,
-    /// Groups to close and to open anew with their files, which go on alone.
+    /// Groups to close and reopen with their existing files, as the only survivor of a recovery.
     pub take_over: Vec<GroupSpec>,
     /// Groups to remove with their files.
     pub remove: Vec<GroupId>,
-    /// Groups whose logs are to be kept otherwise.
+    /// Groups whose log settings must change, with the new settings.
     pub tune: Vec<(GroupId, Tuning)>,
 }
 
 impl Plan {
-    /// Compares what `node` holds with what the image gives it. Coordinators' logs are kept as `commands`
-    /// says.
+    /// Compares the replicas on `node` with those that the image assigns to it. `commands` holds the log settings for
+    /// coordinators.
     pub fn new(image: &Image, node: NodeId, here: &Holdings, commands: Tuning) -> Self {
         let mut plan = Self::default();
         for (topic, placed) in image.hosted_by(node) {
@@ -76,7 +76,7 @@ impl Plan {
         plan
     }
 
-    /// Plans for a group that is to be here.
+    /// Plans the action for a group that is assigned to this node.
     fn keep(
         &mut self,
         image: &Image,
@@ -91,7 +91,7 @@ impl Plan {
             name: image.name_of(group),
             incarnation,
             takes_over: image.takes_over(group, node),
-            // A group that has moved has members: none of its replicas may found another one.
+            // A group that has moved already has members, so none of its replicas may bootstrap it again.
             voters: if image.has_moved(group) { Vec::new() } else { placed.replicas.clone() },
             voters_are_common: true,
             flush: tuning.flush,
@@ -114,7 +114,7 @@ impl Plan {
 }
 
 impl Holdings {
-    /// What is written down of a replica; nothing of one that founded its group.
+    /// Returns the arrival record of a replica, or the default for an initial member of the group.
     fn arrival(&self, group: GroupId) -> Arrival {
         self.arrivals.get(&group).copied().unwrap_or_default()
     }
@@ -160,7 +160,7 @@ mod tests {
         image
     }
 
-    /// What the first node has to do.
+    /// Returns the plan for node 1.
     fn plan_of(image: &Image, held: &BTreeMap<GroupId, Held>) -> Plan {
         let here = Holdings { held: held.clone(), arrivals: BTreeMap::new() };
         Plan::new(image, NodeId(1), &here, Tuning::of_commands(64 << 10))
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(plan(&held), (vec![], vec![], vec![2]));
     }
 
-    /// How the logs of a topic without settings are kept.
+    /// Returns the log settings of a topic with default settings.
     fn usual() -> Tuning {
         Settings::default().tuning()
     }
@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(plan(&[(1, Held::Broken), (2, Held::Broken)]), (vec![], vec![], vec![]));
     }
 
-    /// What a node has to do that holds group 1 as the replica that came so, if it did.
+    /// Returns the numbers of groups to open, replace and remove on a node that holds group 1 with this arrival record.
     fn plan_with(image: &Image, node: u64, arrival: Option<Arrival>) -> (usize, usize, usize) {
         let group = GroupId::new(1);
         let arrivals = arrival.map(|arrival| (group, arrival)).into_iter().collect();
@@ -276,7 +276,7 @@ mod tests {
         let none = BTreeMap::new();
         let here = Holdings { held: none, arrivals: BTreeMap::new() };
         let newcomer = Plan::new(&moving, NodeId(3), &here, Tuning::of_commands(1)).open.remove(0);
-        assert_eq!((newcomer.incarnation, newcomer.voters.len()), (1, 0), "it founds nothing");
+        assert_eq!((newcomer.incarnation, newcomer.voters.len()), (1, 0), "it must not bootstrap");
         assert_eq!(
             plan_with(&moving, 1, None),
             (0, 0, 0),
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(plan_with(&before, 3, Some(arrival)), (0, 0, 0), "the image is behind");
 
         let (_, back) = move_to(&[1, 2]);
-        assert_eq!(plan_with(&back, 1, None), (0, 1, 0), "the replica from before the moves goes");
+        assert_eq!(plan_with(&back, 1, None), (0, 1, 0), "the original replica is replaced");
         assert_eq!(plan_with(&back, 3, Some(arrival)), (0, 0, 1));
         let arrival = Arrival { incarnation: 1, revision: back.revision() };
         assert_eq!(plan_with(&back, 1, Some(arrival)), (0, 0, 0));

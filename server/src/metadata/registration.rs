@@ -5,36 +5,36 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// A broker as it registered.
+/// The identity and addresses with which a broker registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The id of the broker.
     pub id: NodeId,
-    /// Where its HTTP interface is reached.
+    /// The broker's advertised HTTP address.
     pub http: String,
-    /// Where peers reach it.
+    /// The broker's advertised peer address.
     pub peer: String,
     /// The rack that the broker is in.
     pub rack: Option<String>,
-    /// The identity of its data directory: the same id on another disk is another node.
+    /// The id of the broker's data directory. The same node id with a different directory is a different node.
     pub disk: Uuid,
 }
 
-/// What a broker is to do, as its operators say.
+/// The administrative state of a broker, set by an operator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BrokerState {
-    /// It leads and gets replicas.
+    /// The broker can lead partitions and receive new replicas.
     #[default]
     Active,
-    /// It leads nothing if others can, and gets no new replicas; those that it has stay.
+    /// The broker keeps its replicas but receives no new ones, and leads only where no other replica can.
     Draining,
-    /// The same, and its replicas go to others. Then it leaves the cluster.
+    /// The broker is drained and its replicas are reassigned. It is then removed from the cluster.
     Leaving,
 }
 
 impl BrokerState {
-    /// Its name in answers.
+    /// Returns the name used in API responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -44,6 +44,6 @@ impl BrokerState {
     }
 }
 
-/// Where clients of Kafka's protocol reach a broker: the names of its listeners, each with the address that its clients are
-/// told. A client is told the addresses of the listener that it came to.
+/// The advertised address of each of a broker's Kafka listeners, by listener name. A client receives the addresses for
+/// the listener that it connected to.
 pub type Listeners = BTreeMap<String, String>;

@@ -1,4 +1,4 @@
-//! What is set on a topic, and what that means: the values in force, each as its own type.
+//! Topic settings: the configured values as text, and the effective values parsed into their types.
 
 mod canonical;
 mod ignored;
@@ -27,15 +27,15 @@ use table::{
     SEGMENT_MS,
 };
 
-/// The settings of a topic: what was set, by its names in the table, and the values in force. They are parsed once,
-/// when they are made.
+/// The settings of a topic: the explicitly set values by name, and the effective values. The values are parsed once, on
+/// construction.
 #[derive(Debug, Clone)]
 pub struct Settings {
     set: BTreeMap<String, String>,
     values: Values,
 }
 
-/// The values in force.
+/// The effective values, with defaults applied.
 #[derive(Debug, Clone, Copy)]
 struct Values {
     flush: FlushPolicy,
@@ -51,18 +51,19 @@ struct Values {
     in_sync_min: usize,
 }
 
-/// How a partition's log is kept on a node: what can be changed while it is open.
+/// The storage settings of a log, which can be changed while the log is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tuning {
-    /// When it is flushed.
+    /// When the log is flushed.
     pub flush: FlushPolicy,
-    /// When it begins a segment.
+    /// When the log rolls to a new segment.
     pub roll: Roll,
 }
 
-/// The most bytes of a segment of commands. Such a log is purged to its last sealed segment, and what comes
-/// after that is folded anew at a start: so this bounds both, however large segments of records are. A
-/// checkpoint is written with each segment, so this is above what a coordinator's can have, 12 MiB.
+/// The maximum segment size of a command log. Such a log is purged up to its last sealed segment, and the rest is
+/// replayed at startup. This limit therefore bounds both the log size and the replay time, however large record
+/// segments are. A checkpoint is written with each segment, so the limit is above the maximum size of a coordinator's
+/// checkpoint, 12 MiB.
 const COMMAND_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The size at which a segment ends even if `segment.bytes` is larger.
@@ -73,37 +74,37 @@ const FLUSH_INTERVAL_MAX: Duration = Duration::from_hours(1);
 const TRANSFER_BYTES_PER_SECOND_MIN: usize = 2 << 20;
 
 impl Tuning {
-    /// How a log of commands is kept, the metadata's or a coordinator's, where segments have
-    /// `segment_bytes`. What a group decided is never worth less than a record.
+    /// Returns the settings for the command log of the metadata group or a coordinator, given the node's
+    /// `segment_bytes`. Commands are always flushed, so that they are at least as durable as any record.
     pub fn of_commands(segment_bytes: u64) -> Self {
         let bytes = segment_bytes.min(COMMAND_SEGMENT_BYTES_MAX);
         Self { flush: FlushPolicy::Always, roll: Roll { bytes: Some(bytes), ms: None } }
     }
 }
 
-/// Whose time records have.
+/// The source of record timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The time that the producer gave.
+    /// The timestamp set by the producer.
     CreateTime,
-    /// The leader's, when it appends them.
+    /// The leader's clock at the time of the append.
     LogAppendTime,
 }
 
-/// How far from the leader's clock a record's timestamp may be, in milliseconds.
+/// The maximum difference between a record's timestamp and the leader's clock, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampBounds {
-    /// Earlier by so much.
+    /// The limit for timestamps in the past.
     pub before: u64,
-    /// Later by so much.
+    /// The limit for timestamps in the future.
     pub after: u64,
 }
 
 impl TimestampBounds {
-    /// Any time in the past.
+    /// The value of `before` that allows any timestamp in the past.
     pub const ANY_BEFORE: u64 = u64::MAX >> 1;
 
-    /// Whether a timestamp is within the bounds; one that is not set is.
+    /// Returns whether a timestamp is within the bounds. An unset timestamp (-1) is always allowed.
     pub fn allow(self, timestamp: i64, now_ms: i64) -> bool {
         let ahead = i128::from(timestamp) - i128::from(now_ms);
         let is_old = self.before < Self::ANY_BEFORE && ahead < -i128::from(self.before);
@@ -111,7 +112,7 @@ impl TimestampBounds {
     }
 }
 
-/// Checks names and values.
+/// Validates setting names and values.
 pub fn check<'a>(
     changes: impl IntoIterator<Item = (&'a String, Option<&'a String>)>,
 ) -> Result<(), Error> {
@@ -122,12 +123,12 @@ pub fn check<'a>(
 }
 
 impl Settings {
-    /// Settings that were checked before they were proposed.
+    /// Creates settings from values that were validated before they were proposed.
     pub fn of(checked: BTreeMap<String, String>) -> Self {
         Self { values: Values::of(&Texts(&checked)), set: checked }
     }
 
-    /// With changes that were checked before they were proposed: `None` resets.
+    /// Returns a copy with already validated `changes` applied. `None` resets a setting to its default.
     #[must_use]
     pub fn with(&self, changes: &BTreeMap<String, Option<String>>) -> Self {
         let mut set = self.set.clone();
@@ -140,22 +141,22 @@ impl Settings {
         Self::of(set)
     }
 
-    /// What was set: names and values.
+    /// Returns the names and values of the explicitly set settings.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
         self.set.iter()
     }
 
-    /// The value in force, as text.
+    /// Returns the effective value of a setting as text.
     pub fn value<'a>(&'a self, setting: &'a Setting) -> &'a str {
         Texts(&self.set).value(setting)
     }
 
-    /// Whether the setting has its default because nothing was set.
+    /// Returns whether the setting has its default because it was not set explicitly.
     pub fn is_default(&self, setting: &Setting) -> bool {
         !self.set.contains_key(setting.name)
     }
 
-    /// Whether each of `wanted` is in force.
+    /// Returns whether every value in `wanted` is already in effect.
     pub fn agrees_with(&self, wanted: &BTreeMap<String, String>) -> bool {
         wanted.iter().all(|(name, value)| {
             is_satisfied(name, Setting::named(name).ok().map(|setting| self.value(setting)), value)
@@ -172,69 +173,70 @@ impl Settings {
         Err(Error::new(ErrorKind::InvalidSettings, message))
     }
 
-    /// How the topic's logs are kept.
+    /// Returns the storage settings of the topic's logs.
     pub fn tuning(&self) -> Tuning {
         Tuning { flush: self.flush(), roll: self.roll() }
     }
 
-    /// When the topic's logs are flushed.
+    /// Returns the flush policy of the topic's logs.
     pub fn flush(&self) -> FlushPolicy {
         self.values.flush
     }
 
-    /// When the topic's logs begin a segment.
+    /// Returns the limits at which the topic's logs roll to a new segment.
     pub fn roll(&self) -> Roll {
         self.values.roll
     }
 
-    /// The most bytes a batch may have.
+    /// Returns the maximum size of a record batch, in bytes.
     pub fn batch_bytes_max(&self) -> usize {
         self.values.batch_bytes_max
     }
 
-    /// The extra time that a request between brokers gets to carry the topic's largest batch. It is zero by default.
+    /// Returns the extra time that a request between brokers gets to transfer the topic's largest batch. It is zero
+    /// with default settings.
     pub(crate) fn transfer_time(&self) -> Duration {
         let seconds = self.batch_bytes_max() / TRANSFER_BYTES_PER_SECOND_MIN;
         Duration::from_secs(u32::try_from(seconds).unwrap_or(u32::MAX).into())
     }
 
-    /// How much of the topic's partitions is kept, whatever its keys.
+    /// Returns the time and size limits for retention, which apply regardless of keys.
     pub fn retention(&self) -> Retention {
         self.values.retention
     }
 
-    /// How the topic is compacted, if it is.
+    /// Returns the compaction settings, or `None` if the topic is not compacted.
     pub fn cleaning(&self) -> Option<Cleaning> {
         self.values.cleaning
     }
 
-    /// The bounds on the age at which records are compacted.
+    /// Returns the bounds on the age at which records are compacted.
     pub fn compaction_lag(&self) -> CompactionLag {
         self.values.compaction_lag
     }
 
-    /// Whether records go by compaction alone: then nobody trims, and a reader of what is gone goes on
-    /// with what follows.
+    /// Returns whether records are removed only by compaction. Such a topic cannot be trimmed, and a fetch of a removed
+    /// offset continues at the next available record.
     pub fn is_compacted_only(&self) -> bool {
         self.values.is_compacted_only
     }
 
-    /// The codec that batches have in the log, unless it is their producer's.
+    /// Returns the codec for stored batches, or `None` to keep the producer's codec.
     pub fn compression(&self) -> Option<Compression> {
         self.values.compression
     }
 
-    /// Whose time records have.
+    /// Returns the source of record timestamps.
     pub fn timestamp_type(&self) -> TimestampType {
         self.values.timestamp_type
     }
 
-    /// How far from the leader's clock a record's timestamp may be.
+    /// Returns the maximum difference between a record's timestamp and the leader's clock.
     pub fn timestamp_bounds(&self) -> TimestampBounds {
         self.values.timestamp_bounds
     }
 
-    /// How many replicas must be in sync for a write by quorum.
+    /// Returns the minimum number of in-sync replicas for a write with quorum acknowledgement.
     pub fn in_sync_min(&self) -> usize {
         self.values.in_sync_min
     }
@@ -266,7 +268,7 @@ impl<'de> Deserialize<'de> for Settings {
     }
 }
 
-/// The settings as texts, each with its default.
+/// A view of the settings as text that falls back to the defaults.
 struct Texts<'a>(&'a BTreeMap<String, String>);
 
 impl<'a> Texts<'a> {
@@ -283,7 +285,7 @@ impl<'a> Texts<'a> {
         self.text(name).parse().ok().or_else(default).unwrap_or(0)
     }
 
-    /// A limit, if there is one. What cannot be read removes nothing.
+    /// Returns a limit, or `None` for no limit. An unparsable value means no limit, so that it never deletes data.
     fn limit(&self, name: &'static str) -> Option<u64> {
         self.text(name).parse().ok()
     }
@@ -301,7 +303,7 @@ impl Values {
                     every: Duration::from_millis(texts.number(FLUSH_MS)).min(FLUSH_INTERVAL_MAX),
                     messages: texts.number(FLUSH_MESSAGES),
                 },
-                // What cannot be read is as safe as can be.
+                // An unknown value selects the safest policy.
                 _ => FlushPolicy::Always,
             },
             roll: Roll {

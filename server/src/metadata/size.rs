@@ -1,5 +1,5 @@
-//! How many bytes an image takes at most as the codec writes it. A checkpoint of the metadata is one value
-//! of the codec, so the fold takes nothing that could make it larger than one.
+//! An upper bound on the encoded size of an image. A metadata checkpoint is a single codec value, so any command that
+//! could make the image exceed the codec's size limit is rejected.
 
 use super::access::user_bytes;
 use super::command::{Command, Refusal};
@@ -13,28 +13,29 @@ use protocol::TopicName;
 use raft::NodeId;
 use storage::MemoryPart;
 
-/// Bytes of the metadata: some 250,000 partitions of three replicas.
+/// The maximum encoded size of the metadata, enough for about 250,000 partitions with three replicas.
 pub const IMAGE_BYTES_MAX: usize = 12 << 20;
-/// How many times larger an image is in memory than its bound as the codec writes it. An estimate.
+/// The estimated ratio of an image's size in memory to the bound on its encoded size.
 const IN_MEMORY: usize = 4;
-/// The most bytes the codec makes of a number, and the most its limit counts for one.
+/// The maximum size of an encoded number, which is also the most that the codec counts against its limit for one.
 const NUMBER_BYTES_MAX: usize = 9;
-/// Of a `Uuid`, with its length.
+/// The maximum size of an encoded `Uuid`, including its length prefix.
 const UUID_BYTES_MAX: usize = 16 + NUMBER_BYTES_MAX;
-/// The most replicas that a group has before it moves.
+/// The maximum number of replicas that a group has before a move.
 const REPLICAS_USUAL: usize = 5;
-/// Of one replica that moved: its node, which one it is, and its place in the move, with its part of the group's own.
+/// The maximum encoded size per moved replica: its node, incarnation and entry in the move, plus its share of the
+/// group's fields.
 const RELOCATED_BYTES_MAX: usize = 8 * NUMBER_BYTES_MAX;
-/// Of the image's own fields: the identity, and numbers and lengths.
+/// The maximum encoded size of the image's own fields: the cluster id, numbers and collection lengths.
 const FIELDS_BYTES_MAX: usize = UUID_BYTES_MAX + 16 * NUMBER_BYTES_MAX;
 
 const _: () = assert!(
     IMAGE_BYTES_MAX + (1 << 20) <= storage::codec::VALUE_BYTES_MAX,
-    "a checkpoint has room for what raft puts around the image"
+    "a checkpoint must leave space for the Raft state around the image"
 );
 
 impl Image {
-    /// The most bytes the codec makes of it.
+    /// Returns an upper bound on the encoded size of the image.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let brokers: usize = self.brokers().map(broker).sum();
         let versions: usize =
@@ -62,13 +63,13 @@ impl Image {
             + self.origins().bytes_max()
     }
 
-    /// The memory that it takes.
+    /// Returns the estimated memory usage of the image.
     pub fn memory(&self) -> MemoryPart {
         let bytes = self.encoded_bytes_max() * IN_MEMORY;
         MemoryPart::new("metadata", bytes, IMAGE_BYTES_MAX * IN_MEMORY)
     }
 
-    /// Refuses what might grow it beyond [`IMAGE_BYTES_MAX`].
+    /// Rejects a command that could grow the image beyond [`IMAGE_BYTES_MAX`].
     pub(super) fn check_size(&self, command: &Command) -> Result<(), Refusal> {
         let more = growth(command);
         if more == 0 {
@@ -79,14 +80,14 @@ impl Image {
             return Ok(());
         }
         let message = format!(
-            "the metadata of the cluster would take {bytes} bytes; at most {IMAGE_BYTES_MAX} are \
-             kept: delete topics first"
+            "the cluster metadata would grow to {bytes} bytes, above the limit of {IMAGE_BYTES_MAX}: \
+             delete topics first"
         );
         Err(Refusal::Rejected(Error::new(ErrorKind::PolicyViolation, message)))
     }
 }
 
-/// By how much a command grows an image at most.
+/// Returns an upper bound on the bytes that a command adds to an image.
 fn growth(command: &Command) -> usize {
     match command {
         Command::CreateTopic { name, placement, settings, .. } => {
@@ -104,7 +105,7 @@ fn growth(command: &Command) -> usize {
             .filter_map(|(name, value)| Some(text(name) + text(value.as_deref()?)))
             .sum(),
         Command::MoveReplicas { moves, .. } | Command::Recover { survivors: moves, .. } => {
-            // The replicas that there were are noted too.
+            // The move state also records the previous replicas.
             let replicas = moves.iter().map(|wanted| 2 * wanted.replicas.len().max(REPLICAS_USUAL));
             replicas.sum::<usize>() * RELOCATED_BYTES_MAX
         }
@@ -114,7 +115,8 @@ fn growth(command: &Command) -> usize {
         Command::SetQuota { owner, .. } => owner.bytes(),
         // Revoking access must always succeed. The number of recorded deletions has a limit of its own.
         Command::DeleteUser { .. }
-        // A broker that moved must not be shut out. There are few, and the codec has room for them.
+        // A broker whose address changed must be able to register. Brokers are few, and the codec's limit has headroom
+        // for them.
         | Command::Register(_)
         | Command::Found { .. }
         | Command::DeleteTopic { .. }
@@ -159,7 +161,7 @@ fn place(placed: &Placement) -> usize {
     place_of(placed.replicas.len())
 }
 
-/// A group's number and its replicas.
+/// Returns the maximum encoded size of a group id and its replica list.
 fn place_of(replicas: usize) -> usize {
     (2 + replicas) * NUMBER_BYTES_MAX
 }
@@ -174,7 +176,7 @@ mod tests {
     use std::collections::BTreeMap;
     use uuid::Uuid;
 
-    /// Three brokers, coordinators, and topics until no more is taken.
+    /// Returns an image with three brokers, coordinators and as many topics as fit, and the error for the next topic.
     fn full() -> (Image, Error) {
         let mut image = Image::default();
         for id in 1..=3 {

@@ -1,4 +1,4 @@
-//! Earlier forms of an image, as they stand in checkpoints.
+//! Decodes the earlier image formats that checkpoints may contain.
 
 use super::{Image, Placement, Relocation, Topic};
 use crate::config::ClusterSettings;
@@ -15,7 +15,7 @@ use storage::GroupId;
 use storage::codec::decode;
 use uuid::Uuid;
 
-/// The first form of an image.
+/// Image format 1, the original format.
 #[derive(Deserialize)]
 struct First {
     revision: u64,
@@ -33,7 +33,7 @@ impl From<First> for Image {
     }
 }
 
-/// The form of an image with a feature level and the versions of the brokers.
+/// Image format 2, which adds the feature level and the broker versions.
 #[derive(Deserialize)]
 struct Second {
     first: First,
@@ -47,7 +47,7 @@ impl From<Second> for Image {
     }
 }
 
-/// The form of an image with the listeners of the brokers.
+/// Image format 3, which adds the brokers' Kafka listeners.
 #[derive(Deserialize)]
 struct Third {
     second: Second,
@@ -60,7 +60,7 @@ impl From<Third> for Image {
     }
 }
 
-/// The form of an image with moves and the states of brokers.
+/// Image format 4, which adds moves, broker states and removed brokers.
 #[derive(Deserialize)]
 struct Fourth {
     third: Third,
@@ -75,7 +75,7 @@ impl From<Fourth> for Image {
     }
 }
 
-/// The form of an image with users and access rules.
+/// Image format 5, which adds users and ACLs.
 #[derive(Deserialize)]
 struct Fifth {
     fourth: Fourth,
@@ -88,7 +88,7 @@ impl From<Fifth> for Image {
     }
 }
 
-/// The form of an image with settings of the cluster.
+/// Image format 6, which adds the cluster-wide settings.
 #[derive(Deserialize)]
 struct Sixth {
     fifth: Fifth,
@@ -102,7 +102,7 @@ impl From<Sixth> for Image {
 }
 
 impl Image {
-    /// Reads an image of an earlier form; `None` if it is none.
+    /// Decodes an image in an earlier format. Returns `None` if `form` is not one of them.
     pub(super) fn decode_earlier(form: u8, bytes: &[u8]) -> io::Result<Option<Self>> {
         Ok(Some(match form {
             1 => decode::<First>(bytes)?.into(),

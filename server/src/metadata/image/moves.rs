@@ -1,16 +1,17 @@
-//! Replicas that move. The image says where the replicas of a group are to be; the leader of the group has the group's
-//! members follow, step by step, and then the image says that they are there.
+//! Replica reassignment. The image records a group's target replicas, the group's leader changes the Raft membership
+//! step by step to match, and a final command records that the move is complete.
 //!
 //! ```text
 //!   replicas 1 2 3 ──MoveReplicas 1 2 4──► replicas 1 2 3, joining 4 ──FinishMove──► replicas 1 2 4
-//!                                            node 4 opens a replica                    node 3 deletes its own
+//!                                            node 4 opens a replica                    node 3 deletes its replica
 //! ```
 //!
-//! A replica that comes to a node which had one before is another member of the group (see [`raft::Member`]), so the
-//! image counts the replicas that a group had on each node, from its first move on.
+//! A new replica on a node that hosted the group before is a different Raft member (see [`raft::Member`]). From a
+//! group's first move onwards, the image therefore keeps an incarnation number for each node.
 //!
-//! A later move replaces one that is under way, whose replicas may be members of the group by then, or all of them. So
-//! they stay as joining until the later move is over: where a member of the group is, the image has a replica.
+//! A new move replaces one in progress. By then, the replicas added by the replaced move may be members of the group,
+//! or even its only members. They therefore remain in `joining` until the new move completes, so that the image lists a
+//! replica for every member of the group.
 
 use super::{Image, Owner, Placement};
 use crate::error::{Error, ErrorKind};
@@ -21,43 +22,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::planted;
 
-/// A move that is under way.
+/// A replica reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The replicas that there are to be, the preferred leader first.
+    /// The target replicas, preferred leader first.
     pub target: Vec<NodeId>,
-    /// Why they move.
+    /// The reason for the move.
     pub cause: MoveCause,
-    /// The revision of the image that asked for it; a later one replaces it.
+    /// The revision in which the move was requested. It distinguishes the move from any that replaces it.
     pub since: u64,
 }
 
-/// What the image knows of a group whose replicas have moved, or are to.
+/// The move state of a group that has been or is being reassigned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::metadata) struct Relocation {
-    /// Which of the group's replicas each node has, or had last.
+    /// The incarnation of the current or most recent replica on each node.
     incarnations: BTreeMap<NodeId, u32>,
     pending: Option<Move>,
-    /// The replica that went on alone when the group had lost its majority.
+    /// The replica from which the group was recovered after it lost its quorum.
     survivor: Option<Member>,
 }
 
 impl Image {
-    /// The moves that are under way.
+    /// Returns the moves in progress.
     pub fn moves(&self) -> impl Iterator<Item = (GroupId, &Move)> {
         self.relocations
             .iter()
             .filter_map(|(group, relocation)| Some((*group, relocation.pending.as_ref()?)))
     }
 
-    /// The groups that have given up a damaged replica, and are not getting another one yet.
+    /// Returns the groups that have dropped a damaged replica and have no move in progress to replace it.
     pub fn short_of_a_replica(&self) -> impl Iterator<Item = &Placement> {
         let at_rest = self.relocations.iter().filter(|(_, it)| it.pending.is_none());
         let placed = at_rest.filter_map(|(group, _)| self.placed(*group));
         placed.filter(|placed| placed.replicas.len() < placed.replication_factor())
     }
 
-    /// How many places of replicas the moves take.
+    /// Returns the number of per-node entries in the move state, for estimating the size of the image.
     pub(in crate::metadata) fn relocated_nodes(&self) -> usize {
         let places = |it: &Relocation| {
             it.incarnations.len() + it.pending.as_ref().map_or(0, |pending| pending.target.len())
@@ -65,30 +66,31 @@ impl Image {
         self.relocations.values().map(places).sum()
     }
 
-    /// Where the replicas of a group are to be, if they move.
+    /// Returns the move in progress for a group, if any.
     pub fn move_of(&self, group: GroupId) -> Option<&Move> {
         self.relocations.get(&group)?.pending.as_ref()
     }
 
-    /// Whether the replicas of a group have moved, or are to: then no node may found the group any more.
+    /// Returns whether a group has been or is being reassigned. No node may bootstrap such a group again.
     pub fn has_moved(&self, group: GroupId) -> bool {
         self.relocations.contains_key(&group)
     }
 
-    /// Whether a node has a replica of a group, is to have one, or had one.
+    /// Returns whether a node has, is about to get, or once had a replica of a group.
     pub fn may_have_replica(&self, group: GroupId, node: NodeId) -> bool {
         let had = |relocation: &Relocation| relocation.incarnations.contains_key(&node);
         self.placed(group).is_some_and(|placed| placed.is_on(node))
             || self.relocations.get(&group).is_some_and(had)
     }
 
-    /// The name of a node's replica in its group.
+    /// Returns the Raft member id of a node's replica of a group.
     pub fn member(&self, group: GroupId, node: NodeId) -> Member {
         let known = self.relocations.get(&group).and_then(|it| it.incarnations.get(&node));
         Member { node, incarnation: known.copied().unwrap_or_default() }
     }
 
-    /// Whether a replica went on alone, with the files of the one before it.
+    /// Returns whether the replica on `node` is the survivor of a recovery, which inherits the files of its previous
+    /// incarnation.
     pub fn takes_over(&self, group: GroupId, node: NodeId) -> bool {
         let survivor = self.relocations.get(&group).and_then(|it| it.survivor);
         survivor == Some(self.member(group, node))
@@ -99,7 +101,7 @@ impl Image {
         self.relocations.values().any(|relocation| relocation.survivor.is_some())
     }
 
-    /// The members that a group is to have.
+    /// Returns the target membership of a group.
     pub fn wanted_members(&self, group: GroupId) -> Option<Membership> {
         let placed = self.placed(group)?;
         let replicas = self.move_of(group).map_or(&placed.replicas, |pending| &pending.target);
@@ -117,7 +119,7 @@ impl Image {
         if let Some(NewPlacement { group, .. }) =
             moves.iter().find(|wanted| self.placed(wanted.group).is_none())
         {
-            let message = format!("group {group} is no partition and no coordinator");
+            let message = format!("group {group} is neither a partition nor a coordinator");
             return Err(Refusal::Rejected(Error::new(ErrorKind::InvalidRequest, message)));
         }
         let since = self.revision() + 1;
@@ -128,7 +130,7 @@ impl Image {
         Ok(is_news)
     }
 
-    /// Notes where one group is to be; whether that is new.
+    /// Records the target of one group, and returns whether the image changed.
     fn move_group(&mut self, group: GroupId, wanted: Move) -> bool {
         let Some(placed) = self.placed(group) else { return false };
         let (before, joined) = (placed.replicas.clone(), placed.joining.clone());
@@ -138,7 +140,7 @@ impl Image {
         }
         let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<BTreeSet<NodeId>>();
         if !is_moving && set(&before) == set(&wanted.target) {
-            // Only another preferred leader: no member changes.
+            // Only the preferred leader changes; the membership stays the same.
             self.place(group, wanted.target, Vec::new());
             return true;
         }
@@ -166,7 +168,7 @@ impl Image {
         true
     }
 
-    /// Strikes brokers out, and has one replica go on alone in each group that lost its majority with them.
+    /// Removes the lost brokers, and recovers each group that lost its quorum from a single surviving replica.
     pub(in crate::metadata) fn recover(
         &mut self,
         lost: &[NodeId],
@@ -183,7 +185,7 @@ impl Image {
             for node in replicas {
                 self.check_known(*node)?;
                 if lost.contains(node) {
-                    return rejected(format!("broker {node} is lost and is to have replicas"));
+                    return rejected(format!("broker {node} is lost and cannot be assigned replicas"));
                 }
             }
         }
@@ -212,7 +214,7 @@ impl Image {
         Ok(is_news)
     }
 
-    /// Notes that a group has the members that the move of revision `since` wanted.
+    /// Completes the move that was requested in revision `since`, and returns whether the image changed.
     pub(in crate::metadata) fn finish_move(&mut self, group: GroupId, since: u64) -> bool {
         let Some(relocation) = self.relocations.get_mut(&group) else { return false };
         let Some(done) = relocation.pending.take_if(|pending| pending.since == since) else {
@@ -223,7 +225,7 @@ impl Image {
         true
     }
 
-    /// Writes where a group's replicas are.
+    /// Sets the current and joining replicas of a group.
     fn place(&mut self, group: GroupId, replicas: Vec<NodeId>, joining: Vec<NodeId>) {
         let placed = match self.groups.get(&group) {
             Some(Owner::Partition(name, partition)) => {
@@ -239,7 +241,7 @@ impl Image {
         }
     }
 
-    /// Writes the joining replicas into the placements, where the moves say them.
+    /// Rebuilds the `joining` list of each placement from the moves in progress, after decoding.
     pub(in crate::metadata) fn restore_joining(&mut self) {
         let moves: Vec<(GroupId, Vec<NodeId>)> =
             self.moves().map(|(group, pending)| (group, pending.target.clone())).collect();
@@ -253,7 +255,7 @@ impl Image {
     }
 }
 
-/// The replicas beside those that there were: those that are to come, and those that came and are not wanted any more.
+/// Returns the joining replicas: the new replicas in `target`, followed by those left over from replaced moves.
 fn joining(before: &[NodeId], target: &[NodeId], given_up: &[NodeId]) -> Vec<NodeId> {
     let come = target.iter().filter(|node| !before.contains(node));
     come.chain(given_up).copied().collect()
@@ -274,7 +276,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Five brokers, and a partition on the first three.
+    /// Returns an image with five brokers and one partition on the first three.
     fn image() -> Image {
         let mut image = Image::with_brokers(5);
         let command = Command::CreateTopic {
@@ -323,7 +325,7 @@ mod tests {
         assert_eq!(places(&image), (nodes(&[4, 1, 2]), nodes(&[])));
         assert_eq!(image.moves().count(), 0);
         assert_eq!(image.wanted_members(GROUP), Some(wanted));
-        assert!(image.may_have_replica(GROUP, NodeId(3)), "it may not know yet that it is out");
+        assert!(image.may_have_replica(GROUP, NodeId(3)), "it may not know that it was removed");
     }
 
     #[test]
@@ -343,24 +345,24 @@ mod tests {
         let mut image = image();
         let first = move_to(&mut image, &[1, 2, 4]);
         move_to(&mut image, &[1, 4, 5]);
-        assert_eq!(image.member(GROUP, NodeId(4)).incarnation, 1, "it is there already");
+        assert_eq!(image.member(GROUP, NodeId(4)).incarnation, 1, "the replica already exists");
         let before = image.clone();
         image.apply(Command::FinishMove { group: GROUP, since: first }).unwrap();
-        assert_eq!(image, before, "what was finished is not wanted any more");
-        // Back to where it was: the group gives up its newcomers, and they go once it has.
+        assert_eq!(image, before, "finishing a replaced move has no effect");
+        // Move back to the original replicas. The added replicas remain until the group has removed them.
         move_to(&mut image, &[1, 2, 3]);
         assert_eq!(places(&image), (nodes(&[1, 2, 3]), nodes(&[4, 5])));
         assert_eq!(Image::decode(&image.encode()).unwrap(), image);
         move_to(&mut image, &[1, 2, 5]);
-        assert_eq!(image.member(GROUP, NodeId(5)).incarnation, 1, "it is there yet");
+        assert_eq!(image.member(GROUP, NodeId(5)).incarnation, 1, "the replica still exists");
         move_to(&mut image, &[1, 2, 3]);
         finish(&mut image);
         assert_eq!(places(&image), (nodes(&[1, 2, 3]), nodes(&[])));
         move_to(&mut image, &[1, 2, 4]);
-        assert_eq!(image.member(GROUP, NodeId(4)).incarnation, 2, "it was given up");
+        assert_eq!(image.member(GROUP, NodeId(4)).incarnation, 2, "the old replica was removed");
     }
 
-    /// What happens to a group, or to what is wanted of it.
+    /// A change to a group's target or to its actual membership.
     #[derive(Debug, Clone)]
     enum Event {
         Wanted(Vec<u64>),
@@ -380,8 +382,8 @@ mod tests {
     }
 
     proptest! {
-        /// However often somebody changes his mind: no member of the group loses its files, and none comes back without
-        /// them under its old name.
+        /// However often the target changes, no member of the group loses its files, and no replica returns without its
+        /// files under its old member id.
         #[test]
         fn a_node_keeps_its_replica_for_as_long_as_the_group_has_it(
             events in prop::collection::vec(event(), 1..40),
@@ -405,7 +407,7 @@ mod tests {
                 for node in (1..=5).map(NodeId) {
                     let member = image.member(GROUP, node);
                     if image.placed(GROUP).unwrap().is_on(node) {
-                        prop_assert!(!deleted.contains(&member), "{member} has no files any more");
+                        prop_assert!(!deleted.contains(&member), "the files of {member} were deleted");
                     } else {
                         deleted.insert(member);
                     }

@@ -89,7 +89,7 @@ impl IgnoredSetting {
         if is_valid {
             return Ok(());
         }
-        let message = format!("{}={value:?}: it takes {accepted}", self.name);
+        let message = format!("{}={value:?}: expected {accepted}", self.name);
         Err(Error::new(ErrorKind::InvalidSettings, message))
     }
 }

@@ -1,22 +1,22 @@
-//! The table of what can be set on a topic: Kafka's names, values and defaults where Kafka has the thing.
+//! The table of topic settings. Settings that exist in Kafka use its names, values and defaults.
 
 use super::syntax;
 use crate::config::nearest;
 use crate::error::{Error, ErrorKind};
 
-/// A row of the table.
+/// The definition of a topic setting.
 #[derive(Debug)]
 pub struct Setting {
     /// The name of the setting, as in Kafka.
     pub name: &'static str,
-    /// The value without one set.
+    /// The value that applies if none is set.
     pub default: &'static str,
-    /// What it does, with its unit and bounds.
+    /// The description of the setting, including its unit and bounds.
     pub documentation: &'static str,
     values: Values,
 }
 
-/// The values a setting takes.
+/// The values that a setting accepts.
 #[derive(Debug)]
 enum Values {
     OneOf(&'static [&'static str]),
@@ -26,12 +26,12 @@ enum Values {
     },
     /// A comma-separated list of these, which may be empty.
     ListOf(&'static [&'static str]),
-    /// A number, or -1: what the broker says.
+    /// A number, or -1 for the broker's setting.
     NumberOrBroker {
         least: u64,
         most: u64,
     },
-    /// Any number below 2^63, or -1: no limit.
+    /// Any number below 2^63, or -1 for no limit.
     Limit,
     /// Any number below 2^63, where every negative number means no limit.
     SignedLimit,
@@ -58,70 +58,70 @@ pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
 pub(super) const SEGMENT_MS: &str = "segment.ms";
 
-/// What a limit is set to where there is none, as in Kafka; of a number: as the broker says.
+/// The value for "no limit", as in Kafka. For `NumberOrBroker` it selects the broker's setting.
 const UNSET: &str = "-1";
-/// The largest limit: Kafka keeps these in 64 bits with a sign.
+/// The largest limit. Kafka stores limits as signed 64-bit integers.
 pub(super) const LIMIT_MAX: u64 = u64::MAX >> 1;
 /// The largest value of a setting that Kafka keeps in a signed 32-bit integer.
 const INT_MAX: u64 = (1 << 31) - 1;
 
-/// The most `max.message.bytes` can be: a batch travels between nodes in one frame, and in Base64 in one HTTP body.
+/// The upper bound of `max.message.bytes`. A batch must fit in one peer frame and, Base64-encoded, in one HTTP body.
 pub const BATCH_BYTES_MAX: u64 = 32 << 20;
-/// The least `segment.bytes` can be: a segment costs files, rows and syncs of its own.
+/// The lower bound of `segment.bytes`. Each segment costs extra files, state rows and syncs.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
-/// Every setting, by name.
+/// All topic settings, sorted by name.
 pub const TABLE: &[Setting] = &[
     Setting {
         name: CLEANUP_POLICY,
         default: "delete",
-        documentation: "How old records go: delete (by retention.ms and retention.bytes), compact (the last \
-                        record of each key is kept; records need keys; nothing goes by age or size), \
-                        compact,delete (both), or empty (all records are kept).",
+        documentation: "How old records are removed: delete (by retention.ms and retention.bytes), compact (keep \
+                        the latest record of each key; records require keys and are not removed by age or \
+                        size), compact,delete (both), or empty (keep all records).",
         values: Values::ListOf(&["compact", "delete"]),
     },
     Setting {
         name: COMPRESSION_TYPE,
         default: "producer",
-        documentation: "How batches are compressed in the log: producer (as they came), or uncompressed, \
-                        gzip, snappy, lz4, zstd: the leader encodes a batch anew that came otherwise.",
+        documentation: "The compression of stored batches: producer (keep the producer's codec), or uncompressed, \
+                        gzip, snappy, lz4 or zstd (the leader re-encodes batches that use another codec).",
         values: Values::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
     },
     Setting {
         name: DELETE_RETENTION_MS,
         default: "86400000",
-        documentation: "With cleanup.policy=compact: the milliseconds for which a tombstone (a key without a \
-                        value) is kept at least after a compaction has seen it, so that readers that are \
-                        not that far behind learn of it. 0 to 9223372036854775807.",
+        documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, that a tombstone (a key \
+                        without a value) is retained after it is first compacted, so that consumers that lag \
+                        by less still see the deletion. 0 to 9223372036854775807.",
         values: Values::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MESSAGES,
         default: "10000",
-        documentation: "With flush.policy=interval: the most records between two flushes, 1 to \
+        documentation: "With flush.policy=interval: the maximum number of records between two flushes. 1 to \
                         9223372036854775807.",
         values: Values::Number { least: 1, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MS,
         default: "1000",
-        documentation: "With flush.policy=interval: the most milliseconds between a write and its flush, 0 to \
-                        9223372036854775807. A write is flushed within an hour even if the value is larger.",
+        documentation: "With flush.policy=interval: the maximum time between a write and its flush, in milliseconds. \
+                        0 to 9223372036854775807. A write is flushed within an hour even if the value is larger.",
         values: Values::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_POLICY,
         default: "always",
-        documentation: "When a replica counts a write as its own: always (once flushed to its disk), \
-                        interval (once written; flushed by flush.ms and flush.messages), os (once written; \
-                        the operating system flushes).",
+        documentation: "When a replica acknowledges a write: always (after flushing it to disk), interval (after \
+                        writing it; flush.ms and flush.messages control flushing), or os (after writing it; \
+                        the operating system controls flushing).",
         values: Values::OneOf(&["always", "interval", "os"]),
     },
     Setting {
         name: MAX_COMPACTION_LAG_MS,
         default: "9223372036854775807",
-        documentation: "With cleanup.policy=compact: the most milliseconds between the append of a record and \
-                        the compaction that removes the earlier records of its key, regardless of \
+        documentation: "With cleanup.policy=compact: the maximum time, in milliseconds, between the append of a \
+                        record and the compaction that removes the earlier records of its key, regardless of \
                         min.cleanable.dirty.ratio and of whether the segment is full. 1 to \
                         9223372036854775807, and at least min.compaction.lag.ms.",
         values: Values::Number { least: 1, most: LIMIT_MAX },
@@ -129,90 +129,91 @@ pub const TABLE: &[Setting] = &[
     Setting {
         name: MAX_MESSAGE_BYTES,
         default: "1048588",
-        documentation: "The most bytes a record batch has, compressed, 0 to 33554432.",
+        documentation: "The maximum size of a record batch after compression, in bytes. 0 to 33554432.",
         values: Values::Number { least: 0, most: BATCH_BYTES_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_AFTER_MAX_MS,
         default: "3600000",
-        documentation: "With message.timestamp.type=CreateTime: the most milliseconds by which a record's timestamp \
-                        may be later than the leader's clock; one that is further ahead is refused \
-                        (INVALID_TIMESTAMP). 0 to 9223372036854775807.",
+        documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
+                        record's timestamp may be ahead of the leader's clock. A later timestamp is rejected \
+                        with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
         values: Values::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
         default: "9223372036854775807",
-        documentation: "With message.timestamp.type=CreateTime: the most milliseconds by which a record's timestamp \
-                        may be earlier than the leader's clock; one that is older is refused \
-                        (INVALID_TIMESTAMP). 0 to 9223372036854775807.",
+        documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
+                        record's timestamp may be behind the leader's clock. An earlier timestamp is rejected \
+                        with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
         values: Values::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_TYPE,
         default: "CreateTime",
-        documentation: "Whose time records have: CreateTime (their producer's), LogAppendTime (the leader's, \
-                        when it appends them).",
+        documentation: "The source of record timestamps: CreateTime (set by the producer) or LogAppendTime (set by \
+                        the leader when it appends the record).",
         values: Values::OneOf(&["CreateTime", "LogAppendTime"]),
     },
     Setting {
         name: MIN_CLEANABLE_DIRTY_RATIO,
         default: "0.5",
-        documentation: "With cleanup.policy=compact: a partition is compacted once this part of the bytes of \
-                        its sealed segments came after the last compaction, 0 to 1.",
+        documentation: "With cleanup.policy=compact: a partition is compacted once this fraction of the bytes in \
+                        its sealed segments was written after the last compaction. 0 to 1.",
         values: Values::Ratio,
     },
     Setting {
         name: MIN_COMPACTION_LAG_MS,
         default: "0",
-        documentation: "With cleanup.policy=compact: the milliseconds after its append during which a record is \
-                        not compacted, so that a consumer that lags less reads every record. 0 to \
+        documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, between the append of a \
+                        record and its compaction, so that a consumer that lags by less reads every record. 0 to \
                         9223372036854775807.",
         values: Values::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MIN_INSYNC_REPLICAS,
         default: "1",
-        documentation: "With acks=quorum: a write is refused (503 NOT_ENOUGH_REPLICAS, not appended) while \
-                        fewer replicas are in sync, the leader counted; 1 or more. The acknowledgement is a \
-                        majority's whatever it is; more than the topic has replicas refuses every write.",
+        documentation: "With acks=quorum: the minimum number of in-sync replicas, including the leader; 1 or more. \
+                        With fewer, a write is rejected with 503 NOT_ENOUGH_REPLICAS and not appended. A write \
+                        is acknowledged by a majority regardless of this value. A value above the replication \
+                        factor rejects every write.",
         values: Values::Number { least: 1, most: INT_MAX },
     },
     Setting {
         name: RETENTION_BYTES,
         default: UNSET,
-        documentation: "The bytes of each partition that are kept at least; whole segments beyond them are \
-                        removed, the oldest first. 0 to 9223372036854775807; -1: no limit.",
+        documentation: "The minimum number of bytes retained per partition. Whole segments beyond it are deleted, \
+                        oldest first. 0 to 9223372036854775807, or -1 for no limit.",
         values: Values::SignedLimit,
     },
     Setting {
         name: RETENTION_MS,
         default: "604800000",
-        documentation: "The milliseconds for which a record is kept at least, from when it was appended, \
-                        whatever its own timestamp says; a segment goes once its newest record is older. \
-                        0 to 9223372036854775807; -1: for ever.",
+        documentation: "The minimum time that a record is retained, in milliseconds, measured from its append and \
+                        not from its timestamp. A segment is deleted once its newest record is older than this. \
+                        0 to 9223372036854775807, or -1 for no limit.",
         values: Values::Limit,
     },
     Setting {
         name: SEGMENT_BYTES,
         default: UNSET,
-        documentation: "The bytes after which a partition begins a new segment: what retention and \
-                        compaction work on. 65536 to 2147483647, but a segment ends at 1 GiB; -1: the \
-                        broker's --segment-bytes.",
+        documentation: "The size, in bytes, at which a partition rolls to a new segment. Retention and compaction \
+                        work on whole segments. 65536 to 2147483647, although segments are capped at 1 GiB, or \
+                        -1 for the broker's --segment-bytes.",
         values: Values::NumberOrBroker { least: SEGMENT_BYTES_MIN, most: INT_MAX },
     },
     Setting {
         name: SEGMENT_MS,
         default: "604800000",
-        documentation: "A partition begins a new segment with a record that is by so many milliseconds newer \
-                        than the first of the segment, although that is not full, 1 to \
-                        9223372036854775807: so what is slowly written ages and is compacted too.",
+        documentation: "A partition rolls to a new segment when a record is this many milliseconds newer than the \
+                        segment's first record, even if the segment is not full, so that retention and compaction \
+                        also apply to low-volume topics. 1 to 9223372036854775807.",
         values: Values::Number { least: 1, most: LIMIT_MAX },
     },
 ];
 
 impl Setting {
-    /// The setting of that name, or the error that names the nearest one.
+    /// Returns the setting with this name, or an error that suggests the most similar name.
     pub fn named(name: &str) -> Result<&'static Self, Error> {
         TABLE.iter().find(|setting| setting.name == name).ok_or_else(|| {
             let near = nearest(name, TABLE.iter().map(|setting| setting.name))
@@ -221,7 +222,7 @@ impl Setting {
         })
     }
 
-    /// Whether it takes the value; the error names both and the bounds.
+    /// Validates a value. The error names the setting, the value and the bounds.
     pub fn check(&self, value: &str) -> Result<(), Error> {
         self.canonical(value).map(drop)
     }
@@ -233,7 +234,7 @@ impl Setting {
     /// Fails if the setting does not accept the value. The message names the setting, the value and the bounds.
     pub fn canonical(&self, value: &str) -> Result<String, Error> {
         self.values.canonical(value).ok_or_else(|| {
-            let message = format!("{}={value:?}: it takes {}", self.name, self.values.described());
+            let message = format!("{}={value:?}: expected {}", self.name, self.values.described());
             Error::new(ErrorKind::InvalidSettings, message)
         })
     }
@@ -300,7 +301,7 @@ impl Values {
             Self::OneOf(allowed) => format!("one of {}", allowed.join(" ")),
             Self::Number { least, most } => format!("a number from {least} to {most}"),
             Self::NumberOrBroker { least, most } => {
-                format!("a number from {least} to {most}, or {UNSET} for the broker's")
+                format!("a number from {least} to {most}, or {UNSET} for the broker's setting")
             }
             Self::ListOf(allowed) => format!("a comma-separated list of {}", allowed.join(" and ")),
             Self::Limit | Self::SignedLimit => {
