@@ -302,7 +302,7 @@ fn batches(fetched: &Fetched, budget: &Budget) -> Result<(End, Response), Error>
     Ok((end, response))
 }
 
-/// The value of one record, with the rest of it in headers.
+/// Returns a single record with its value as the body and its other fields in response headers.
 fn one_value(
     fetched: &Fetched,
     inflated_bytes_max: usize,
@@ -324,8 +324,8 @@ fn one_value(
     Ok((end, response))
 }
 
-/// What of a record HTTP headers can say: its key as text or base64, its time, and those of its headers
-/// whose names and values are allowed there.
+/// Adds a record's metadata to the response headers: its key as text or base64, its timestamp, and those record headers
+/// whose names and values are valid in HTTP.
 fn describe(to: &mut HeaderMap, record: &RecordRef<'_>) {
     to.insert("record-offset", record.offset.into());
     to.insert("record-timestamp", record.timestamp.into());
@@ -334,7 +334,7 @@ fn describe(to: &mut HeaderMap, record: &RecordRef<'_>) {
     }
     if let Some(key) = record.key {
         let plain = std::str::from_utf8(key).ok().and_then(|_| HeaderValue::from_bytes(key).ok());
-        // Blanks at the ends would be lost on the way.
+        // HTTP strips leading and trailing whitespace from header values.
         let plain = plain.filter(|_| key.trim_ascii() == key);
         if let Some(value) = plain {
             to.insert("record-key", value);

@@ -1,8 +1,8 @@
-//! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: several partitions at once.
+//! `GET /v1/topics/{topic}/records?offsets=0:12,1:9`: a fetch from several partitions in one request.
 //!
-//! What is there is answered at once; only if there is nothing anywhere does it wait for the first
-//! partition that has something. The pages of `max_bytes` begin with another partition each time, so
-//! that no partition waits for ever behind a full one.
+//! Available records are returned immediately. The request waits only if no partition has records, and then returns as
+//! soon as one does. Each page, limited by `max_bytes`, starts with a different partition, so that a busy partition
+//! cannot starve the others.
 
 use super::fetch::FetchParams;
 use super::follow::{self, Wanted};
@@ -38,55 +38,56 @@ const OFFERED: &[Media] = &[
     Media::V2Binary,
     Media::V2Text,
 ];
-/// Partitions read at the same time.
+/// The number of partitions that are read concurrently.
 const AT_ONCE: usize = 8;
-/// Which partition a page begins with.
+/// The round-robin counter that selects the first partition of a page.
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
-/// Which records are wanted, and when.
+/// The query parameters of a multi-partition fetch.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TopicParams {
-    /// `partition:offset,…`, each offset as for a partition; all partitions at `offset` if missing.
+    /// The partitions to read and their start offsets, as `partition:offset,…`. Offsets use the syntax of a partition
+    /// fetch. By default, all partitions are read from `offset`.
     #[param(example = "0:earliest")]
     offsets: Option<String>,
-    /// Where partitions begin that `offsets` does not name: `earliest` if missing.
+    /// The start offset of partitions that have none in `offsets`. Defaults to `earliest`.
     #[param(pattern = "^(earliest|latest|-?[0-9]{1,15}|@.+)$", example = "earliest")]
     offset: Option<String>,
-    /// Bytes of batches as they are stored; 1048576 if missing.
+    /// Maximum bytes of batches, measured as stored. Defaults to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     max_bytes: Option<usize>,
-    /// Records at most.
+    /// Maximum number of records to return.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// Records of each partition at most; a stream has no such limit.
+    /// Maximum number of records per partition. Does not apply to streams.
     #[param(minimum = 1)]
     max_records_each: Option<u64>,
-    /// How long to wait for records if there are none; 0 if missing.
+    /// How long to wait for records if none are available, in milliseconds. Defaults to 0.
     #[param(minimum = 0, maximum = 30000)]
     wait_ms: Option<u64>,
-    /// `leader` (default) or `linearizable`.
+    /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
-    /// With NDJSON: never end, and give records as they come. `text/event-stream` always does.
+    /// With NDJSON, keep the response open and stream records as they arrive. `text/event-stream` always streams.
     follow: Option<bool>,
-    /// For who cannot send `Last-Event-ID`: a stream goes on after this event. The header wins.
+    /// Resume a stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "0:41,1:7")]
     last_event_id: Option<String>,
 }
 
-/// Reads several partitions of a topic.
+/// Reads records from several partitions of a topic.
 ///
-/// As `text/event-stream` it does not end: an event for each record, whose id says how far every
-/// partition was seen (`0:41,1:7`; -1 where nothing was). Who says it in `Last-Event-ID` gets what comes
-/// after it, from any node. Partitions that the topic gets later are followed from their beginning,
-/// unless `offsets` names which are wanted.
+/// With `text/event-stream`, the response is an unbounded stream with one event per record. The event id holds the last
+/// offset seen in every partition (`0:41,1:7`; -1 if none was seen). To resume on any node, send the last received id
+/// in `Last-Event-ID`. Partitions added to the topic later are followed from their beginning, unless `offsets` selects
+/// specific partitions.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/records", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
-        ("Last-Event-ID" = Option<String>, Header, description = "A stream goes on after this event"),
+        ("Last-Event-ID" = Option<String>, Header, description = "Resume a stream after this event"),
         TopicParams
     ),
     responses(
@@ -122,7 +123,7 @@ pub(super) async fn fetch(
     };
     let most = asks.max_records_each.unwrap_or(u64::MAX);
     if most == 0 {
-        let message = "max_records_each 0: at least 1 is taken";
+        let message = "max_records_each 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let mut fetches = Vec::with_capacity(places.len());
@@ -147,7 +148,7 @@ pub(super) async fn fetch(
     Ok(answer(&state, (media, &budget), &topic, &reads, (&each, most)))
 }
 
-/// What came of reading one partition.
+/// The result of reading one partition.
 struct Read {
     partition: PartitionId,
     result: Result<Fetched, Error>,
@@ -161,7 +162,7 @@ impl Read {
     }
 }
 
-/// Reads without waiting, until `max_bytes` are there.
+/// Reads all partitions without waiting, and keeps batches until `max_bytes` is reached.
 async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<Read> {
     let turn = TURN.fetch_add(1, Ordering::Relaxed) % fetches.len().max(1);
     let order: Vec<Fetch> =
@@ -188,7 +189,7 @@ async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<Read> {
     done
 }
 
-/// Waits for the partition that has something first.
+/// Waits until any partition has records.
 async fn first_to_come(
     state: &HttpState,
     fetches: &[Fetch],
@@ -200,7 +201,7 @@ async fn first_to_come(
         .filter_map(|(at, read)| {
             let from = FetchFrom::Offset(read.result.as_ref().ok()?.from);
             let fetch = fetches.iter().find(|fetch| fetch.partition == read.partition)?;
-            // By number: `latest` is where it was when the request came.
+            // Use the resolved offset, so that `latest` means the end at the time of the request.
             let fetch = Fetch { from, ..fetch.clone() };
             Some(async move { (at, wait(state, fetch).await) })
         })
@@ -255,7 +256,7 @@ fn answer(
         Media::V2Json | Media::V2Binary | Media::V2Text => to.put_u8(b']'),
         Media::Json | Media::V2 | Media::Octets | Media::Batches => {
             to.put_slice(b"],\"partitions\":");
-            serde_json::to_writer((&mut *to).writer(), &places).expect("plain data");
+            serde_json::to_writer((&mut *to).writer(), &places).expect("JSON values serialize");
             to.put_u8(b'}');
         }
     }
@@ -269,12 +270,12 @@ fn answer(
     response
 }
 
-/// An answer of several partitions being written.
+/// A multi-partition response under construction.
 struct TopicSheet<'a> {
     topic: &'a TopicName,
     media: Media,
     to: Answer,
-    /// Where each partition stands.
+    /// The offsets or the error of each partition.
     places: Vec<serde_json::Value>,
     records: u64,
 }
@@ -323,7 +324,7 @@ impl TopicSheet<'_> {
     }
 }
 
-/// `0:15,1:9`, as `offsets` takes it.
+/// Formats the next offsets in the syntax of the `offsets` parameter, such as `0:15,1:9`.
 fn next_offsets(places: &[serde_json::Value]) -> String {
     let pairs = places.iter().filter_map(|place| {
         let next = place.get("next_offset")?;
@@ -332,7 +333,7 @@ fn next_offsets(places: &[serde_json::Value]) -> String {
     pairs.collect::<Vec<_>>().join(",")
 }
 
-/// The partitions to read and where each begins.
+/// Returns the partitions to read and the start position of each.
 pub(super) fn places(
     offsets: Option<&str>,
     offset: Option<&str>,
@@ -359,7 +360,7 @@ pub(super) fn places(
             return Err(refuse(ErrorKind::UnknownPartition, &why));
         }
         if places.iter().any(|(named, _)| named.0 == partition) {
-            return Err(refuse(ErrorKind::InvalidRequest, "names a partition again"));
+            return Err(refuse(ErrorKind::InvalidRequest, "repeats a partition"));
         }
         places.push((PartitionId(partition), from));
     }

@@ -1,13 +1,13 @@
-//! A stream that does not end: the records of a partition, or of several of a topic, as they come.
+//! An unbounded stream that delivers the records of one or more partitions of a topic as they arrive.
 //!
-//! - The connection's next chunk is read when its last one was taken: a slow reader holds one page of
-//!   memory and no more, and nothing is read for it meanwhile.
-//! - What is known to be there is read one partition after the other; only when there is nothing all of
-//!   them are waited for.
-//! - Streams of one partition that have caught up share their chunks.
-//! - A sign of life comes every so often. A failure that may pass (a leader is being elected) is waited
-//!   for; any other, or one that lasts, ends the stream and says why.
-//! - Any node goes on where another ended: at what the reader has seen.
+//! - The next chunk is fetched only after the connection has accepted the previous one. A slow client therefore holds
+//!   at most one page of memory, and causes no reads in the meantime.
+//! - Partitions with a known backlog are read one after another. Only when none has a backlog does the stream wait on
+//!   all of them.
+//! - Single-partition streams that have caught up share their chunks.
+//! - An idle stream sends periodic heartbeats. A transient failure, such as a leader election, is retried. Any other
+//!   failure, or one that persists, ends the stream with an error.
+//! - A client can resume on any node from the last event that it received.
 
 use super::framing::{Ending, Framing};
 use super::seen::Seen;
@@ -31,58 +31,59 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Partitions that one stream follows.
+/// The maximum number of partitions in one stream.
 pub(super) const PARTITIONS_MAX: usize = 256;
-/// What each partition may answer while all are waited for: one is taken, the others are read again.
+/// The fetch size per partition while waiting on all of them. Only the first result is used; the rest are fetched
+/// again.
 const NEWS_BYTES_MAX: usize = 64 * 1024;
 
-/// What is to be followed.
+/// The parameters of a follow stream.
 pub(super) struct Wanted {
-    /// How it is written.
+    /// The wire format of the stream.
     pub(super) framing: Framing,
     /// One fetch per partition, all of one topic.
     pub(super) fetches: Vec<Fetch>,
-    /// All partitions of the topic: those that it gets later as well.
+    /// Whether to follow all partitions of the topic, including those added later.
     pub(super) whole: bool,
-    /// What the reader has seen already.
+    /// The position to resume from, taken from the client's last event id.
     pub(super) seen: Option<Seen<u32>>,
-    /// So many records, then it ends after all.
+    /// The number of records after which the stream ends.
     pub(super) records_max: u64,
-    /// What its pages are counted in.
+    /// The memory budget that the stream's pages are charged to.
     pub(super) budget: Budget,
 }
 
-/// A stream being read.
+/// The state of a running follow stream.
 pub(super) struct Follow {
     state: HttpState,
     framing: Framing,
     topic_id: Uuid,
-    /// One per partition, whose turn it is first.
+    /// One entry per partition, in round-robin order.
     lanes: Vec<Lane>,
     whole: bool,
-    /// Pages since it was looked for news of all partitions.
+    /// The number of pages sent since all partitions were last checked for new records.
     pages_since_news: usize,
-    /// Records still to be given.
+    /// The number of records that the stream may still send.
     left: u64,
     retry: StreamRetry,
     budget: Budget,
     _place: Place,
 }
 
-/// One partition of a stream.
+/// The read state of one partition in a stream.
 struct Lane {
-    /// By number, so that nothing that comes meanwhile is passed over.
+    /// The next fetch. It uses an absolute offset, so that records appended in the meantime are not skipped.
     fetch: Fetch,
-    /// Where it goes on.
+    /// The next offset to read.
     next: u64,
-    /// Where the partition was last seen to end.
+    /// The last known high watermark.
     end: u64,
 }
 
-/// The stream that a request asks for, if it asks for one.
+/// Returns the stream format that a request asks for, or `None` if it asks for a single page.
 pub(super) fn asked(media: Media, follow: Option<bool>) -> Result<Option<Framing>, Error> {
     match (Framing::of(media), follow.unwrap_or(false)) {
-        // Events have no end.
+        // Server-sent events always stream.
         (Some(Framing::Events), _) => Ok(Some(Framing::Events)),
         (framing, true) => framing.map(Some).ok_or_else(|| {
             let message = "follow=true needs Accept: text/event-stream or application/x-ndjson";
@@ -93,13 +94,13 @@ pub(super) fn asked(media: Media, follow: Option<bool>) -> Result<Option<Framing
 }
 
 impl Wanted {
-    /// Begins a stream: what cannot even begin is an error with its status.
+    /// Starts the stream. A failure at this point is returned as a normal error response with its status code.
     pub(super) async fn start(self, state: HttpState) -> Result<Response, Error> {
         let Self { framing, mut fetches, whole, seen, records_max, budget } = self;
         let place = budget.follow()?;
         if fetches.len() > PARTITIONS_MAX {
             let message = format!(
-                "{} partitions in one stream; at most {PARTITIONS_MAX} are taken",
+                "{} partitions in one stream; the limit is {PARTITIONS_MAX}",
                 fetches.len()
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -132,12 +133,12 @@ impl Wanted {
     }
 }
 
-/// Moves the fetches to where a reader was.
+/// Moves the fetches to the position that the client resumes from.
 fn go_on(fetches: &mut [Fetch], seen: &Seen<u32>) -> Result<(), Error> {
     for (partition, next) in &seen.0 {
         let fetch = fetches.iter_mut().find(|fetch| fetch.partition.0 == *partition);
         let fetch = fetch.ok_or_else(|| {
-            let message = format!("Last-Event-ID names partition {partition}, not asked for here");
+            let message = format!("Last-Event-ID names partition {partition}, which this request does not read");
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         fetch.from = FetchFrom::Offset(*next);
@@ -156,7 +157,7 @@ impl Lane {
 }
 
 impl Follow {
-    /// The next chunk: records, a sign of life, or why there are no more.
+    /// Returns the next chunk: records, a heartbeat, or the reason why the stream ends.
     async fn step(mut self) -> Option<(Bytes, Self)> {
         if self.retry.is_ended() {
             return None;
@@ -185,12 +186,12 @@ impl Follow {
         self.framing.ended(ending).map(|last| (last, self))
     }
 
-    /// Takes in partitions that the topic got meanwhile, from their beginning.
+    /// Starts following partitions that were added to the topic, from their beginning.
     fn grow(&mut self) -> Result<(), Error> {
         let Some(lane) = self.lanes.first() else { return Ok(()) };
         let topic = self.state.broker.cluster().topic(&lane.fetch.topic)?;
         if topic.id != self.topic_id {
-            let message = format!("topic {} was deleted and made again", topic.name);
+            let message = format!("topic {} was deleted and recreated", topic.name);
             return Err(Error::new(ErrorKind::UnknownTopic, message));
         }
         let known = u32::try_from(self.lanes.len()).unwrap_or(u32::MAX);
@@ -199,7 +200,7 @@ impl Follow {
         }
         if topic.partitions > u32::try_from(PARTITIONS_MAX).unwrap_or(u32::MAX) {
             let message = format!(
-                "topic {} has grown to {} partitions; at most {PARTITIONS_MAX} are followed",
+                "topic {} has grown to {} partitions; a stream can follow at most {PARTITIONS_MAX}",
                 topic.name, topic.partitions
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -212,7 +213,7 @@ impl Follow {
         Ok(())
     }
 
-    /// A page of some partition, perhaps an empty one; none once the node is shutting down.
+    /// Reads a possibly empty page from one of the partitions. Returns `None` if the node is shutting down.
     async fn read(&mut self) -> Option<Result<(usize, Fetched), Error>> {
         let stopping = self.state.stopping.clone();
         let reading = async {
@@ -231,12 +232,12 @@ impl Follow {
         stopping.run_until_cancelled(reading).await
     }
 
-    /// Where the partitions end by now, so that none waits for ever behind a busy one.
+    /// Refreshes the high watermarks of all partitions, so that a busy partition cannot starve the others.
     async fn look(&mut self) {
         let broker = &self.state.broker;
         let looks = self.lanes.iter_mut().map(|lane| async {
             let Fetch { topic, partition, .. } = &lane.fetch;
-            // Who cannot be asked now is asked when all are waited for.
+            // A partition that fails here is queried again when the stream waits on all partitions.
             if let Ok(tail) = broker.replicas().tail(topic, *partition, Freshness::Leader).await {
                 lane.end = tail.high_watermark;
             }
@@ -245,16 +246,16 @@ impl Follow {
     }
 
     async fn page_of(&mut self, at: usize) -> Result<(usize, Fetched), Error> {
-        let lane = self.lanes.get_mut(at).expect("the place was just found");
+        let lane = self.lanes.get_mut(at).expect("the index was just found");
         let fetched = self.state.broker.replicas().fetch(lane.at_once()).await;
         if fetched.is_err() {
-            // The others go on meanwhile; this one is tried again when all are waited for.
+            // The other partitions continue. This one is retried when the stream waits on all partitions.
             lane.end = lane.next;
         }
         Ok((at, fetched?))
     }
 
-    /// Whichever partition has something first, or nothing of one when it is time for a sign of life.
+    /// Waits for the first partition that has new records. Returns an empty page when a heartbeat is due.
     async fn news(&self) -> Result<(usize, Fetched), Error> {
         let mut reads: FuturesUnordered<_> = self
             .lanes
@@ -265,13 +266,13 @@ impl Follow {
                 Ok((at, self.state.broker.replicas().fetch(fetch).await?))
             })
             .collect();
-        // All wait as long: the first that comes back with nothing says that it is time for a sign of life.
+        // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
         let first = reads.next().await;
-        first.unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "a stream of no partition")))
+        first.unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "the stream has no partitions")))
     }
 
-    /// The next chunk of a stream that waits at the end of one partition, as others may. Without one, for whatever reason, the stream
-    /// reads by itself.
+    /// Returns the next chunk for a stream at the end of a single partition, shared with other streams at the same
+    /// position. Returns `None` if no shared chunk is usable, in which case the stream fetches for itself.
     async fn shared_chunk(&mut self) -> Option<Bytes> {
         let [lane] = self.lanes.as_slice() else { return None };
         let is_waiting = lane.next >= lane.end && matches!(self.retry, StreamRetry::Well);
@@ -299,7 +300,7 @@ impl Follow {
         if chunk.records > self.left {
             return None;
         }
-        // Each reader has a copy in his own budget, for as long as he takes to read it.
+        // Each client holds a copy, charged to its own budget, until it has read the chunk.
         let mut to = Answer::new(&self.budget);
         to.share().cover(chunk.bytes.len()).ok()?;
         to.extend_from_slice(&chunk.bytes);
@@ -315,7 +316,7 @@ impl Follow {
         Ok(self.advance(at, &chunk, chunk.bytes.clone()))
     }
 
-    /// What makes the next chunk of a partition out of its batches.
+    /// Returns a function that renders a partition's fetched batches as its next chunk.
     fn renderer(
         &self,
         lane: &Lane,
@@ -340,21 +341,21 @@ impl Follow {
         }
     }
 
-    /// Moves a partition on behind a chunk. Returns what is sent: these bytes of it, or a sign of life.
+    /// Advances a partition past `chunk`. Returns `bytes`, or a heartbeat if the chunk has no records.
     fn advance(&mut self, at: usize, chunk: &Chunk, bytes: Bytes) -> Bytes {
-        let lane = self.lanes.get_mut(at).expect("the chunk is of this lane");
+        let lane = self.lanes.get_mut(at).expect("the chunk belongs to this partition");
         lane.next = chunk.next;
         lane.fetch.from = FetchFrom::Offset(chunk.next);
         lane.end = chunk.fetched.tail.high_watermark;
         self.left = self.left.saturating_sub(chunk.records);
         self.retry = StreamRetry::Well;
         self.state.metrics.fetched(chunk.records, bytes.len());
-        // The partition just served goes to the end of the line.
+        // The partition just served moves to the back of the queue.
         self.lanes.rotate_left(at + 1);
         if chunk.records == 0 { self.framing.alive() } else { bytes }
     }
 
-    /// What the reader will have seen.
+    /// Returns the client's position once it has received all chunks so far.
     fn seen(&self) -> Seen<u32> {
         Seen(self.lanes.iter().map(|lane| (lane.fetch.partition.0, lane.next)).collect())
     }

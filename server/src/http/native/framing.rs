@@ -1,17 +1,17 @@
-//! How a stream that does not end is written: as lines of JSON, or as server-sent events (the HTML
-//! standard, section 9.2).
+//! The wire formats of unbounded streams: newline-delimited JSON and server-sent events (the HTML standard, section
+//! 9.2).
 //!
 //! | | `application/x-ndjson` | `text/event-stream` |
 //! |---|---|---|
-//! | begins | | `retry: 1000`, and an `id:` of where it begins |
-//! | a record | a line | `id: …`, `data: {…}` |
-//! | it lives | an empty line | `: hb` |
-//! | it goes wrong | a line `{"error_code": …}` | `event: error`, `data: {"error_code": …}` |
-//! | beside them | | `event: …`, `data: {…}` |
-//! | it ends | | `event: end`, `data: {"reason": …}` |
+//! | start | | `retry: 1000`, and an `id:` with the start position |
+//! | record | a line | `id: …`, `data: {…}` |
+//! | heartbeat | an empty line | `: hb` |
+//! | error | a line `{"error_code": …}` | `event: error`, `data: {"error_code": …}` |
+//! | other event | | `event: …`, `data: {…}` |
+//! | end | | `event: end`, `data: {"reason": …}` |
 //!
-//! An event's id names what was seen up to and with it, so that a reader who says it in `Last-Event-ID`
-//! gets what comes next.
+//! An event's id is the stream's position up to and including that event. A client that sends it in `Last-Event-ID`
+//! resumes with the next record.
 
 use crate::error::Error;
 use crate::http::media::Media;
@@ -25,24 +25,24 @@ use std::convert::Infallible;
 use std::fmt;
 use std::io::Write;
 
-/// A reader whose connection broke comes back after so many milliseconds.
+/// The delay before a disconnected client reconnects, in milliseconds.
 const RETRY_MS: u32 = 1000;
 
-/// How a stream is written.
+/// The wire format of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::http) enum Framing {
-    /// Lines of JSON.
+    /// Newline-delimited JSON objects.
     Lines,
     /// Server-sent events, one for each record.
     Events,
 }
 
-/// Why a stream ends that did not go wrong.
+/// The reason why a stream ends without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// It gave as many records as were asked for.
+    /// The stream has delivered the requested number of records.
     Full,
-    /// The node is shutting down; another one goes on.
+    /// The node is shutting down. The client can resume on another node.
     ShuttingDown,
 }
 
@@ -56,7 +56,7 @@ impl Ending {
 }
 
 impl Framing {
-    /// That of a media type; none of one that has an end.
+    /// Returns the stream format of a media type, or `None` if the type cannot stream.
     pub(super) const fn of(media: Media) -> Option<Self> {
         match media {
             Media::Ndjson => Some(Self::Lines),
@@ -71,7 +71,7 @@ impl Framing {
         }
     }
 
-    /// The answer that streams.
+    /// Builds the streaming response.
     pub(in crate::http) fn answer(
         self,
         chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
@@ -83,13 +83,14 @@ impl Framing {
         let mut response = typed(media.name(), Body::from_stream(chunks));
         let headers = response.headers_mut();
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        // Proxies that collect an answer before they pass it on are asked not to.
+        // Ask reverse proxies not to buffer the response.
         let buffering = HeaderName::from_static("x-accel-buffering");
         headers.insert(buffering, HeaderValue::from_static("no"));
         response
     }
 
-    /// What it begins with: a reader whose connection breaks before the first record goes on from there.
+    /// Returns the preamble with the start position, from which a client resumes if it is disconnected before the first
+    /// record.
     pub(super) fn begin(self, id: impl fmt::Display) -> Bytes {
         match self {
             Self::Lines => Bytes::new(),
@@ -97,7 +98,7 @@ impl Framing {
         }
     }
 
-    /// A record: its id and its JSON, which has no line breaks.
+    /// Writes a record with its event id. The JSON must not contain line breaks.
     pub(super) fn record(
         self,
         to: &mut BytesMut,
@@ -110,14 +111,14 @@ impl Framing {
                 to.put_u8(b'\n');
             }
             Self::Events => {
-                write!(to.writer(), "id: {id}\ndata: ").expect("a buffer takes all bytes");
+                write!(to.writer(), "id: {id}\ndata: ").expect("writing to a buffer cannot fail");
                 json(to);
                 to.put_slice(b"\n\n");
             }
         }
     }
 
-    /// Something beside the records, where there is room for it.
+    /// Returns a named event that is not a record, or `None` if the format has no such events.
     pub(super) fn aside(self, event: &str, json: &str) -> Option<Bytes> {
         match self {
             Self::Lines => None,
@@ -125,7 +126,7 @@ impl Framing {
         }
     }
 
-    /// A sign of life.
+    /// Returns a heartbeat chunk.
     pub(super) const fn alive(self) -> Bytes {
         match self {
             Self::Lines => Bytes::from_static(b"\n"),
@@ -133,7 +134,7 @@ impl Framing {
         }
     }
 
-    /// The last word of a stream that went wrong.
+    /// Returns the final chunk of a stream that failed.
     pub(in crate::http) fn failed(self, error: &Error) -> Bytes {
         let row = error.row();
         let body = ErrorBody {
@@ -148,11 +149,11 @@ impl Framing {
             expected_seq: None,
             producer_epoch: None,
         };
-        let json = serde_json::to_string(&body).expect("plain data");
+        let json = serde_json::to_string(&body).expect("an error body serializes to JSON");
         self.aside("error", &json).unwrap_or_else(|| format!("{json}\n").into())
     }
 
-    /// The last word of a stream that did not, if there is one.
+    /// Returns the final chunk of a stream that ended normally, if the format has one.
     pub(super) fn ended(self, ending: Ending) -> Option<Bytes> {
         self.aside("end", &format!("{{\"reason\":\"{}\"}}", ending.name()))
     }

@@ -1,4 +1,4 @@
-//! The native dialect, `/v1`: stateless, any node answers, honest about what became of a write.
+//! The native API, under `/v1`. It is stateless, any node can serve it, and its errors report the outcome of a write.
 
 mod activity;
 mod all_offsets;
@@ -36,7 +36,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 pub(super) use framing::Framing;
 
-/// All its routes.
+/// Returns all routes of the native API.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(cluster::cluster))

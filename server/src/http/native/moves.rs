@@ -1,4 +1,4 @@
-//! `GET`, `POST` and `DELETE /v1/moves`: replicas that move from broker to broker.
+//! `GET`, `POST` and `DELETE /v1/moves`: reassignment of replicas between brokers.
 
 use super::topic::TimeParams;
 use crate::broker::{MoveRequest, PartitionMove};
@@ -16,35 +16,36 @@ use raft::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// What is to move: partitions, or all of some brokers, or what gives a topic so many replicas.
+/// A reassignment request. It moves specific partitions, moves all replicas off some brokers, or changes a topic's
+/// replication factor.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct MovesWanted {
     /// The partitions to move.
     partitions: Vec<PartitionWanted>,
-    /// Brokers whose replicas are to go to others.
+    /// The brokers to move all replicas away from.
     away_from: Vec<u64>,
-    /// The broker that gets those, where it can.
+    /// The broker that receives the replicas of `away_from`, where possible.
     to: Option<u64>,
-    /// The topic whose partitions are to have other numbers of replicas.
+    /// The topic whose replication factor changes.
     topic: Option<String>,
-    /// How many replicas each of them is to have: 1, 3 or 5.
+    /// The new replication factor of `topic`: 1, 3 or 5.
     replication_factor: Option<u32>,
-    /// Says what would move, and changes nothing.
+    /// Report the planned moves without changing anything.
     dry_run: bool,
-    /// Of a plan as Kafka's tools write it: 1.
+    /// The version of a plan written by Kafka's reassignment tool. Must be 1.
     version: Option<u32>,
 }
 
-/// Whether to move replicas, or to say which would move.
+/// The options of a balance request.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct BalanceWanted {
-    /// Says what would move, and changes nothing.
+    /// Report the planned moves without changing anything.
     dry_run: bool,
 }
 
-/// Where one partition is to have its replicas.
+/// The target replicas of one partition.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct PartitionWanted {
@@ -52,42 +53,43 @@ struct PartitionWanted {
     topic: String,
     /// The number of the partition to move.
     partition: u32,
-    /// The brokers, the preferred leader first: 1, 3 or 5.
+    /// The ids of 1, 3 or 5 brokers, with the preferred leader first.
     replicas: Vec<u64>,
-    /// Of a plan as Kafka's tools write it: directories, of which a node has one.
+    /// The log directories in a plan written by Kafka's reassignment tool. Ignored, because a node has one data
+    /// directory.
     #[serde(default)]
     log_dirs: Option<Vec<String>>,
 }
 
-/// Moves that are planned.
+/// The planned replica moves.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Planned {
-    /// What moves; what is where it is to be is left out.
+    /// The moves. Partitions that already have the requested replicas are omitted.
     moves: Vec<PlannedMove>,
 }
 
-/// Moves that are under way.
+/// The replica moves in progress.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Moves {
-    /// Each partition, or coordinator of consumer groups, that moves.
+    /// One entry per partition or group coordinator that is being moved.
     moves: Vec<MoveView>,
 }
 
-/// Which moves to call off, and how long that may take.
+/// The query parameters that select the moves to cancel.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct CallOffParams {
-    /// The topic; all moves if missing.
+    /// The topic whose move is cancelled, together with `partition`. If both are omitted, all moves are cancelled.
     topic: Option<String>,
     /// The partition whose move is cancelled.
     partition: Option<u32>,
-    /// How long the request may take, at most 120000; 30000 if missing.
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
 }
 
-/// The moves that are under way, with how far each is.
+/// Lists the replica moves in progress, with the progress of each.
 #[utoipa::path(
     get, path = "/v1/moves", tag = "cluster",
     responses((status = 200, description = "The moves", body = Moves))
@@ -96,13 +98,14 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Moves> {
     Json(Moves { moves: state.broker.cluster().moves().await })
 }
 
-/// Has partitions moved to other brokers.
+/// Starts moving partitions to other brokers.
 ///
-/// The answer comes once that is noted; `GET /v1/moves` says how far it is. A partition is produced to and read from all the
-/// while, and keeps at least as many replicas as it had. The same again changes nothing; another place replaces the last one.
+/// Responds once the reassignment is recorded; `GET /v1/moves` reports its progress. During the move, a partition stays
+/// available for produce and fetch, and keeps at least as many replicas as it had. Repeating the request has no effect.
+/// A different target replaces the previous one.
 #[utoipa::path(
     post, path = "/v1/moves", tag = "cluster", params(TimeParams), request_body = MovesWanted,
-    responses((status = 200, description = "What moves, or would", body = Planned))
+    responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
 )]
 pub(super) async fn begin(
     State(state): State<HttpState>,
@@ -110,7 +113,7 @@ pub(super) async fn begin(
     Document(wanted): Document<MovesWanted>,
 ) -> Result<Json<Planned>, Error> {
     if let Some(version) = wanted.version.filter(|version| *version != 1) {
-        let message = format!("the plan has version {version}; 1 is understood");
+        let message = format!("the plan has version {version}; only version 1 is supported");
         return Err(in_body(Error::new(ErrorKind::InvalidRequest, message)));
     }
     let dry_run = wanted.dry_run;
@@ -147,19 +150,19 @@ fn request(wanted: MovesWanted) -> Result<MoveRequest, Error> {
             Ok(MoveRequest::ReplicationFactor { topic: TopicName::new(&topic)?, factor })
         }
         _ => {
-            let message = "name partitions, or away_from (with to, if all go to one broker), or topic with \
-                           replication_factor";
+            let message = "specify either partitions, or away_from (with to, if all replicas go to one broker), or topic \
+            with replication_factor";
             Err(Error::new(ErrorKind::InvalidRequest, message))
         }
     }
 }
 
-/// Moves replicas to brokers that have less.
+/// Moves replicas to less loaded brokers.
 ///
-/// The cluster does that by itself, while all its brokers are there and nothing else moves.
+/// The cluster also does this automatically while all brokers are up and no other move is in progress.
 #[utoipa::path(
     post, path = "/v1/cluster/balance", tag = "cluster", params(TimeParams), request_body = BalanceWanted,
-    responses((status = 200, description = "What moves, or would", body = Planned))
+    responses((status = 200, description = "The moves that were started, or would be in a dry run", body = Planned))
 )]
 pub(super) async fn balance(
     State(state): State<HttpState>,
@@ -176,10 +179,10 @@ pub(super) async fn balance(
     Ok(Json(Planned { moves }))
 }
 
-/// Calls moves off: replicas stay where they were.
+/// Cancels moves, leaving the replicas on their original brokers.
 #[utoipa::path(
     delete, path = "/v1/moves", tag = "cluster", params(CallOffParams),
-    responses((status = 200, description = "What stays where it was", body = Planned))
+    responses((status = 200, description = "The moves that were cancelled", body = Planned))
 )]
 pub(super) async fn call_off(
     State(state): State<HttpState>,
@@ -189,7 +192,7 @@ pub(super) async fn call_off(
         (Some(topic), Some(partition)) => vec![(TopicName::new(&topic)?, PartitionId(partition))],
         (None, None) => Vec::new(),
         (Some(_), None) | (None, Some(_)) => {
-            let message = "topic and partition name a move together";
+            let message = "topic and partition must be given together";
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };

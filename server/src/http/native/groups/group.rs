@@ -16,26 +16,26 @@ use utoipa::ToSchema;
 /// All consumer groups.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Groups {
-    /// The groups, by name.
+    /// The groups, ordered by name.
     groups: Vec<GroupSummary>,
 }
 
-/// How far a group is behind.
-#[expect(clippy::struct_field_names, reason = "the fields have the names of the interface")]
+/// The lag of a consumer group.
+#[expect(clippy::struct_field_names, reason = "the field names are part of the API")]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Lag {
     /// The consumer group whose lag is shown.
     group: String,
-    /// The sum of the lags that are known, in records.
+    /// The total lag in records, over the partitions whose lag is known.
     lag: u64,
-    /// Each partition that it reads or has read.
+    /// The lag of each partition that the group reads or has read.
     partitions: Vec<LagView>,
 }
 
-/// How far a group was behind.
+/// The recent lag history of a consumer group.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct LagHistory {
-    /// Every ten seconds of the last ten minutes, the oldest first.
+    /// One sample every ten seconds for the last ten minutes, oldest first.
     samples: Vec<LagSample>,
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn list(State(state): State<HttpState>, who: Who) -> Result<Jso
     Ok(Json(Groups { groups }))
 }
 
-/// Describes a group: its members, what each has, and how far it is.
+/// Describes a group: its members, their assignments, and its offsets and lag.
 #[utoipa::path(
     get, path = "/v1/groups/{group}", tag = "groups",
     params(("group" = String, Path, description = "The group")),
@@ -68,7 +68,7 @@ pub(super) async fn describe(
 #[utoipa::path(
     delete, path = "/v1/groups/{group}", tag = "groups",
     params(("group" = String, Path, description = "The group"), TimeParams),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The group was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
@@ -79,11 +79,11 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// How far a group is behind, by partition and summed.
+/// Returns a group's lag, per partition and in total.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/lag", tag = "groups",
     params(("group" = String, Path, description = "The group")),
-    responses((status = 200, description = "Its lag", body = Lag))
+    responses((status = 200, description = "The group's lag", body = Lag))
 )]
 pub(super) async fn lag(
     State(state): State<HttpState>,
@@ -94,11 +94,11 @@ pub(super) async fn lag(
     Ok(Json(Lag { group, lag, partitions: offsets }))
 }
 
-/// How far a group was behind in the last ten minutes.
+/// Returns a group's lag over the last ten minutes.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/lag/history", tag = "groups",
     params(("group" = String, Path, description = "The group")),
-    responses((status = 200, description = "Its lag over time; empty if the group is unknown or has offsets of a topic that the caller may not describe", body = LagHistory))
+    responses((status = 200, description = "The group's lag over time; empty if the group is unknown or has offsets in a topic that the caller may not describe", body = LagHistory))
 )]
 pub(super) async fn lag_history(
     State(state): State<HttpState>,

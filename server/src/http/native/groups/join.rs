@@ -1,4 +1,4 @@
-//! `POST /v1/groups/{group}/members`: a member comes.
+//! `POST /v1/groups/{group}/members`: joining a consumer group.
 
 use crate::broker::{AUTO_OFFSET_RESET, JoinGroup, Joined, OffsetReset};
 use crate::coordinator::{
@@ -22,14 +22,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-/// Who fetches a member's records.
+/// Whether the server or the client fetches a member's records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Fetches {
-    /// The cluster: they come with `GET …/records`.
+    /// The server fetches the records, and the member receives them with `GET …/records`.
     #[default]
     Server,
-    /// The member itself, from the partitions; it heartbeats and acknowledges generations.
+    /// The member fetches from its partitions directly. It must send heartbeats and acknowledge generations.
     Client,
 }
 
@@ -42,47 +42,49 @@ impl From<Fetches> for Delivery {
     }
 }
 
-/// A member to be. Of `topics`, `topic_pattern` and `partitions` at most one is said.
+/// A request to join a group. Specify at most one of `topics`, `topic_pattern` and `partitions`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct NewMember {
-    /// The topics it wants a share of.
+    /// The topics to subscribe to.
     #[schema(max_items = 1000)]
     topics: Option<Vec<String>>,
-    /// It wants a share of every topic, present or future, whose whole name matches.
+    /// Subscribe to every current or future topic whose full name matches this pattern.
     #[schema(max_length = 1024, example = "orders-.*")]
     topic_pattern: Option<String>,
-    /// Of these it does not want those whose whole name matches this.
+    /// Exclude topics whose full name matches this pattern from the subscription.
     #[schema(max_length = 1024, example = "orders-test-.*")]
     exclude_pattern: Option<String>,
-    /// It wants exactly these partitions, shared with nobody.
+    /// Manually assign exactly these partitions, instead of sharing a subscription with other members.
     #[schema(max_items = 1000)]
     partitions: Option<Vec<PlaceView>>,
-    /// `sticky`, `roundrobin` or `range`; the group takes what most members say, `sticky` if none does.
+    /// The preferred assignor: `sticky`, `roundrobin` or `range`. The group uses the one that most members prefer, or
+    /// `sticky` if no member has a preference.
     #[schema(example = "sticky")]
     assignor: Option<String>,
-    /// How long it may be silent; 45000 if not said.
+    /// How long the member may go without a heartbeat before it is removed, in milliseconds. Defaults to 45000.
     #[schema(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
-    /// How long it may keep what it is to give away; 60000 if not said.
+    /// How long the member may take to release revoked partitions, in milliseconds. Defaults to 60000.
     #[schema(minimum = 100, maximum = 2_147_483_647)]
     rebalance_timeout_ms: Option<u32>,
-    /// A name that stays over restarts: who comes again under it takes over what it had, without a
-    /// rebalance.
+    /// A static member name that is stable across restarts. A member that rejoins with the same name takes over the
+    /// previous assignment without a rebalance.
     #[schema(max_length = 255)]
     instance_id: Option<String>,
-    /// Where it begins where the group has committed nothing; `latest` if not said: at what is the end
-    /// when it joins, which is stored for the group, and at the first record of what comes later.
+    /// Where to start in partitions without a committed offset. The default, `latest`, starts at the end offset at the
+    /// time of the join and stores that offset for the group. Partitions created later are read from their first
+    /// record.
     #[schema(inline)]
     auto_offset_reset: Option<OffsetReset>,
-    /// Whether its next request for records commits what the last one gave. Only with `server`.
+    /// Whether each request for records commits the previous delivery. Applies only to `delivery: server`.
     auto_commit: bool,
-    /// Whether the member fetches, or the server for it.
+    /// Whether the member fetches its records itself or the server fetches them for it.
     delivery: Fetches,
-    /// What it calls itself, for people to read.
+    /// A human-readable name for the client.
     #[schema(max_length = 255)]
     client_id: String,
-    /// The member's id; generated if omitted. If the id is in use, the join is refused with 409 and that member's
+    /// The member's id; generated if omitted. If the id is in use, the join is rejected with 409 and that member's
     /// unconfirmed records are delivered again.
     #[schema(max_length = 255)]
     member_id: Option<String>,
@@ -108,32 +110,33 @@ impl Default for NewMember {
     }
 }
 
-/// What a member has.
+/// A member's partition assignment.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Share {
-    /// The group's newest generation; a heartbeat that says it acknowledges it.
+    /// The group's latest generation. The member acknowledges it by sending it in a heartbeat.
     generation: u32,
-    /// What it may read.
+    /// The partitions that the member may read.
     assigned: Vec<PlaceView>,
-    /// What it is to stop reading; it can commit it until it acknowledges the generation.
+    /// The partitions that the member must stop reading. It can commit offsets for them until it acknowledges the
+    /// generation.
     revoke: Vec<PlaceView>,
-    /// What it is to have, once others have let it go.
+    /// The partitions that the member will receive once other members have released them.
     awaited: Vec<PlaceView>,
 }
 
-/// A member that is.
-#[expect(clippy::struct_field_names, reason = "the fields have the names of the interface")]
+/// A member that has joined a group.
+#[expect(clippy::struct_field_names, reason = "the field names are part of the API")]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Member {
     /// The group that was joined.
     group: String,
-    /// The id that the member has from now on.
+    /// The member's id, to be used in subsequent requests.
     member_id: String,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat before it is removed, in milliseconds.
     session_timeout_ms: u64,
-    /// How often it should be heard.
+    /// The recommended interval between heartbeats, in milliseconds.
     heartbeat_interval_ms: u64,
-    /// What it has.
+    /// The member's partition assignment.
     #[serde(flatten)]
     share: Share,
 }
@@ -160,7 +163,7 @@ impl NewMember {
         let wants = except(wants, self.exclude_pattern.as_deref())?;
         let mut settings = BTreeMap::new();
         if let (Fetches::Client, Some(reset)) = (self.delivery, self.auto_offset_reset) {
-            // It decides by itself where it begins, unless it says so.
+            // A member that fetches for itself chooses its own start offset, unless it specifies a reset policy.
             settings.insert(AUTO_OFFSET_RESET.to_owned(), reset.as_str().to_owned());
         }
         let timeout = |ms: Option<u32>| ms.map(|ms| Duration::from_millis(u64::from(ms)));
@@ -181,16 +184,17 @@ impl NewMember {
     }
 }
 
-/// A member comes.
+/// Joins a consumer group.
 ///
-/// It is silent at most `session_timeout_ms` and goes with `DELETE`. With `delivery: server` its records
-/// come with `GET …/records`, which is its sign of life too; with `client` it heartbeats.
+/// The member is removed after `session_timeout_ms` without a heartbeat, or when it leaves with `DELETE`. With
+/// `delivery: server`, it receives records with `GET …/records`, which also counts as a heartbeat. With `delivery:
+/// client`, it must send heartbeats explicitly.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
+    params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = NewMember,
-    responses((status = 201, description = "It is in", body = Member, headers(
-        ("Location" = String, description = "The member"),
+    responses((status = 201, description = "The member has joined", body = Member, headers(
+    ("Location" = String, description = "The path of the member"),
     )))
 )]
 pub(super) async fn join(
@@ -218,7 +222,7 @@ pub(super) async fn join(
     Ok((StatusCode::CREATED, headers, Json(body)))
 }
 
-/// The path of a member.
+/// Returns the URL path of a member.
 pub(super) fn location(group: &GroupName, member: &MemberId) -> Result<HeaderValue, Error> {
     let (group, member) = (segment(group.as_str()), segment(member.as_str()));
     HeaderValue::from_str(&format!("/v1/groups/{group}/members/{member}"))

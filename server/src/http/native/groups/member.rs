@@ -17,31 +17,32 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
-/// What a member wants instead: one of the three.
+/// A new subscription for a member. Specify exactly one of `topics`, `topic_pattern` and `partitions`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct OtherWish {
-    /// A share of these topics.
+    /// The topics to subscribe to.
     #[schema(max_items = 1000)]
     topics: Option<Vec<String>>,
-    /// A share of every topic whose whole name matches.
+    /// Subscribe to every topic whose full name matches this pattern.
     #[schema(max_length = 1024)]
     topic_pattern: Option<String>,
-    /// Of these it does not want those whose whole name matches this.
+    /// Exclude topics whose full name matches this pattern from the subscription.
     #[schema(max_length = 1024)]
     exclude_pattern: Option<String>,
-    /// Exactly these partitions.
+    /// Manually assign exactly these partitions.
     #[schema(max_items = 1000)]
     partitions: Option<Vec<PlaceView>>,
 }
 
-/// A sign of life.
+/// A heartbeat request.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Beat {
-    /// The generation that it acknowledges: it reads nothing more of what that revoked.
+    /// The generation to acknowledge. The member confirms that it has stopped reading the partitions that this
+    /// generation revoked.
     generation: Option<u32>,
-    /// How long the answer may wait for news.
+    /// How long to wait for an assignment change before responding, in milliseconds.
     #[schema(minimum = 0, maximum = 30000)]
     wait_ms: u64,
 }
@@ -76,7 +77,7 @@ pub(super) async fn describe(
     Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
-/// A member wants something else.
+/// Changes a member's subscription.
 #[utoipa::path(
     patch, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
@@ -97,7 +98,7 @@ pub(super) async fn subscribe(
     let OtherWish { topics, topic_pattern, exclude_pattern, partitions } = wish;
     let wants = subscription(topics.as_deref(), topic_pattern.as_deref(), partitions.as_deref())?;
     let wants = except(wants, exclude_pattern.as_deref())?.ok_or_else(|| {
-        let message = "nothing to change: topics, topic_pattern or partitions is taken";
+        let message = "nothing to change: specify topics, topic_pattern or partitions";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
     who.check_reads(&state, &wants)?;
@@ -106,7 +107,7 @@ pub(super) async fn subscribe(
     Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
 }
 
-/// A member goes; what it had goes to others at once.
+/// Removes a member from its group and reassigns its partitions immediately.
 #[utoipa::path(
     delete, path = "/v1/groups/{group}/members/{member}", tag = "groups",
     params(
@@ -114,7 +115,7 @@ pub(super) async fn subscribe(
         ("member" = String, Path, description = "The member"),
         LeaveParams
     ),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The member has left"))
 )]
 pub(super) async fn leave(
     State(state): State<HttpState>,
@@ -130,7 +131,7 @@ pub(super) async fn leave(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A sign of life; says what the member has, and what it is to give away.
+/// Sends a heartbeat, and returns the member's assigned and revoked partitions.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members/{member}/heartbeat", tag = "groups",
     params(
@@ -139,7 +140,7 @@ pub(super) async fn leave(
         TimeParams
     ),
     request_body = Beat,
-    responses((status = 200, description = "What it has", body = Share))
+    responses((status = 200, description = "The member's assignment", body = Share))
 )]
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,

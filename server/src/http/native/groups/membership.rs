@@ -1,5 +1,5 @@
-//! A member of a group as long as a connection lives: it sends heartbeats whatever its reader does, and leaves when
-//! the connection is gone.
+//! Group membership that is tied to a connection. The node sends heartbeats for the member regardless of how fast the
+//! client reads, and removes the member when the connection closes.
 
 use crate::broker::Heartbeat;
 use crate::coordinator::{GroupName, MemberId};
@@ -9,22 +9,22 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long one sign of life, or the last one, may take.
+/// The timeout of a heartbeat or leave request.
 const CALL_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A member that this node speaks for.
+/// A member on whose behalf this node sends heartbeats.
 #[derive(Debug, Clone)]
 pub(super) struct Membership {
     /// The group that the member is in.
     pub(super) group: GroupName,
-    /// The id of the member that the connection stands for.
+    /// The id of the member that represents the connection.
     pub(super) member: MemberId,
-    /// Whether it goes with its connection, or is expected back within its session.
+    /// Whether the member leaves when its connection closes. If false, it may reconnect within its session timeout.
     pub(super) leaves: bool,
 }
 
 impl Membership {
-    /// Keeps the member until what this gives is dropped.
+    /// Keeps the member alive until the returned guard is dropped.
     pub(super) fn hold(self, state: &HttpState, every: Duration) -> DropGuard {
         let held = CancellationToken::new();
         let (until, keeper) = (held.clone(), state.clone());
@@ -37,7 +37,7 @@ impl Membership {
         held.drop_guard()
     }
 
-    /// Heartbeats until there is no such member any more; its next poll learns of that.
+    /// Sends heartbeats until the member no longer exists. The member's next poll reports that to the client.
     async fn live(&self, state: &HttpState, every: Duration) {
         loop {
             sleep(every).await;
@@ -65,8 +65,8 @@ impl Membership {
         let Self { group, member, .. } = self;
         let deadline = Instant::now() + CALL_PATIENCE;
         if let Err(error) = state.broker.groups().leave(group, member, deadline).await {
-            // Its session ends without it.
-            tracing::debug!(%group, %member, %error, "a connection's member did not leave");
+            // The member is removed anyway when its session times out.
+            tracing::debug!(%group, %member, %error, "failed to remove the group member of a closed connection");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Consumer groups of the native dialect, `/v1/groups`: a member is a resource, and every node serves it.
+//! Consumer groups in the native API, under `/v1/groups`. Each member is an HTTP resource that every node can serve.
 //!
 //! ```text
 //!   group      list, describe, delete, lag
-//!   reset      where a group at rest goes on
-//!   offsets    what is committed, by a member or by nobody in particular
-//!   join       a member comes            member    it lives, wants something else, goes
-//!   records    a member's next records   position  where it reads
-//!   stream     a connection that is a member while it lives: membership, reader
+//!   reset      reset the offsets of a group without members
+//!   offsets    committed offsets, with or without a member
+//!   join       join a group              member    heartbeat, change subscription, leave
+//!   records    poll for records          position  get positions, seek
+//!   stream     a connection that acts as a member while it is open: membership, reader
 //! ```
 
 mod group;
@@ -24,7 +24,7 @@ use crate::http::boxed::routes;
 use crate::http::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
 
-/// All its routes.
+/// Returns the consumer group routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(group::list))

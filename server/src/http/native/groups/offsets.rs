@@ -1,5 +1,5 @@
-//! `GET`, `PUT` and `DELETE /v1/groups/{group}/offsets`, and `POST …/members/{member}/offsets`: how far a
-//! group has come.
+//! `GET`, `PUT` and `DELETE /v1/groups/{group}/offsets`, and `POST …/members/{member}/offsets`: a group's committed
+//! offsets.
 
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, GroupName, MemberId};
@@ -19,48 +19,48 @@ use protocol::api::CommittedOffset;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// What a group has committed.
+/// The committed offsets of a group.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Committed {
-    /// By topic and partition.
+    /// The offsets, ordered by topic and partition.
     offsets: Vec<CommittedOffset>,
 }
 
-/// Which partitions are meant.
+/// The query parameters that select partitions.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct WhichParams {
-    /// `topic:partition,…`; all that are committed if missing.
+    /// The partitions, as `topic:partition,…`. Defaults to all partitions with a committed offset.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
-    /// How long the request may take, at most 120000; 30000 if missing.
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     timeout_ms: Option<u64>,
 }
 
-/// Offsets to commit, all or none.
+/// Offsets to commit atomically.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Commit {
     /// The offsets to store.
     #[schema(min_items = 1)]
     offsets: Vec<CommitIn>,
-    /// Who; without it nobody in particular, which a partition that no member has takes.
+    /// The committing member. If omitted, the commit is accepted only for partitions that are not assigned to a member.
     #[serde(default)]
     member_id: Option<String>,
-    /// The generation that the member has acknowledged; without it whatever it is.
+    /// The generation that the member has acknowledged. If omitted, the generation is not checked.
     #[serde(default)]
     generation: Option<u32>,
 }
 
-/// What a member commits: everything it was given, if nothing is said.
+/// A commit by a member. An empty body commits all records delivered to the member.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct MemberCommit {
-    /// The offsets to store; those of all received records if missing.
+    /// The offsets to store. Defaults to the offsets after all records that the member has received.
     offsets: Option<Vec<CommitIn>>,
-    /// The generation that it has acknowledged.
+    /// The generation that the member has acknowledged.
     generation: Option<u32>,
 }
 
@@ -75,11 +75,11 @@ struct CommitIn {
     /// The next offset to read.
     #[schema(maximum = 9_223_372_036_854_775_807_u64)]
     offset: u64,
-    /// Whatever is to be found with it.
+    /// Arbitrary text to store with the offset.
     #[serde(default)]
     #[schema(max_length = 4096)]
     metadata: String,
-    /// The leader epoch of the record before it.
+    /// The leader epoch of the record before the offset.
     #[serde(default)]
     leader_epoch: Option<u64>,
 }
@@ -88,7 +88,7 @@ impl CommitIn {
     fn read(self) -> Result<NewOffset, Error> {
         let Self { topic, partition, offset, metadata, leader_epoch } = self;
         if i64::try_from(offset).is_err() {
-            let message = format!("offset {offset} of {topic}-{partition}: beyond the largest");
+            let message = format!("offset {offset} of {topic}-{partition} exceeds the largest possible offset");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(NewOffset { at: place_at(&topic, partition)?, offset, metadata, leader_epoch })
@@ -116,11 +116,11 @@ pub(super) async fn visible_partitions(
     visible.map(|row| place_at(&row.topic, row.partition)).collect()
 }
 
-/// What a group has committed.
+/// Returns a group's committed offsets.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), WhichParams),
-    responses((status = 200, description = "Its offsets; null where partitions were named that have none",
+    responses((status = 200, description = "The committed offsets; null for requested partitions that have none",
         body = Committed))
 )]
 pub(super) async fn committed(
@@ -136,12 +136,12 @@ pub(super) async fn committed(
     Ok(Json(Committed { offsets }))
 }
 
-/// Commits offsets, for a member or for nobody in particular.
+/// Commits offsets, with or without a member.
 #[utoipa::path(
     put, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
+    params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = Commit,
-    responses((status = 204, description = "They are committed"))
+    responses((status = 204, description = "The offsets were committed"))
 )]
 pub(super) async fn commit(
     State(state): State<HttpState>,
@@ -159,11 +159,11 @@ pub(super) async fn commit(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Forgets offsets of partitions that no member has.
+/// Deletes the committed offsets of partitions that are not assigned to a member.
 #[utoipa::path(
     delete, path = "/v1/groups/{group}/offsets", tag = "groups",
     params(("group" = String, Path, description = "The group"), WhichParams),
-    responses((status = 204, description = "They are gone"))
+    responses((status = 204, description = "The offsets were deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
@@ -182,7 +182,7 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A member commits: what it says, or, with an empty body, everything it was given.
+/// Commits offsets as a member; an empty body commits all records delivered to it.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members/{member}/offsets", tag = "groups",
     params(
@@ -191,7 +191,7 @@ pub(super) async fn delete(
         TimeParams
     ),
     request_body = MemberCommit,
-    responses((status = 204, description = "It is committed"))
+    responses((status = 204, description = "The offsets were committed"))
 )]
 pub(super) async fn commit_as_member(
     State(state): State<HttpState>,

@@ -1,4 +1,4 @@
-//! `GET` and `POST /v1/groups/{group}/members/{member}/positions`: where a member reads next.
+//! `GET` and `POST /v1/groups/{group}/members/{member}/positions`: reading and changing a member's positions.
 
 use crate::broker::{FetchFrom, SeekTo};
 use crate::error::{Error, ErrorKind};
@@ -15,34 +15,34 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Where a member reads next.
+/// The offsets that a member reads next.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Positions {
-    /// In each partition it has.
+    /// The position in each assigned partition.
     positions: Vec<Position>,
 }
 
-/// Where a member reads next in one partition.
+/// A member's position in one partition.
 #[derive(Debug, Serialize, ToSchema)]
 struct Position {
     /// The topic that the partition belongs to.
     topic: String,
     /// The number of the partition within its topic.
     partition: u32,
-    /// The next offset; null where it has not begun and nothing is committed.
+    /// The next offset to read; null if the member has not started reading and no offset is committed.
     offset: Option<u64>,
 }
 
-/// Where a member is to read next.
+/// A request to change a member's positions.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seek {
-    /// In partitions that it has.
+    /// The new positions, in partitions assigned to the member.
     #[schema(min_items = 1, max_items = 1000)]
     positions: Vec<SeekIn>,
 }
 
-/// Where a member is to read next in one partition.
+/// The new position in one partition.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SeekIn {
@@ -54,13 +54,13 @@ struct SeekIn {
     offset: Place,
 }
 
-/// A place in a log: a number, or a word.
+/// A position in a log, given as an offset or as text.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 enum Place {
     /// The record at this offset.
     Offset(u64),
-    /// `earliest` or `latest`.
+    /// `earliest`, `latest`, `@RFC3339` or `@milliseconds`.
     Word(String),
 }
 
@@ -76,21 +76,21 @@ impl Place {
             FetchFrom::Latest => Ok(SeekTo::End),
             FetchFrom::Timestamp(ms) => Ok(SeekTo::Timestamp(ms)),
             FetchFrom::Last(_) => {
-                let message = format!("offset {word:?}: a position is not counted from the end");
+                let message = format!("offset {word:?}: a position cannot be relative to the end");
                 Err(Error::new(ErrorKind::InvalidRequest, message))
             }
         }
     }
 }
 
-/// Where a member reads next.
+/// Returns a member's position in each assigned partition.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/members/{member}/positions", tag = "groups",
     params(
         ("group" = String, Path, description = "The group"),
         ("member" = String, Path, description = "The member"),
     ),
-    responses((status = 200, description = "Its positions", body = Positions))
+    responses((status = 200, description = "The member's positions", body = Positions))
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
@@ -107,7 +107,7 @@ pub(super) async fn list(
     Ok(Json(Positions { positions: positions.collect() }))
 }
 
-/// A member is to read elsewhere.
+/// Seeks a member to new positions.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/members/{member}/positions", tag = "groups",
     params(
@@ -115,7 +115,7 @@ pub(super) async fn list(
         ("member" = String, Path, description = "The member"),
     ),
     request_body = Seek,
-    responses((status = 204, description = "Its next records come from there"))
+    responses((status = 204, description = "The member's next records start at the new positions"))
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,

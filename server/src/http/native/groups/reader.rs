@@ -1,4 +1,5 @@
-//! The stream of a group, page by page: what a connection's member has next, and how far its reader is.
+//! The page loop of a group stream. It polls for the records of the connection's member and tracks the client's
+//! progress.
 
 use super::join::Share;
 use crate::broker::{
@@ -27,59 +28,60 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-/// What was taken is committed this often, at most.
+/// The minimum interval between automatic commits.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// How long a commit may take.
+/// The timeout of an offset commit.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of an event's id: it comes back in a request's head.
+/// The maximum size of an event id. The client sends the id back in a request header, whose size is limited.
 const ID_BYTES_MAX: usize = 16 * 1024;
 
-/// A stream of a group being read.
+/// The state of a running group stream.
 pub(super) struct Reader {
     pub(super) state: HttpState,
-    /// The caller, whose rights are checked for each page.
+    /// The caller, whose permissions are checked for each page.
     pub(super) who: Who,
     pub(super) framing: Framing,
     pub(super) group: GroupName,
     pub(super) member: MemberId,
-    /// What the reader was told that the member has.
+    /// The assignment last reported to the client.
     pub(super) told: Option<MemberAssignment>,
-    /// What this connection took, of what the member has.
+    /// The positions delivered on this connection, for the partitions currently assigned.
     pub(super) seen: Seen<Spot>,
-    /// What the reader said that it had seen, of what the member did not have since.
+    /// The positions from the client's last event id, for partitions that have not been assigned to the member since.
     pub(super) resumed: Seen<Spot>,
-    /// What is committed of what was taken, if it is.
+    /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) commits: Option<Commits>,
-    /// The last delivery that was taken.
+    /// The number of the last delivery that the stream accepted.
     pub(super) delivery: Option<u64>,
-    /// The term of the coordinator that gave it.
+    /// The term of the coordinator that made the last delivery.
     pub(super) coordinator_term: Option<u64>,
-    /// Of one page.
+    /// The maximum size of a page, in bytes.
     pub(super) bytes_max: usize,
-    /// Records still to be given.
+    /// The number of records that the stream may still send.
     pub(super) left: u64,
     pub(super) retry: StreamRetry,
-    /// What its pages are counted in.
+    /// The memory budget that the stream's pages are charged to.
     pub(super) budget: Budget,
     /// The connection that the stream is written to.
     pub(super) wire: Wire,
-    /// The member goes when this does.
+    /// Keeps the member alive until the reader is dropped.
     pub(super) _held: DropGuard,
     pub(super) _place: Place,
 }
 
-/// What is committed of what was taken.
+/// The auto-commit progress of a stream.
 #[derive(Debug)]
 pub(super) struct Commits {
     done: BTreeMap<Spot, u64>,
     last: Instant,
-    /// What was in pages that are not known to be written yet, and the connection's flushes by then.
+    /// The connection's flush count when pages were handed to it, and the positions after those pages, which may not be
+    /// written yet.
     unwritten: Option<(u64, Seen<Spot>)>,
-    /// What was in pages that are written.
+    /// The positions after the pages that are known to be written.
     written: Seen<Spot>,
 }
 
-/// Records on their way to the connection.
+/// A rendered page of records that has not been sent yet.
 struct Page {
     to: Answer,
     seen: Seen<Spot>,
@@ -89,7 +91,7 @@ struct Page {
 }
 
 impl Commits {
-    /// A reader that was given nothing yet.
+    /// Creates the state for a stream that has not delivered anything.
     pub(super) fn new() -> Self {
         let (done, last) = (BTreeMap::new(), Instant::now());
         Self { done, last, unwritten: None, written: Seen::default() }
@@ -97,7 +99,7 @@ impl Commits {
 }
 
 impl Reader {
-    /// The answer that streams.
+    /// Builds the streaming response.
     pub(super) fn answer(self) -> Response {
         let framing = self.framing;
         let member = json!({ "group": self.group.as_str(), "member_id": self.member.as_str() });
@@ -108,7 +110,7 @@ impl Reader {
         framing.answer(chunks.map(Ok::<_, Infallible>))
     }
 
-    /// The next chunk: records, a sign of life, or why there are no more.
+    /// Returns the next chunk: records, a heartbeat, or the reason why the stream ends.
     async fn step(mut self) -> Option<(Bytes, Self)> {
         if self.retry.is_ended() {
             return None;
@@ -136,8 +138,8 @@ impl Reader {
         self.framing.ended(ending).map(|last| (last, self))
     }
 
-    /// The next page. Until it is whole nothing of it counts as taken: after a failure it is asked for
-    /// again.
+    /// Returns the next page. The stream's position advances only once the page is complete, so the same records are
+    /// requested again after a failure.
     async fn next(&mut self) -> Result<Bytes, Error> {
         let waits_with_commit = self.commit_taken().await?;
         let heartbeat = self.state.limits.heartbeat;
@@ -164,7 +166,7 @@ impl Reader {
         self.seen = seen;
         self.keep_own();
         if let Some(commits) = &mut self.commits {
-            // What comes after it waits for its turn.
+            // Later pages are tracked only after this one is known to be written.
             commits.unwritten.get_or_insert_with(|| (self.wire.flushes(), self.seen.clone()));
         }
         self.state.metrics.fetched(records, to.len());
@@ -181,7 +183,7 @@ impl Reader {
         })
     }
 
-    /// Writes what was read, as far as there is room; gives where each partition ends.
+    /// Renders as many polled records as fit. Returns the page and the next offset of each partition.
     fn page(&self, polled: &Polled) -> Result<(Page, Vec<u64>), Error> {
         self.who.check_polled(&self.state, polled)?;
         let mut page = Page {
@@ -203,8 +205,8 @@ impl Reader {
             let (before, after) = page.seen.around(&spot);
             if before.len() + after.len() > ID_BYTES_MAX {
                 let message = format!(
-                    "the ids of this stream have grown beyond {ID_BYTES_MAX} bytes: fewer topics or \
-                     more members make them shorter"
+                    "the event ids of this stream exceed {ID_BYTES_MAX} bytes: subscribe to fewer topics or \
+                    add more members to shorten them"
                 );
                 return Err(Error::new(ErrorKind::InvalidRequest, message));
             }
@@ -230,15 +232,15 @@ impl Reader {
         Ok((page, ends))
     }
 
-    /// What the reader is told when the member has other partitions than before.
+    /// Returns an `assignment` event if the member's partitions have changed.
     fn tell(&self, assignment: &MemberAssignment) -> Option<Bytes> {
         let is_news = self.told.as_ref().is_none_or(|told| told.assigned != assignment.assigned);
         let share = is_news.then(|| Share::from(assignment))?;
-        let share = serde_json::to_string(&share).expect("plain data");
+        let share = serde_json::to_string(&share).expect("an assignment serializes to JSON");
         self.framing.aside("assignment", &share)
     }
 
-    /// Forgets what the member no longer has: others go on with it.
+    /// Drops the state of partitions that have been reassigned to other members.
     fn keep_own(&mut self) {
         let Some(told) = &self.told else { return };
         self.seen.0.retain(|spot, _| told.assigned.contains(&spot.0));
@@ -249,8 +251,9 @@ impl Reader {
         }
     }
 
-    /// Another coordinator begins at what is committed, which a reader that has confirmed nothing left
-    /// behind long ago: the member goes to where this connection is. Says whether it goes anywhere.
+    /// Seeks the member to this connection's positions after a coordinator change, and returns whether a seek was
+    /// needed. A new coordinator starts from the committed offsets, which may be far behind if the client has confirmed
+    /// nothing.
     async fn goes_back_to_seen(
         &mut self,
         assignment: &MemberAssignment,
@@ -265,14 +268,14 @@ impl Reader {
         }
         match self.state.broker.groups().seek(&self.group, &self.member, to).await {
             Ok(()) => self.coordinator_term = Some(coordinator_term),
-            // Some of it went to another member a moment ago: the next page tells, and it is tried again.
+            // A partition was just reassigned. The next poll returns the new assignment, and the seek is retried.
             Err(error) if error.kind == ErrorKind::NotOwner => {}
             Err(error) => return Err(error),
         }
         Ok(true)
     }
 
-    /// Commits what the reader said that it had seen, of what the member has now.
+    /// Commits the positions from the client's last event id, for the partitions now assigned to the member.
     async fn go_on(&self, assignment: &MemberAssignment) -> Result<(), Error> {
         let ours: Vec<(TopicPartition, u64)> = self
             .resumed
@@ -297,7 +300,7 @@ impl Reader {
         self.commit(rows).await
     }
 
-    /// Commits what was taken, if this stream does so and it is time; says whether something is left.
+    /// Commits the written pages if auto-commit is on and a commit is due. Returns whether a commit is still pending.
     async fn commit_taken(&mut self) -> Result<bool, Error> {
         let Some(commits) = &mut self.commits else { return Ok(false) };
         let flushes = self.wire.flushes();
@@ -343,15 +346,15 @@ impl Reader {
             .commit_offsets(commit, Instant::now() + COMMIT_PATIENCE)
             .await
         {
-            // It went to another member a moment ago, who gives it again.
+            // The partition was just reassigned, and its new owner receives the records again.
             Err(error) if error.kind == ErrorKind::NotOwner => Ok(()),
             done => done,
         }
     }
 }
 
-/// Whether a reader can have seen what is before an offset. An id from beyond the end is of another topic of
-/// the name, or made up: it acknowledges nothing.
+/// Returns whether a client can have received the records before offset `next`. An event id beyond the high watermark
+/// comes from an earlier topic with the same name, or is fabricated, so it acknowledges nothing.
 fn is_of(next: u64, tail: &LogEnds) -> bool {
     next <= tail.high_watermark
 }

@@ -1,7 +1,7 @@
-//! `GET /v1/groups/{group}/members/{member}/records`: a member's next records.
+//! `GET /v1/groups/{group}/members/{member}/records`: polling for a member's records.
 //!
 //! A delivery has a number. A client confirms a delivery by sending that number with its next request. An older number
-//! means that an answer was lost, and those records are delivered again.
+//! means that a response was lost, and those records are delivered again.
 
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
@@ -26,28 +26,29 @@ const BYTES_DEFAULT: usize = 1024 * 1024;
 const GENERATION: HeaderName = HeaderName::from_static("generation");
 const DELIVERY: HeaderName = HeaderName::from_static("delivery");
 
-/// How much, and when.
+/// The query parameters of a poll.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct PollParams {
-    /// How long to wait for the first record; 0 if missing.
+    /// How long to wait for the first record, in milliseconds. Defaults to 0.
     #[param(minimum = 0, maximum = 30000)]
     wait_ms: Option<u64>,
-    /// Bytes of batches as they are stored; at least one batch comes. 1048576 if missing.
+    /// Maximum bytes of batches, measured as stored. At least one batch is returned. Defaults to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     max_bytes: Option<usize>,
-    /// Records at most.
+    /// Maximum number of records to return.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// The last delivery that was received. If another was given since, it was lost on the way, and is
-    /// given again. Without it the last one counts as received if its answer was written as a whole.
+    /// The number of the last delivery that the client received. If the server has made a later delivery, that one was
+    /// lost and its records are delivered again. If omitted, the last delivery counts as received if its response was
+    /// written completely.
     delivery: Option<u64>,
 }
 
 /// A member's records, in order within each partition.
 #[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "its fields are read by the API's description alone")]
+#[allow(dead_code, reason = "the fields are used only by the OpenAPI description")]
 #[schema(as = Delivered)]
 pub(super) struct DeliveredBody {
     /// The records of this delivery.
@@ -56,26 +57,26 @@ pub(super) struct DeliveredBody {
     generation: u32,
     /// The number of this delivery.
     delivery: u64,
-    /// Where the partitions stand that were read.
+    /// The offsets of the partitions that were read.
     partitions: Vec<PartitionPosition>,
 }
 
 impl PollParams {
-    /// How many bytes are asked for, checked.
+    /// Validates `max_bytes` and applies its default.
     pub(super) fn bytes_max(asked: Option<usize>, state: &HttpState) -> Result<usize, Error> {
         let (bytes, most) = (asked.unwrap_or(BYTES_DEFAULT), state.limits.fetch_bytes_max);
         if bytes == 0 || bytes > most {
-            let message = format!("max_bytes {bytes}: 1 to {most} is taken");
+            let message = format!("max_bytes {bytes}: must be from 1 to {most}");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(bytes)
     }
 }
 
-/// A member's next records, of whatever partitions it has.
+/// Polls for records from the partitions assigned to a member.
 ///
-/// It is a sign of life, takes part in rebalances, and commits what the last one gave if the member
-/// joined with `auto_commit`. Answers as soon as there is something, or after `wait_ms` without records.
+/// The request counts as a heartbeat and takes part in rebalances. If the member joined with `auto_commit`, it also
+/// commits the previous delivery. Responds as soon as records are available, or without records after `wait_ms`.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/members/{member}/records", tag = "groups",
     params(
@@ -107,7 +108,7 @@ pub(super) async fn poll(
 ) -> Result<Response, Error> {
     let media = Media::accepted(&headers, OFFERED)?;
     if asks.max_records == Some(0) {
-        let message = "max_records 0: at least 1 is taken";
+        let message = "max_records 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let poll = Poll {
@@ -139,7 +140,7 @@ pub(super) async fn poll(
     Ok(response)
 }
 
-/// What stands around the records.
+/// Wraps the rendered records in the envelope of the media type.
 fn whole(media: Media, page: GroupPage, delivery: u64) -> bytes::Bytes {
     let GroupPage { to: records, stands, generation, .. } = page;
     if matches!(media, Media::Ndjson | Media::EventStream) {
@@ -165,12 +166,12 @@ fn surrounded(
         Media::Json | Media::V2 | Media::Octets | Media::Batches => {
             to.put_slice(b"{\"records\":[");
             to.put_slice(records);
-            let stands = serde_json::to_string(&stands).expect("plain data");
+            let stands = serde_json::to_string(&stands).expect("positions serialize to JSON");
             write!(
                 (&mut to).writer(),
                 "],\"generation\":{generation},\"delivery\":{delivery},\"partitions\":{stands}}}"
             )
-            .expect("a buffer takes all bytes");
+            .expect("writing to a buffer cannot fail");
         }
     }
     to.freeze()

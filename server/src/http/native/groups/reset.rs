@@ -1,4 +1,4 @@
-//! `POST /v1/groups/{group}/reset`: where a group that has no members goes on.
+//! `POST /v1/groups/{group}/reset`: resetting the offsets of a group that has no members.
 
 use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
@@ -18,40 +18,41 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
 
-/// Where a group is to go on.
+/// A request to reset a group's offsets.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Reset {
-    /// The offsets that the group gets.
+    /// The target of the reset.
     to: Target,
-    /// In these topics, whole.
+    /// Reset all partitions of these topics.
     #[serde(default)]
     topics: Vec<String>,
-    /// In these partitions. Without topics and partitions: all committed offsets of topics that the caller may describe.
+    /// Reset these partitions. If neither topics nor partitions are given, the reset covers all committed offsets in
+    /// topics that the caller may describe.
     #[serde(default)]
     partitions: Vec<PlaceView>,
-    /// Only tell what it would do.
+    /// Report the result without changing any offsets.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Where offsets are put.
+/// The target of an offset reset.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Target {
-    /// To the log start.
+    /// The log start offset.
     Earliest,
-    /// To the end.
+    /// The end of the partition.
     Latest,
-    /// To this offset, or the nearest there is.
+    /// This offset, or the nearest valid one.
     Offset(u64),
-    /// To the first record of this time (RFC 3339, or milliseconds since 1970) or later.
+    /// The first record at or after this time (RFC 3339, or milliseconds since the Unix epoch).
     Timestamp(Time),
-    /// To the first record of so long ago or later (ISO 8601, `PT1H30M`).
+    /// The first record that is at most this old (ISO 8601 duration, such as `PT1H30M`).
     Duration(String),
-    /// So many records on; back, if it is negative. Not beyond what there is.
+    /// The current offset plus this number, which may be negative. Clamped to the range of the log.
     Shift(i64),
-    /// So many records before the end. Not beyond what there is.
+    /// This many records before the end. Clamped to the range of the log.
     Last(u64),
 }
 
@@ -59,18 +60,18 @@ enum Target {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 enum Time {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     Ms(i64),
-    /// A time as in RFC 3339.
+    /// An RFC 3339 timestamp.
     Text(String),
 }
 
-/// What a reset does, or would do.
+/// The result of a reset or of a dry run.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ResetDone {
-    /// Whether it was only told.
+    /// Whether this was a dry run that changed nothing.
     dry_run: bool,
-    /// By topic and partition.
+    /// The old and new offsets, ordered by topic and partition.
     offsets: Vec<ResetRow>,
 }
 
@@ -99,19 +100,19 @@ impl Target {
     }
 }
 
-/// `P1DT2H`: days have 24 hours, and months none that would be known.
+/// Parses an ISO 8601 duration such as `P1DT2H`. A day is 24 hours. Months are rejected because their length varies.
 fn duration(text: &str) -> Option<Duration> {
     let span: jiff::Span = text.parse().ok()?;
     let days = jiff::SpanRelativeTo::days_are_24_hours();
     span.to_duration(days).ok()?.try_into().ok()
 }
 
-/// Puts the committed offsets of a group elsewhere; `dry_run` tells what that would do.
+/// Resets a group's committed offsets; `dry_run` only reports the result.
 #[utoipa::path(
     post, path = "/v1/groups/{group}/reset", tag = "groups",
-    params(("group" = String, Path, description = "The group; made if there is none"), TimeParams),
+    params(("group" = String, Path, description = "The group; created if it does not exist"), TimeParams),
     request_body = Reset,
-    responses((status = 200, description = "From where to where", body = ResetDone))
+    responses((status = 200, description = "The old and new offset of each partition", body = ResetDone))
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
@@ -126,7 +127,7 @@ pub(super) async fn reset(
     let (to, topics, mut partitions) = (to.read()?, topics?, places(&partitions)?);
     if topics.is_empty() && partitions.is_empty() {
         partitions = visible_partitions(&state, &who, &group).await?;
-        // The broker would take an empty selection for all partitions, including the hidden ones.
+        // The broker would treat an empty selection as all partitions, including the hidden ones.
         if partitions.is_empty() {
             return Ok(Json(ResetDone { dry_run, offsets: Vec::new() }));
         }

@@ -1,14 +1,14 @@
-//! `GET /v1/groups/{group}/records`: a connection that is a member of the group while it lives.
+//! `GET /v1/groups/{group}/records`: a stream whose connection is a member of the group while it is open.
 //!
 //! ```text
-//!   join ── poll ── page ── connection ── poll ── …        beside: heartbeats, until the connection is gone
-//!                    └ ids: what this reader has seen
+//!   join ── poll ── page ── connection ── poll ── …        in parallel: heartbeats, until the connection closes
+//!                    └ event ids: the client's position
 //! ```
 //!
-//! What was written to a connection may never have been read. So the group's offsets move when the reader
-//! says that it has seen something: it comes back with `Last-Event-ID`, or commits by itself as the member
-//! that the stream names. A client that sets `auto_commit` has a page committed once the connection was given all
-//! of it, and may lose what was on its way.
+//! Data written to a connection may never be read by the client. The group's offsets therefore advance only when the
+//! client confirms records, either by reconnecting with `Last-Event-ID` or by committing as the member that the stream
+//! reports. With `auto_commit`, a page is committed once it has been written to the connection, so records in transit
+//! can be lost.
 
 use super::membership::Membership;
 use super::reader::{Commits, Reader};
@@ -36,47 +36,48 @@ use std::time::Duration;
 use utoipa::IntoParams;
 
 const OFFERED: &[Media] = &[Media::EventStream, Media::Ndjson];
-/// A connection is heard every third of it, whatever its reader does; it is how long the partitions of one
-/// whose node died wait for another.
+/// The default session timeout. The node sends a heartbeat every third of it, regardless of how fast the client reads.
+/// If the node dies, the member's partitions are reassigned after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBER_ID: HeaderName = HeaderName::from_static("member-id");
 
-/// What is wanted.
+/// The query parameters of a group stream.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct StreamParams {
-    /// The topics, `orders,users`. These or a pattern.
+    /// The topics to subscribe to, such as `orders,users`. Specify either this or `topic_pattern`.
     #[param(example = "orders")]
     topics: Option<String>,
-    /// Every topic whose whole name matches.
+    /// Subscribe to every topic whose full name matches this pattern.
     topic_pattern: Option<String>,
-    /// Of these, not those whose whole name matches this.
+    /// Exclude topics whose full name matches this pattern from the subscription.
     exclude_pattern: Option<String>,
-    /// Where it begins where the group has committed nothing: `latest` if missing.
+    /// Where to start in partitions without a committed offset. Defaults to `latest`.
     #[param(inline)]
     auto_offset_reset: Option<OffsetReset>,
-    /// Whether a page is committed once all of it was written to the connection; false if missing.
+    /// Whether a page is committed once it has been completely written to the connection. Defaults to false.
     auto_commit: Option<bool>,
-    /// Bytes of batches as they are stored, for one page; 1048576 if missing.
+    /// Maximum bytes of batches per page, measured as stored. Defaults to 1048576.
     #[param(minimum = 1, maximum = 67_108_864)]
     max_bytes: Option<usize>,
-    /// Records, then it ends.
+    /// The number of records after which the stream ends.
     #[param(minimum = 1)]
     max_records: Option<u64>,
-    /// For who cannot send `Last-Event-ID`: the stream goes on after this event. The header wins.
+    /// Resume the stream after this event, for clients that cannot send `Last-Event-ID`. The header takes precedence.
     #[param(example = "orders/0:41")]
     last_event_id: Option<String>,
-    /// How the member calls itself.
+    /// A human-readable name for the client.
     client_id: Option<String>,
-    /// A static name: who comes back under it within the session has what it had, without a rebalance.
+    /// A static member name. A client that reconnects with it within the session timeout keeps its assignment without a
+    /// rebalance.
     instance_id: Option<String>,
-    /// How long it may be silent when its node dies; 10000 if missing.
+    /// How long the member stays in the group after its node dies, in milliseconds. Defaults to 10000.
     #[param(minimum = 100, maximum = 3_600_000)]
     session_timeout_ms: Option<u32>,
 }
 
-/// The connection that carries a stream, what its pages are counted in, and who reads it.
+/// The connection that carries a stream, the memory budget for its pages, and the caller.
 pub(super) struct Carrier(Wire, Budget, Who);
 
 impl FromRequestParts<HttpState> for Carrier {
@@ -91,23 +92,23 @@ impl FromRequestParts<HttpState> for Carrier {
     }
 }
 
-/// The records of a group, as they come: this connection is a member while it lives.
+/// Streams a group's records; the connection is a member of the group while it is open.
 ///
-/// Events have the ids of what was seen so far (`orders/0:41,orders/1:7`): who says the last one in
-/// `Last-Event-ID` commits that, and gets what comes after it. `event: member` names the member, which
-/// may commit by `POST …/members/{member}/offsets`; `event: assignment` says what it has;
-/// `event: error` and `event: end` say why it ends.
+/// Each event id holds the stream's position so far (`orders/0:41,orders/1:7`). Reconnecting with the last id in
+/// `Last-Event-ID` commits that position and resumes after it. `event: member` gives the member's id, with which the
+/// client can commit through `POST …/members/{member}/offsets`. `event: assignment` lists the assigned partitions.
+/// `event: error` and `event: end` give the reason why the stream ends.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/records", tag = "groups",
     params(
-        ("group" = String, Path, description = "The group; made if there is none"),
-        ("Last-Event-ID" = Option<String>, Header, description = "It goes on after this event"),
+        ("group" = String, Path, description = "The group; created if it does not exist"),
+        ("Last-Event-ID" = Option<String>, Header, description = "Resume the stream after this event"),
         StreamParams
     ),
-    responses((status = 200, description = "A stream without end",
+    responses((status = 200, description = "An unbounded stream of records",
         content((String = "text/event-stream"), (String = "application/x-ndjson")),
         headers(
-            ("Member-Id" = String, description = "The member that this connection is"),
+            ("Member-Id" = String, description = "The id of this connection's group member"),
         )
     ))
 )]
@@ -118,19 +119,19 @@ pub(super) async fn stream(
     Carrier(wire, budget, who): Carrier,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let framing = Framing::of(Media::accepted(&headers, OFFERED)?).expect("all of these stream");
+    let framing = Framing::of(Media::accepted(&headers, OFFERED)?).expect("every offered type is a stream format");
     let resumed = Seen::<Spot>::of(&headers, asks.last_event_id.as_deref())?.unwrap_or_default();
     let bytes_max = PollParams::bytes_max(asks.max_bytes, &state)?;
     let records_max = asks.max_records.unwrap_or(u64::MAX);
     if records_max == 0 {
-        let message = "max_records 0: at least 1 is taken";
+        let message = "max_records 0: must be at least 1";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let place = budget.follow()?;
     let commits = asks.auto_commit.unwrap_or(false).then(Commits::new);
     let join = who.joining(asks.join(group.clone())?);
     who.check_reads(&state, &join.subscription)?;
-    // A static member is waited for: it comes back to what it had.
+    // A static member stays in the group after a disconnect, so that it can return to its assignment.
     let leaves = join.instance.is_none();
     let joined = state.broker.groups().join(join, state.deadline(None)?).await?;
     let Joined { member, heartbeat_interval, .. } = joined;
@@ -171,7 +172,7 @@ impl StreamParams {
         let wants = subscription(topics.as_deref(), self.topic_pattern.as_deref(), None)?;
         let wants = except(wants, self.exclude_pattern.as_deref())?;
         let subscription = wants.ok_or_else(|| {
-            let message = "neither topics nor topic_pattern: one of them says what is wanted";
+            let message = "no subscription: specify topics or topic_pattern";
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         let session = self.session_timeout_ms.map(|ms| Duration::from_millis(u64::from(ms)));
@@ -185,7 +186,7 @@ impl StreamParams {
             delivery: Delivery::Server,
             session_timeout: Some(session.unwrap_or(SESSION_TIMEOUT)),
             rebalance_timeout: None,
-            // The broker would commit what was given; here only the reader knows what came.
+            // The broker would commit every delivery, but only the stream's reader knows which ones reached the client.
             auto_commit: false,
             auto_offset_reset: self.auto_offset_reset.unwrap_or_default(),
             settings: BTreeMap::new(),
