@@ -1,17 +1,17 @@
-//! The start offsets of a group that begins at `latest`: the log ends at the time it joined. The coordinator's leader
-//! stores them at once, so that no crash before the first commit moves them.
+//! The start offsets of a group that starts at `latest`: the log end offsets at the time of joining. The coordinator's
+//! leader stores them immediately, so that a crash before the first commit cannot move them.
 //!
-//! For a partition without a stored offset, whose subscribers all begin at the end:
+//! For a partition without a committed offset whose subscribers all start at `latest`:
 //!
-//! | | the group begins |
+//! | condition | start position |
 //! |---|---|
-//! | the group was never assigned anything | at the end |
-//! | the partition was there when the group was assigned last | at the end |
-//! | its topic was, with fewer partitions or another identity | at the first record |
-//! | its topic was not, and a member wants it who was there before | at the first record |
-//! | its topic was not, and who has just come or subscribed is the first to want it | at the end |
+//! | the group has never had an assignment | log end |
+//! | the partition existed at the group's last assignment | log end |
+//! | its topic existed then, but with fewer partitions or a different id | log start |
+//! | its topic was not part of that assignment, and an existing member subscribes to it | log start |
+//! | its topic was not part of that assignment, and only the joining or resubscribing member does | log end |
 //!
-//! So a partition or a topic that came later than the group is read as a whole.
+//! A partition or topic that is created after the group joined is therefore consumed in full.
 
 use super::group::Group;
 use super::member::{Member, MemberSpec};
@@ -24,16 +24,16 @@ use super::visibility::{Catalog, Visibility, remove_hidden};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::BTreeSet;
 
-/// Partitions in which a group is to begin.
+/// The partitions for which a group needs a start offset.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Starts {
-    /// At the first record.
+    /// The partitions that start at the first record.
     pub first: Partitions,
-    /// At what is the end now.
+    /// The partitions that start at the current log end.
     pub end: Partitions,
 }
 
-/// What a member wants.
+/// A member's subscription, resolved to topics and manually claimed partitions.
 struct Wish<'a> {
     shared: BTreeSet<TopicName>,
     claims: Option<&'a Partitions>,
@@ -62,7 +62,7 @@ impl<'a> Wish<'a> {
         self.shared.contains(&at.topic) || self.claims.is_some_and(|claims| claims.contains(at))
     }
 
-    /// All partitions that there are.
+    /// Returns the existing partitions that the subscription covers.
     fn partitions(&self, topics: &Topics) -> Partitions {
         let all = self.shared.iter().filter_map(|name| topics.shapes.get_key_value(name));
         let all = all.flat_map(|(name, shape)| {
@@ -74,8 +74,8 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// Where the group is to begin, for one who has just come or subscribed or, with `None`, for all its
-/// members. `begins_late` tells who begins at the end.
+/// Returns the partitions that need a start offset, for a `newcomer` that has just joined or resubscribed, or for all
+/// members if it is `None`. `begins_late` returns whether a member starts at `latest`.
 pub fn due(
     group: &Group,
     offsets: &Offsets,
@@ -112,7 +112,7 @@ pub fn due_within(
     for (id, member) in group.members() {
         let wish = Wish::of(member, &mut resolver, visibility);
         if !begins_late(member.spec()) {
-            // Who reads it decides.
+            // A subscriber has a different reset policy, so the member that gets the partition decides.
             open.retain(|at| !wish.has(at));
         } else if Some(id) != newcomer {
             wanted_before.extend(open.iter().filter(|at| wish.has(at)).cloned());
@@ -152,7 +152,7 @@ mod tests {
         MemberSpec { subscription, ..spec(id, &[]) }
     }
 
-    /// One member, which wants every `t.*`, and was assigned the one partition of `t`.
+    /// Returns a group whose only member subscribes to `t.*` and is assigned the single partition of `t`.
     fn assigned() -> Group {
         let mut group = Group::default();
         group.join(pattern("m"), 0).unwrap();
@@ -177,7 +177,7 @@ mod tests {
         let (first, end) = begin(&group, &[("t", 3), ("tt", 1)], None);
         assert_eq!(first, [tp("t", 1), tp("t", 2), tp("tt", 0)]);
         assert_eq!(end, [tp("t", 0)]);
-        // Made anew, `t` has other records.
+        // A recreated `t` has different records.
         let mut anew = topics(9, &[("t", 1)]);
         anew.shapes.get_mut(&tp("t", 0).topic).unwrap().id = uuid::Uuid::from_u128(7);
         let starts = due(&group, &Offsets::default(), &anew, None, |_| true);

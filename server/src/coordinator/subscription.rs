@@ -1,4 +1,4 @@
-//! What a member wants to read.
+//! Subscriptions: the topics, patterns or partitions that a member consumes.
 
 use super::limits::{PATTERN_BYTES_MAX, SUBSCRIBED_MAX, SUBSCRIPTION_BYTES_MAX};
 use super::partitions::{LENGTH_BYTES_MAX, Partitions, by_topic, encoded_bytes_max};
@@ -8,20 +8,20 @@ use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a compiled pattern may take, so that `(x{500}){500}` is refused and not built.
+/// The maximum size of a compiled pattern, so that a pattern such as `(x{500}){500}` is rejected.
 const COMPILED_BYTES_MAX: usize = 64 << 10;
 
-/// What a member wants to read. New kinds are appended: it lies in logs and checkpoints.
+/// A member's subscription. It is persisted in logs and checkpoints, so new variants must be added at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subscription {
-    /// These topics, shared with the others that want them.
+    /// The listed topics, whose partitions are balanced among their subscribers.
     Topics(BTreeSet<TopicName>),
-    /// Every topic whose whole name matches, now or later.
+    /// Every existing or future topic whose whole name matches the pattern.
     Pattern(TopicPattern),
-    /// Exactly these partitions and no balancing (v2's and Kafka's `assign`). A partition claimed so is
-    /// not shared out; of several members that claim it one has it and the others wait.
+    /// Exactly these partitions, like `assign` in Kafka and in the REST Proxy v2 API. They are excluded from balancing.
+    /// If several members claim a partition, one owns it and the others wait.
     Manual(#[serde(with = "by_topic")] Partitions),
-    /// Every topic whose whole name matches the first and not the second, now or later.
+    /// Every existing or future topic whose whole name matches the first pattern but not the second.
     PatternExcept(TopicPattern, TopicPattern),
     /// These topics and every topic whose whole name matches (KIP-848). Requires feature level 2.
     TopicsAndPattern(BTreeSet<TopicName>, TopicPattern),
@@ -33,13 +33,13 @@ pub enum Subscription {
 pub struct TopicPattern(String);
 
 impl TopicPattern {
-    /// Checks a pattern (the syntax of the `regex-lite` crate; it is anchored at both ends).
+    /// Validates a pattern. It uses the syntax of the `regex-lite` crate and is anchored at both ends.
     pub fn new(pattern: &str) -> Result<Self, Error> {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
         if pattern.is_empty() || pattern.len() > PATTERN_BYTES_MAX {
             let bytes = pattern.len();
             return invalid(format!(
-                "a topic pattern has 1 to {PATTERN_BYTES_MAX} bytes, not {bytes}"
+                "a topic pattern must have 1 to {PATTERN_BYTES_MAX} bytes, not {bytes}"
             ));
         }
         match compile(pattern) {
@@ -48,20 +48,20 @@ impl TopicPattern {
         }
     }
 
-    /// The pattern as it was given.
+    /// Returns the pattern as the client supplied it.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
-    // A pattern that is not one by itself could close the group around it, as `a)|(b` does.
+    // Compile the bare pattern first: an unbalanced one such as `a)|(b` could otherwise escape the anchoring group.
     RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build()?;
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(2 * COMPILED_BYTES_MAX).build()
 }
 
 impl Subscription {
-    /// Nothing: how a member begins that has not said what it wants.
+    /// Returns the empty subscription of a member that has not subscribed yet.
     pub const fn nothing() -> Self {
         Self::Topics(BTreeSet::new())
     }
@@ -84,7 +84,7 @@ impl Subscription {
         }
     }
 
-    /// The proposer's check.
+    /// Validates the subscription before it is proposed.
     pub fn check(&self) -> Result<(), Error> {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidRequest, why));
         if let Some(pattern) = self.pattern() {
@@ -95,7 +95,7 @@ impl Subscription {
             Self::PatternExcept(_, except) => TopicPattern::new(except.as_str()).map(drop),
             Self::Manual(partitions) if partitions.len() > SUBSCRIBED_MAX => {
                 let count = partitions.len();
-                invalid(format!("{count} partitions; a member names at most {SUBSCRIBED_MAX}"))
+                invalid(format!("{count} partitions; a member can claim at most {SUBSCRIBED_MAX}"))
             }
             Self::Topics(_) | Self::TopicsAndPattern(..) if bytes > SUBSCRIPTION_BYTES_MAX => {
                 invalid(format!(
@@ -108,7 +108,7 @@ impl Subscription {
         }
     }
 
-    /// The most bytes it takes encoded.
+    /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         let names = |topics: &BTreeSet<TopicName>| -> usize {
             topics.iter().map(|topic| topic.as_str().len() + LENGTH_BYTES_MAX).sum()
@@ -128,7 +128,7 @@ impl Subscription {
     }
 }
 
-/// Resolves subscriptions against the topics there are; each distinct pattern is matched once.
+/// Resolves subscriptions against the existing topics, matching each distinct pattern only once.
 #[derive(Debug)]
 pub(super) struct Resolver<'a, T> {
     topics: &'a BTreeMap<TopicName, T>,
@@ -140,7 +140,7 @@ impl<'a, T> Resolver<'a, T> {
         Self { topics, matched: BTreeMap::new() }
     }
 
-    /// The existing topics that are to be shared out to a member; none for claims by hand.
+    /// Returns the existing topics whose partitions the assignor may give to a member. Manual assignments have none.
     pub(super) fn shared(&mut self, subscription: &'a Subscription) -> BTreeSet<TopicName> {
         match subscription {
             Subscription::Topics(wanted) => self.existing(wanted),
@@ -160,14 +160,14 @@ impl<'a, T> Resolver<'a, T> {
         names.iter().filter(|name| self.topics.contains_key(name)).cloned().collect()
     }
 
-    /// The existing topics whose whole names match.
+    /// Returns the existing topics whose whole name matches the pattern.
     fn matching(&mut self, pattern: &'a TopicPattern) -> &BTreeSet<TopicName> {
         let topics = self.topics;
         self.matched.entry(pattern).or_insert_with(|| match compile(pattern.as_str()) {
             Ok(regex) => {
                 topics.keys().filter(|name| regex.is_match(name.as_str())).cloned().collect()
             }
-            // Checked by its proposer, which may have had another version of the syntax.
+            // The proposer validated the pattern, but its version may have accepted a different syntax.
             Err(_) => BTreeSet::new(),
         })
     }

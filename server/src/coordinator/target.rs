@@ -1,7 +1,8 @@
-//! The target of a group: the partitions that each member is to have, and the topics that they were computed from.
+//! The target assignment of a group: the intended partitions of each member, and the topics that they were computed
+//! from.
 //!
-//! The leader computes and proposes it, the fold takes it as it is: replicas of different versions never
-//! disagree on it. It names what it was computed from, so one that came too late changes nothing.
+//! The leader computes and proposes the target, and replicas apply it unchanged, so replicas of different versions
+//! never disagree on it. The target records the revisions that it is based on, so an outdated one is ignored.
 
 use super::name::MemberId;
 use crate::metadata::Image;
@@ -10,47 +11,47 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// What a group has to know of a topic.
+/// The properties of a topic that affect assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicShape {
-    /// The identity of the topic.
+    /// The topic id, which changes if the topic is recreated.
     pub id: Uuid,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: u32,
 }
 
-/// What a topic takes encoded, beside its name.
+/// An upper bound on the encoded size of a topic, excluding its name.
 const SHAPE_BYTES_MAX: usize = 48;
 
 /// Topics as of one revision of the metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topics {
-    /// The revision of the metadata that says so.
+    /// The metadata revision that the topics were read from.
     pub revision: u64,
-    /// The topics with their partitions.
+    /// The id and partition count of each topic.
     pub shapes: BTreeMap<TopicName, TopicShape>,
 }
 
-/// A group's new target.
+/// A group's new target assignment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// The group's revision that it was computed from.
+    /// The group revision that the target was computed from.
     pub based_on: u64,
-    /// How it was computed.
+    /// The assignor that computed the target.
     pub assignor: Assignor,
-    /// The topics that some member wants, as they were.
+    /// The subscribed topics at the time of the computation.
     pub topics: Topics,
-    /// Who is to have what; a member that is not named is to have nothing.
+    /// The partitions of each member. A member without an entry gets none.
     pub members: BTreeMap<MemberId, Share>,
 }
 
-/// What one member is to have; a type of its own for how it is encoded.
+/// The target partitions of one member. The newtype selects the encoding that groups them by topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Share(#[serde(with = "super::partitions::by_topic")] pub super::Partitions);
 
 impl Topics {
-    /// The topics of an image.
+    /// Returns the topics of a metadata image.
     pub fn of(image: &Image) -> Self {
         let shape = |(name, topic): (&TopicName, &std::sync::Arc<crate::metadata::Topic>)| {
             (name.clone(), TopicShape { id: topic.id, partitions: topic.partition_count() })
@@ -58,7 +59,7 @@ impl Topics {
         Self { revision: image.revision(), shapes: image.topics().map(shape).collect() }
     }
 
-    /// The most bytes they take encoded.
+    /// Returns an upper bound on the encoded size.
     pub(super) fn encoded_bytes_max(&self) -> usize {
         self.shapes.keys().map(|name| name.as_str().len() + SHAPE_BYTES_MAX).sum()
     }

@@ -1,4 +1,4 @@
-//! Which topics a member's pattern may match: only those that its user may describe.
+//! Restricts a member's pattern to the topics that its user may describe.
 //!
 //! ACLs are not part of a coordinator's state. The leader consults them when it computes a target assignment, and
 //! replicas apply that target as it is.

@@ -1,4 +1,4 @@
-//! Access rules and users, as Kafka's tools change them: `kafka-acls`, and `kafka-configs` for passwords.
+//! The APIs for ACLs and SCRAM credentials, as used by `kafka-acls` and `kafka-configs`.
 
 use super::state::Client;
 use super::topics::{Refused, refused};
@@ -15,22 +15,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a change may take.
+/// The timeout for changing ACLs or credentials.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The least that clients take.
+/// The minimum SCRAM iteration count that clients accept.
 const ITERATIONS_MIN: i32 = 4096;
 
-/// Refuses where there are no rules, and who may not do that to the cluster.
+/// Checks that the cluster is secured and that the client may perform `operation` on it.
 fn check(client: &Client, operation: Operation) -> Result<(), Refused> {
     if client.broker().access().policy() == LoginPolicy::Open {
         let message =
-            "there are no access rules: anybody may do anything, until nodes have --secure";
+            "ACLs are disabled and all operations are allowed until the nodes run with --secure";
         return Err((ErrorCode::SECURITY_DISABLED, message.to_owned()));
     }
     client.check_cluster(operation).map_err(|error| (error, "not allowed".to_owned()))
 }
 
-/// Answers `DescribeAcls`.
+/// Handles a `DescribeAcls` request.
 pub(super) async fn list(
     client: &Client,
     _: i16,
@@ -72,7 +72,7 @@ pub(super) async fn list(
     describe_acls::Response { resources: resources.collect(), ..Default::default() }
 }
 
-/// The rule that a request describes.
+/// Converts an ACL from a request into a validated rule.
 fn rule(wanted: &create_acls::AclCreation) -> Result<Rule, Refused> {
     let known = || {
         Some(Rule {
@@ -89,13 +89,13 @@ fn rule(wanted: &create_acls::AclCreation) -> Result<Rule, Refused> {
             name: wanted.resource_name.clone(),
         })
     };
-    let message = "there is no such operation, permission, resource or pattern here";
+    let message = "unsupported operation, permission type, resource type or pattern type";
     let rule = known().ok_or_else(|| (ErrorCode::INVALID_REQUEST, message.to_owned()))?;
     rule.check().map_err(|error| refused(&error))?;
     Ok(rule)
 }
 
-/// Answers `CreateAcls`.
+/// Handles a `CreateAcls` request.
 pub(super) async fn create(
     client: &Client,
     _: i16,
@@ -122,7 +122,7 @@ pub(super) async fn create(
     create_acls::Response { results, ..Default::default() }
 }
 
-/// Answers `DeleteAcls`.
+/// Handles a `DeleteAcls` request.
 pub(super) async fn delete(
     client: &Client,
     _: i16,
@@ -176,7 +176,7 @@ fn gone(rule: Rule) -> delete_acls::DeleteAclsMatchingAcl {
     }
 }
 
-/// Mechanisms by their numbers in Kafka.
+/// Returns the SCRAM mechanism for its number in the Kafka protocol.
 fn mechanism(number: i8) -> Option<Mechanism> {
     match number {
         1 => Some(Mechanism::Sha256),
@@ -185,14 +185,15 @@ fn mechanism(number: i8) -> Option<Mechanism> {
     }
 }
 
-/// Answers `DescribeUserScramCredentials`.
+/// Handles a `DescribeUserScramCredentials` request.
 pub(super) async fn describe_users(
     client: &Client,
     _: i16,
     request: describe::Request,
 ) -> describe::Response {
     use describe::{CredentialInfo, DescribeUserScramCredentialsResult as Row};
-    // Where nobody has to log in as well: `kafka-configs` asks for passwords wherever it asks for the quotas of users.
+    // Unsecured clusters serve this too, because `kafka-configs` requests credentials whenever it describes user
+    // quotas.
     if let Err(error) = client.check_cluster(Operation::Describe) {
         return describe::Response {
             error_code: error.0,
@@ -227,7 +228,8 @@ pub(super) async fn describe_users(
     describe::Response { results: named.into_iter().map(row).collect(), ..Default::default() }
 }
 
-/// Lets an unsecured node store passwords for the time when the cluster is secured, except those of administrators.
+/// Checks a credential change on an unsecured node. Passwords can be stored in preparation for securing the cluster,
+/// except those of administrators.
 fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), Refused> {
     if client.broker().access().policy() != LoginPolicy::Open {
         return Ok(());
@@ -243,7 +245,7 @@ fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), Refuse
     Ok(())
 }
 
-/// Answers `AlterUserScramCredentials`. What comes is hashed: the node never sees the password.
+/// Handles an `AlterUserScramCredentials` request. It carries a salted hash, so the node never sees the password.
 pub(super) async fn alter_users(
     client: &Client,
     _: i16,
@@ -261,7 +263,7 @@ pub(super) async fn alter_users(
             check_unsecured_change(client, &user)?;
             let unacceptable = |why: &str| (ErrorCode::UNACCEPTABLE_CREDENTIAL, why.to_owned());
             let mechanism = mechanism(number).ok_or_else(|| {
-                (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "no such mechanism".to_owned())
+                (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "unknown SCRAM mechanism".to_owned())
             })?;
             let access = client.broker().access();
             let known = access.table().user(&user).cloned();
@@ -270,14 +272,14 @@ pub(super) async fn alter_users(
                 Some((iterations, salt, salted)) => {
                     let most = i32::try_from(ITERATIONS_MAX).unwrap_or(i32::MAX);
                     if !(ITERATIONS_MIN..=most).contains(&iterations) {
-                        let why = format!("{iterations} iterations: {ITERATIONS_MIN} to {most}");
+                        let why = format!("{iterations} iterations; {ITERATIONS_MIN} to {most} are allowed");
                         return Err(unacceptable(&why));
                     }
                     let iterations = iterations.unsigned_abs();
                     Some(Verifier::of_salted(mechanism, salt, iterations, &salted))
                 }
                 None if password.verifier(mechanism).is_none() => {
-                    let why = format!("user {name} has no such password");
+                    let why = format!("user {name} has no password for this mechanism");
                     return Err((ErrorCode::RESOURCE_NOT_FOUND, why));
                 }
                 None => None,

@@ -1,4 +1,4 @@
-//! The lines of the audit log for requests of Kafka's protocol: logins, what administers, and whatever was denied.
+//! Audit log entries for the Kafka protocol: logins, administrative requests, and all denied requests.
 
 use super::state::Client;
 use crate::broker::AuditOutcome;
@@ -6,7 +6,7 @@ use crate::security::{Operation, ResourceKind};
 use protocol::kafka::{self as api, Request};
 use std::sync::atomic::Ordering;
 
-/// The requests that are noted though they are allowed.
+/// The administrative APIs, which are audited even when they are allowed.
 const ADMINISTER: [i16; 15] = [
     api::create_topics::Request::KEY,
     api::delete_topics::Request::KEY,
@@ -26,7 +26,7 @@ const ADMINISTER: [i16; 15] = [
 ];
 
 impl Client {
-    /// Notes a decision about the request that is being answered, and returns it.
+    /// Audits an authorization decision for the current request if necessary, and returns the decision.
     pub(super) fn decided(
         &self,
         operation: Operation,
@@ -42,7 +42,7 @@ impl Client {
         may
     }
 
-    /// Notes a step of a login.
+    /// Audits one step of a SASL exchange.
     pub(super) fn audit_login(&self) {
         let has_failed = self.login.has_failed() || self.login.is_postponed();
         let outcome = if has_failed { AuditOutcome::Denied } else { AuditOutcome::Done };

@@ -247,7 +247,7 @@ fn a_temporary_failure_of_the_controller_is_a_timeout() {
 
 #[test]
 fn a_write_with_an_unknown_outcome_is_not_reported_as_rejected() {
-    // librdkafka and franz-go take `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not appended.
+    // librdkafka and franz-go treat `NOT_LEADER_OR_FOLLOWER` as proof that the batch was not appended.
     let unknown = Error::new(ErrorKind::OutcomeUnknown, "the deadline passed");
     assert_eq!(errors::of_produce(&unknown.into()), TIMED_OUT);
 }

@@ -1,35 +1,35 @@
-//! What ends a connection, other than its client.
+//! The reasons for which the server closes a connection.
 
 use protocol::kafka::Malformed;
 use std::io;
 
-/// Why a connection is closed.
+/// The reason for closing a connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Closed {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("a request of {length} bytes: at most {most} are taken")]
+    #[error("a request of {length} bytes is outside the limit of {most} bytes")]
     Length { length: i32, most: usize },
-    #[error("it ended within a request")]
+    #[error("the connection ended in the middle of a request")]
     Short,
-    #[error("its client was too slow")]
+    #[error("the client was too slow")]
     Slow,
-    #[error("too many bytes of requests or answers are under way")]
+    #[error("too many bytes of requests or responses are in flight")]
     Busy,
-    #[error("a request that cannot be read: {0}")]
+    #[error("malformed request: {0}")]
     Malformed(#[from] Malformed),
-    #[error("version {version} of API {key} is not served")]
+    #[error("version {version} of API {key} is not supported")]
     Unserved { key: i16, version: i16 },
-    #[error("its client has not logged in")]
+    #[error("the client has not logged in")]
     NotLoggedIn,
-    #[error("the credentials of its client have expired or were revoked")]
+    #[error("the client's credentials have expired or were revoked")]
     Revoked,
-    #[error("the login of its client cannot be checked at the moment")]
+    #[error("the client's login cannot be checked at the moment")]
     LoginPostponed,
-    #[error("the certificate of its client counts no more: {0}")]
+    #[error("the client certificate is no longer valid: {0}")]
     Certificate(String),
-    #[error("this node has started and does not know yet who may do what")]
+    #[error("this node has not loaded the users and ACLs yet")]
     Starting,
-    #[error("a produce without an acknowledgement failed: {0}")]
+    #[error("a produce request with acks=0 failed: {0}")]
     Unacknowledged(String),
 }

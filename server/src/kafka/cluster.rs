@@ -1,4 +1,4 @@
-//! What tools ask about the cluster: brokers, disks, the quorum of the metadata, leaders, access rules.
+//! Cluster administration APIs: brokers, log directories, the metadata quorum and leader elections.
 
 use super::lookup::{self, node_id};
 use super::state::Client;
@@ -14,18 +14,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// What stands for the directory of a node: clients only show it.
+/// The placeholder reported as a node's log directory. Clients only display it.
 pub(super) const LOG_DIR: &str = "/data";
-/// The topic under which Kafka shows the cluster's metadata.
+/// The name of Kafka's metadata log topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The endpoints of brokers, as `DescribeCluster` calls them.
+/// The endpoint type of brokers in `DescribeCluster`.
 const BROKERS: i8 = 1;
 /// The endpoint type of controllers.
 const CONTROLLERS: i8 = 2;
-/// Between two looks at who leads.
+/// The interval between leadership checks while `ElectLeaders` waits.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Answers `DescribeCluster`.
+/// Handles a `DescribeCluster` request.
 pub(super) async fn describe(
     client: &Client,
     version: i16,
@@ -66,7 +66,7 @@ pub(super) async fn describe(
     }
 }
 
-/// Answers `DescribeLogDirs`: the replicas on this node and the room that they take.
+/// Handles a `DescribeLogDirs` request, which reports the replicas on this node and their disk usage.
 pub(super) async fn log_dirs(
     client: &Client,
     _: i16,
@@ -151,7 +151,7 @@ pub(super) async fn alter_log_dirs(
     Response { results: results.collect(), ..Response::default() }
 }
 
-/// Answers `DescribeQuorum`.
+/// Handles a `DescribeQuorum` request.
 pub(super) async fn quorum(
     client: &Client,
     _: i16,
@@ -187,7 +187,7 @@ pub(super) async fn quorum(
     let nodes = client.brokers(&image).into_iter().map(|at| Node {
         node_id: at.node,
         listeners: vec![Listener {
-            // Clients refuse a name in lower case.
+            // Clients reject lowercase listener names.
             name: client.listener.to_uppercase(),
             host: at.host,
             port: u16::try_from(at.port).unwrap_or(0),
@@ -203,7 +203,7 @@ pub(super) async fn quorum(
     }
 }
 
-/// The response to a `DescribeQuorum` request for anything other than the one partition of the metadata log.
+/// Returns the response to a `DescribeQuorum` request for anything other than the single partition of the metadata log.
 fn unknown_quorums(request: describe_quorum::Request) -> describe_quorum::Response {
     use describe_quorum::{PartitionData, Response, ResponsePartitionData, ResponseTopicData};
     let partition = |partition: PartitionData| ResponsePartitionData {
@@ -218,7 +218,8 @@ fn unknown_quorums(request: describe_quorum::Request) -> describe_quorum::Respon
     Response { topics: topics.collect(), ..Response::default() }
 }
 
-/// Answers `ElectLeaders`. Leaders go back to their preferred replicas by themselves: the request waits for that.
+/// Handles an `ElectLeaders` request. Leadership returns to the preferred replicas automatically, so the handler only
+/// waits for that.
 pub(super) async fn elect_leaders(
     client: &Client,
     _: i16,

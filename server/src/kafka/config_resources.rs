@@ -1,4 +1,4 @@
-//! The settings of topics, brokers and groups as Kafka's tools read them: `DescribeConfigs` and `ListConfigResources`.
+//! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
 use super::groups::assigned::HEARTBEAT_EVERY;
 use super::lookup;
@@ -12,17 +12,17 @@ use protocol::api::SettingView;
 use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
 use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
 
-/// The types of resources, as Kafka numbers them.
+/// Resource types, as numbered in the Kafka protocol.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 pub(super) const GROUP: i8 = 32;
 
-/// Where a setting of a broker comes from: it was set when it started.
+/// The config source of a broker setting that was fixed at startup.
 const SOURCE_STATIC: i8 = 4;
 
-/// The types of settings, as Kafka numbers them.
+/// Config value types, as numbered in the Kafka protocol.
 const BOOLEAN: i8 = 1;
 const TEXT: i8 = 2;
 const INTEGER: i8 = 3;
@@ -48,7 +48,7 @@ const TOPIC_DEFAULTS: &[(&str, &str)] = &[
     ("min.insync.replicas", "min.insync.replicas"),
 ];
 
-/// Answers `DescribeConfigs`.
+/// Handles a `DescribeConfigs` request.
 pub(super) async fn describe(
     client: &Client,
     _: i16,
@@ -61,7 +61,7 @@ pub(super) async fn describe(
             BROKER => broker_settings(client, &resource.resource_name),
             GROUP => group_settings(client, &resource.resource_name),
             kind => {
-                Err((ErrorCode::INVALID_REQUEST, format!("there are no settings of type {kind}")))
+                Err((ErrorCode::INVALID_REQUEST, format!("resource type {kind} has no settings")))
             }
         };
         let (error_code, error_message) = match &settings {
@@ -120,7 +120,7 @@ fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Re
     Ok(settings.into_iter().map(row).collect())
 }
 
-/// Returns the name of an existing topic on which the client may do `operation`.
+/// Returns the name of an existing topic on which the client may perform `operation`.
 pub(super) fn topic_name(
     client: &Client,
     name: &str,
@@ -148,11 +148,11 @@ pub(super) fn type_of(name: &str, value: &str) -> i8 {
 /// Returns the read-only settings of this broker, or for an empty name those that all brokers share.
 fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
     if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
-        return Err((error, "not allowed to see the settings of brokers".to_owned()));
+        return Err((error, "not allowed to describe broker settings".to_owned()));
     }
     let me = lookup::node_id(client.id()).to_string();
     if !name.is_empty() && name != me {
-        let message = format!("this is broker {me}: ask broker {name} for its settings");
+        let message = format!("this is broker {me}; request the settings of broker {name} from that broker");
         return Err((ErrorCode::INVALID_REQUEST, message));
     }
     let cluster = client.broker().cluster();
@@ -221,7 +221,8 @@ fn read_only(name: &str, value: Option<String>, config_type: i8, source: i8) -> 
     }
 }
 
-/// Handles `ListConfigResources`. Kafka lists only the groups that have settings of their own, and here none has.
+/// Handles `ListConfigResources`. It lists no groups, because Kafka lists only groups with config overrides and Ottla
+/// has none.
 pub(super) async fn list(
     client: &Client,
     version: i16,

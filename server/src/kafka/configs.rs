@@ -11,16 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a change may take.
+/// The timeout for changing a topic's settings.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a change does to a setting.
+/// The operations of `IncrementalAlterConfigs`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Answers `AlterConfigs`: what the request does not name gets its default again.
+/// Handles an `AlterConfigs` request. Settings that the request omits are reset to their defaults.
 pub(super) async fn alter(
     client: &Client,
     _: i16,
@@ -52,7 +52,7 @@ pub(super) async fn alter(
     alter_configs::Response { responses, ..Default::default() }
 }
 
-/// Answers `IncrementalAlterConfigs`.
+/// Handles an `IncrementalAlterConfigs` request.
 pub(super) async fn alter_incrementally(
     client: &Client,
     _: i16,
@@ -108,11 +108,11 @@ fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Ref
     }
 }
 
-/// The settings of a resource that can be changed.
+/// Returns the current settings of a resource, or an error if the client cannot change them.
 fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refused> {
     if kind != TOPIC {
         let message = match kind {
-            BROKER => "only the settings of topics can be changed; those of a broker are its flags",
+            BROKER => "only the settings of topics can be changed; configure a broker with its flags",
             GROUP => "only the settings of topics can be changed; those of a group are read-only",
             _ => "only the settings of topics can be changed",
         };
@@ -122,7 +122,7 @@ fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refuse
     client.broker().cluster().settings(&name).map_err(|error| refused(&error))
 }
 
-/// The value of a setting after a change; none is the default.
+/// Returns the value of a setting after a change, or `None` for the default.
 fn changed(
     now: &[SettingView],
     change: &incremental_alter_configs::AlterableConfig,
@@ -147,7 +147,7 @@ fn changed(
             let kept = items.filter(|item| !settings::list(&given).any(|gone| gone == *item));
             Ok(Some(kept.collect::<Vec<_>>().join(",")))
         }
-        other => Err((ErrorCode::INVALID_REQUEST, format!("there is no operation {other}"))),
+        other => Err((ErrorCode::INVALID_REQUEST, format!("unknown config operation {other}"))),
     }
 }
 

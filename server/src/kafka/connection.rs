@@ -1,10 +1,10 @@
-//! One connection. Requests are done and answered in the order in which they came, as clients rely on:
+//! The request loop of one connection. Requests are processed and responded to in arrival order, which clients rely on:
 //!
-//! - produces follow each other: the next one is begun once the log has the one before, and is not kept from it by the
-//!   acknowledgement that that one still waits for;
-//! - any other request begins once all before it are answered, and ends before the next one begins.
+//! - Produce requests are pipelined. Each one starts once the previous one is appended to the log, without waiting for
+//!   its acknowledgement.
+//! - Any other request starts after all earlier responses are complete, and completes before the next request starts.
 //!
-//! One request is read ahead, so that a client that is gone is noticed whatever it waited for.
+//! One request is read ahead, so that a disconnect is noticed even while a request is waiting.
 //!
 //! When the client's credentials are revoked, the connection closes at once if it is idle or waiting. Other requests in
 //! flight get their responses first, because they may have taken effect.
@@ -28,12 +28,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Produces of one connection that are under way at the same time. Clients have five of them by default.
+/// The maximum number of in-flight produce requests per connection. Clients default to five.
 const PRODUCES_MAX: usize = 32;
 
-/// For how long a client has to be silent before its connection is closed, while the node is shutting down.
+/// During shutdown, a connection is closed once its client has been idle for this long.
 const QUIET: Duration = Duration::from_millis(250);
-/// After that time a connection is closed as soon as all its requests are answered.
+/// After this grace period during shutdown, a connection is closed as soon as it has no request in flight.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 /// The requests that wait for records or for other clients.
@@ -50,10 +50,10 @@ pub(super) async fn serve(
     let bytes_max = client.state.options.request_bytes_max;
     let mut frames = Frames::new(read, client.requests(), bytes_max);
     let mut pending: Pending<'_> = FuturesOrdered::new();
-    // The request that waits for those before it, and whether the one under way lets others begin.
+    // The next request, which waits for earlier ones, and whether the request in flight must run alone.
     let mut next: Option<(RequestHeader, Bytes, Frame)> = None;
     let mut is_alone = false;
-    // Comes when the log has what the last produce brought.
+    // Resolves once the previous produce request has been appended to the log.
     let mut placed: Option<oneshot::Receiver<()>> = None;
     let mut output = Pieces::default();
     let mut ends_by = None;
@@ -117,15 +117,15 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits until the node is shutting down and the client has heard from its answers that others lead now: then it sends
-/// nothing more. Closed under a request, it would not know what became of that.
+/// Waits until the node is shutting down and the client has gone idle, which it does after responses have pointed it to
+/// the new leaders. Closing the connection during a request would leave the client unsure of the outcome.
 async fn until_quiet(stopping: &CancellationToken, ends_by: &mut Option<Instant>) {
     stopping.cancelled().await;
     let ends_by = *ends_by.get_or_insert_with(|| Instant::now() + LAST_ANSWERS);
     sleep_until(ends_by.min(Instant::now() + QUIET)).await;
 }
 
-/// The client has closed its side: what it has produced is still acknowledged.
+/// Sends the outstanding produce responses after the client has closed its side of the connection.
 async fn last_answers(
     mut pending: Pending<'_>,
     is_alone: bool,

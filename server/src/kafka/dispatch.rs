@@ -19,18 +19,18 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long an answer may wait while clients take too little of those before it.
+/// The maximum time that a response waits for memory while clients are slow to read earlier responses.
 const BUDGET_PATIENCE: Duration = Duration::from_secs(10);
-/// Between two tries.
+/// The interval between attempts to reserve memory for a response.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
-/// What a request is answered with; nothing, where the client does not wait for it.
+/// An encoded response. It is empty if the client expects none.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     bytes: Vec<Bytes>,
-    /// What it takes of the budget until it is written.
+    /// The memory reservation, held until the response is written.
     share: Option<Share>,
-    /// The request, until the answer is written.
+    /// The request's timing, which is completed when the response is written.
     request: Option<Measured>,
 }
 
@@ -41,8 +41,8 @@ impl Answer {
     }
 }
 
-/// Reads the head of a request. One whose version is not served is refused, but for that of the request for versions:
-/// that is answered with those there are.
+/// Decodes a request header and rejects unsupported APIs and versions. `ApiVersions` is accepted in any version,
+/// because its response lists the supported ones.
 pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Closed> {
     let (header, body) = RequestHeader::decode(frame.clone())?;
     let is_served = find_api(header.key).is_some_and(|api| {
@@ -54,11 +54,12 @@ pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Close
     Err(Closed::Unserved { key: header.key, version: header.version })
 }
 
-/// The work of answering a request; it gives the body of the response.
+/// The future of a request handler, which resolves to the response body.
 type Handling<'a> = BoxFuture<'a, Result<Vec<Bytes>, Closed>>;
 
-/// Answers requests by functions of the client, the version and the request. The time that they take counts in the client's
-/// quota, but for those whose answers cannot tell it to wait. Each has a future of its own: one for all takes long to compile.
+/// Dispatches to handlers that take the client, the version and the request. Handler time counts against the client's
+/// quota, except for the `uncounted` APIs, whose responses have no throttle time. Each handler is boxed separately
+/// because a single combined future is slow to compile.
 macro_rules! handlers {
     ($client:ident, $key:ident, $version:ident, $body:ident;
         uncounted { $($other:ident => $answer_other:path,)* } $($api:ident => $answer:path,)*) => {
@@ -79,7 +80,7 @@ macro_rules! handlers {
     };
 }
 
-/// Does what a request asks for, and answers it; notes what that waits for.
+/// Handles a request and returns its response, recording the time spent in each stage.
 pub(super) async fn answer(
     client: &Client,
     header: RequestHeader,
@@ -121,7 +122,7 @@ async fn respond(
     Ok(Answer { bytes: framed, share: Some(share), request: None })
 }
 
-/// Begins to answer any request but a produce and that for versions.
+/// Returns the handler future for any request except `Produce` and `ApiVersions`.
 fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> {
     handlers! { client, key, version, body;
         uncounted {
@@ -174,7 +175,7 @@ fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> 
     }
 }
 
-/// Answers a produce, if its client waits for that.
+/// Handles a `Produce` request. Returns `None` if the client expects no response.
 async fn produced(
     client: &Client,
     version: i16,
@@ -189,7 +190,7 @@ async fn produced(
     Ok(Some(encode(&response, version, version >= api::produce::Request::FLEXIBLE)))
 }
 
-/// Waits until the bytes of an answer fit into what its client may take.
+/// Waits until a response of `bytes` bytes fits into the client's memory budget.
 async fn budgeted(client: &Client, bytes: usize) -> Result<Share, Closed> {
     let mut share = client.answers().share();
     let until = Instant::now() + BUDGET_PATIENCE;

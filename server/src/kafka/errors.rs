@@ -9,7 +9,7 @@ use crate::coordinator::classic::Refused;
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::ErrorCode;
 
-/// Returns whether an error ends without any change by the user: an election, a timeout, overload or a full disk.
+/// Returns whether an error resolves without user action: an election, a timeout, overload or a full disk.
 pub(super) fn is_temporary(kind: ErrorKind) -> bool {
     // HTTP clients may retry `GroupFull`, but it lasts until members leave or groups are deleted.
     kind.row().retriable && kind != ErrorKind::GroupFull
@@ -59,7 +59,7 @@ pub(super) fn of_controller(error: &Error) -> ErrorCode {
     if is_temporary(error.kind) { ErrorCode::REQUEST_TIMED_OUT } else { error.kind.into() }
 }
 
-/// The number of an error of a request to a group's coordinator.
+/// Returns the code of a failed request to a group's coordinator.
 pub(super) fn of_group(error: &ClassicError) -> ErrorCode {
     match error {
         ClassicError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
@@ -79,7 +79,7 @@ pub(super) fn of_coordinator(error: &Error) -> ErrorCode {
     error.kind.into()
 }
 
-/// The number of what a group does not allow.
+/// Returns the code of a request that a classic group rejected.
 pub(super) fn refusal(refused: Refused) -> ErrorCode {
     match refused {
         Refused::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,

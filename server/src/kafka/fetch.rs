@@ -1,5 +1,5 @@
-//! `Fetch`: batches as the log has them. There are no fetch sessions: a client that asks for one is told that it has none,
-//! and names its partitions each time (KIP-227).
+//! `Fetch`: returns record batches as they are stored in the log. Fetch sessions (KIP-227) are not supported. The
+//! response indicates that no session was created, so the client lists its partitions in every request.
 
 use super::errors;
 use super::lookup::{self, Named};
@@ -19,18 +19,18 @@ use std::time::Duration;
 
 /// The longest wait for records.
 const WAIT_MAX: Duration = Duration::from_mins(5);
-/// Bytes of one answer.
+/// The maximum number of record bytes in one response.
 const BYTES_MAX: usize = 64 << 20;
 
-/// What a partition of the request comes to before anything is read.
+/// The result of validating a requested partition before reading.
 enum Place {
-    /// It is read, as this one of those that are.
+    /// The partition will be read. The value is its index among the reads.
     Reads(usize),
-    /// It has an error, and where its leader is.
+    /// The partition has an error. The partition handle, if any, is used to report the current leader.
     Fails(ErrorCode, Option<PartitionHere>),
 }
 
-/// The partitions of a request, and what was found in those that were read.
+/// The partitions of a request and the results of reading them.
 struct Read {
     places: Vec<Place>,
     reads: Vec<ReadHere>,
@@ -61,7 +61,7 @@ async fn read(client: &Client, request: &Request) -> Option<Read> {
     let limits = ReadLimits {
         bytes_max: positive(request.max_bytes).min(BYTES_MAX),
         bytes_min: positive(request.min_bytes),
-        // A client is told of an error at once.
+        // Errors are returned without waiting.
         wait: if has_error { Duration::ZERO } else { wait.min(wait_max) },
     };
     let found = tokio::select! {
@@ -75,7 +75,7 @@ async fn read(client: &Client, request: &Request) -> Option<Read> {
     Some(Read { places, reads, found })
 }
 
-/// Answers `Fetch`.
+/// Handles a `Fetch` request.
 pub(super) async fn fetch(client: &Client, version: i16, request: Request) -> Response {
     if request.session_epoch > 0 {
         let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
@@ -146,7 +146,7 @@ fn place(
     Ok(ReadHere { at, offset, bytes_max })
 }
 
-/// Compares the epoch in which a client takes a partition to be led with the present one (KIP-320).
+/// Compares the client's leader epoch for a partition with the current one (KIP-320).
 pub(super) fn check_epoch(client: &Client, at: &PartitionHere, said: i32) -> Result<(), ErrorCode> {
     let led = client.broker().replicas().leader_of(at);
     let Some((_, term)) = led.filter(|_| said >= 0) else { return Ok(()) };
@@ -161,7 +161,7 @@ fn failed(error: ErrorCode) -> PartitionData {
     PartitionData { error_code: error.0, high_watermark: -1, ..PartitionData::default() }
 }
 
-/// The answer about a partition that is not read.
+/// Returns the response entry of a partition that failed validation.
 fn not_read(client: &Client, error: ErrorCode, at: Option<&PartitionHere>) -> PartitionData {
     let led = at.filter(|_| error == ErrorCode::FENCED_LEADER_EPOCH);
     let led = led.and_then(|at| client.broker().replicas().leader_of(at));
@@ -172,7 +172,7 @@ fn answered(found: Result<Fetched, NotServed>) -> PartitionData {
     let found = match found {
         Ok(found) => found,
         Err(NotServed::Failed(error)) if error.kind == ErrorKind::Busy => {
-            // Nothing now: it comes again.
+            // Return no records and no error. The client will fetch again.
             return PartitionData { high_watermark: -1, ..PartitionData::default() };
         }
         Err(why) => return failed(errors::not_served(&why)),
@@ -189,7 +189,7 @@ fn answered(found: Result<Fetched, NotServed>) -> PartitionData {
     }
 }
 
-/// Says who leads the partitions that are not led here any more (KIP-951).
+/// Fills in the current leader of each partition that this node no longer leads (KIP-951).
 async fn name_leaders(client: &Client, moved: Vec<(&PartitionHere, &mut PartitionData)>) {
     if moved.is_empty() {
         return;
@@ -205,7 +205,7 @@ fn named((leader, term): (NodeId, u64)) -> LeaderIdAndEpoch {
     LeaderIdAndEpoch { leader_id: lookup::node_id(leader), leader_epoch: lookup::epoch(term) }
 }
 
-/// Where the leaders are that the answer names.
+/// Returns the endpoints of the leaders that the response refers to.
 fn leaders(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut named: Vec<i32> =

@@ -1,5 +1,5 @@
-//! Requests as they arrive: four bytes that say how long each is, then the request. Memory is taken as bytes come, not as
-//! they are announced.
+//! Request framing: a four-byte length prefix followed by the request. Memory is reserved as bytes arrive, not for the
+//! announced length.
 
 use super::closed::Closed;
 use crate::callers::{Budget, Share};
@@ -8,41 +8,42 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Bytes that say how long a request is.
+/// The size of the length prefix.
 const LENGTH_BYTES: usize = 4;
-/// What is read at once of a request whose end has not come.
+/// The initial read size for an incomplete request.
 const STEP_BYTES: usize = 64 << 10;
-/// A request up to this size is copied out of the buffer, so that what the log keeps of it holds no more than itself.
+/// Requests up to this size are copied out of the buffer, so that records retained by the log do not keep the whole
+/// buffer alive.
 const SMALL_BYTES: usize = 16 << 10;
-/// How long a connection may be idle; then it is closed in order, before a firewall drops it without a word.
+/// The idle timeout, after which a connection is closed cleanly before a firewall can drop it silently.
 const IDLE_MAX: Duration = Duration::from_mins(10);
-/// How long a request that has begun may pause.
+/// The maximum pause in the middle of a request.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Between two tries to read on while too many bytes of requests are being worked on.
+/// The interval between attempts to resume reading while the request memory budget is exhausted.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
-/// A request, with its part of the budget.
+/// A request with its memory reservation.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
-    /// When its first bytes came.
+    /// The time at which the first bytes arrived.
     pub(super) began: Instant,
-    /// When it was here as a whole.
+    /// The time at which the request was complete.
     pub(super) came: Instant,
-    /// Given back with the frame.
+    /// The memory reservation, released when the frame is dropped.
     _share: Share,
 }
 
-/// The requests of a connection.
+/// Reads the request frames of one connection.
 pub(super) struct Frames<R> {
     stream: R,
     buffer: BytesMut,
     budget: Budget,
     share: Share,
     bytes_max: usize,
-    /// When something came last.
+    /// The time at which bytes last arrived.
     heard: Instant,
-    /// When the first bytes came of the request that is being read.
+    /// The time at which the first bytes of the current request arrived.
     began: Instant,
 }
 
@@ -54,7 +55,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         Self { stream, buffer, budget, share, bytes_max, heard, began: heard }
     }
 
-    /// The next request; `None` once the client has closed its side. Nothing is lost if it is dropped before it ends.
+    /// Returns the next request, or `None` once the client has closed its side or the idle timeout has elapsed. This
+    /// method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, Closed> {
         loop {
             let length = self.length()?;
@@ -93,7 +95,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// The length of the request that has begun, once it is known.
+    /// Returns the length of the current request once its prefix has arrived.
     fn length(&self) -> Result<Option<usize>, Closed> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = i32::from_be_bytes(*length);
@@ -112,7 +114,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             std::mem::replace(&mut self.buffer, BytesMut::from(&rest[..])).freeze()
         };
         let came = Instant::now();
-        // What is left is the beginning of the next one.
+        // Any remaining bytes are the start of the next request.
         let began = std::mem::replace(&mut self.began, came);
         self.heard = came;
         let share = std::mem::replace(&mut self.share, self.budget.share());

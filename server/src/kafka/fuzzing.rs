@@ -1,13 +1,13 @@
-//! What the fuzzer (`tests/fuzz`) reaches of this interface: the messages of logins.
+//! Exposes the SASL message parsers to the fuzzer.
 
 use super::sasl;
 
-/// Name and password of a message of `PLAIN`.
+/// Parses a SASL `PLAIN` message into user name and password.
 pub fn read_plain(message: &[u8]) -> Option<(&str, &str)> {
     sasl::read_plain(message)
 }
 
-/// Whom to act as, and the token, of a message of `OAUTHBEARER`.
+/// Parses a SASL `OAUTHBEARER` message into authorization id and token.
 pub fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
     sasl::read_bearer(message)
 }

@@ -1,4 +1,4 @@
-//! Connections: accepted up to a limit, and served until the client goes or the node stops.
+//! Accepts connections up to a limit and serves each until the client disconnects or the node stops.
 
 use super::closed::Closed;
 use super::connection;
@@ -17,22 +17,23 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// After an error of `accept` that is the system's (no file descriptors left), before the next try.
+/// The backoff after `accept` fails with a system error, such as running out of file descriptors.
 const BREATH: Duration = Duration::from_millis(50);
-/// After that time a connection beyond a quota is closed, so that its client does not try again at once.
+/// The maximum delay before closing a connection that exceeds a quota. The delay keeps the client from reconnecting
+/// immediately.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
-/// How long a client may take to begin, with TLS if it uses that.
+/// The timeout for protocol detection and the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// How long requests may go on once the node is shutting down.
+/// The time that in-flight requests get to complete during shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
-/// Serves a listener until the node stops, then until its requests are answered or their grace is over.
+/// Serves a listener until the node stops, then waits for in-flight requests until the grace period ends.
 pub(super) async fn listen(listener: Endpoint, name: Arc<str>, state: KafkaState) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             () = state.stopping.cancelled() => break,
-            // One that panicked is over, and the log has why.
+            // Reap finished connection tasks. A panic has already been logged.
             Some(_ended) = connections.join_next() => continue,
             accepted = accept(&listener, &state) => accepted,
         };
@@ -45,7 +46,7 @@ pub(super) async fn listen(listener: Endpoint, name: Arc<str>, state: KafkaState
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections of Kafka's protocol");
+                tracing::warn!(%error, "cannot accept Kafka connections");
                 sleep(BREATH).await;
             }
         }
@@ -54,7 +55,7 @@ pub(super) async fn listen(listener: Endpoint, name: Arc<str>, state: KafkaState
     let all = async { while connections.join_next().await.is_some() {} };
     let in_time = timeout(SHUTDOWN_GRACE, all).await.is_ok();
     if !in_time {
-        tracing::warn!(open = connections.len(), "closing connections of Kafka's protocol in use");
+        tracing::warn!(open = connections.len(), "closing Kafka connections that are still in use");
     }
     connections.shutdown().await;
 }
@@ -66,7 +67,7 @@ async fn accept(
     if state.places.available_permits() == 0 && state.callers.may_tell() {
         let most = state.options.connections_max;
         tracing::warn!(
-            "{most} clients of Kafka's protocol are connected; others wait until one goes"
+            "reached the limit of {most} Kafka connections; new clients wait until one closes"
         );
     }
     let place = state.callers.place(&state.places).await;
@@ -76,18 +77,18 @@ async fn accept(
 
 async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: KafkaState) {
     if let Err(error) = stream.send_at_once() {
-        tracing::debug!(%error, "no TCP_NODELAY");
+        tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
     let ip = from.ip().to_canonical();
     let Some(caller) = state.callers.enter(from.ip()) else {
         if state.callers.may_tell() {
-            tracing::warn!(%from, "refused a connection of Kafka's protocol: its address has too many");
+            tracing::warn!(%from, "rejected a Kafka connection: its address has too many connections");
         }
         return;
     };
     if let Err(owed) = state.broker.access().count_connection(ip) {
         if state.callers.may_tell() {
-            tracing::warn!(%from, "refused a connection of Kafka's protocol: its address connects more often than its quota allows");
+            tracing::warn!(%from, "rejected a Kafka connection: its address exceeded the connection rate quota");
         }
         sleep(owed.min(REFUSAL_DELAY_MAX)).await;
         return;
@@ -102,7 +103,7 @@ async fn serve_one(stream: Socket, from: SocketAddr, listener: Arc<str>, state: 
         .await;
 }
 
-/// Makes the handshake, and answers requests until the connection ends.
+/// Performs the TLS handshake, if any, and serves requests until the connection ends.
 async fn serve_caller(
     stream: Socket,
     (from, caller): (SocketAddr, Caller),
@@ -114,7 +115,7 @@ async fn serve_caller(
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             if state.callers.may_tell() {
-                tracing::warn!(%from, "refused a connection of Kafka's protocol: {error}");
+                tracing::warn!(%from, "rejected a Kafka connection: {error}");
             }
             return;
         }
@@ -150,7 +151,7 @@ async fn serve_caller(
     let software = client.software.get();
     let software = software.map(|software| format!("{} {}", software.name, software.version));
     if !matches!(why, Closed::Io(_)) && client.state.callers.may_tell() {
-        tracing::warn!(%from, software, "closed a connection of Kafka's protocol: {why}");
+        tracing::warn!(%from, software, "closed a Kafka connection: {why}");
     } else {
         tracing::debug!(%from, software, %why, "a connection was closed");
     }
@@ -169,7 +170,7 @@ async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), 
     }
 }
 
-/// The connection with TLS, if the node has it and the client begins so.
+/// Wraps the connection in TLS if the node has TLS configured and the client starts a handshake.
 async fn secured(mut stream: Socket, state: &KafkaState) -> io::Result<Secured<Socket>> {
     let Some(tls) = &state.options.tls else { return Ok(Secured::Plain(stream)) };
     if begins_with_tls(&mut stream).await? {
@@ -178,6 +179,6 @@ async fn secured(mut stream: Socket, state: &KafkaState) -> io::Result<Secured<S
     if tls.takes_plain() {
         return Ok(Secured::Plain(stream));
     }
-    let why = "it does not use TLS, which this node requires (security.protocol=SASL_SSL)";
+    let why = "the client does not use TLS, which this node requires (security.protocol=SASL_SSL)";
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }

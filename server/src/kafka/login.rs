@@ -1,60 +1,60 @@
-//! How far the login of a connection is.
+//! The authentication state of a connection.
 
 use crate::broker::{Identity, Proof};
 use crate::security::scram::Exchange;
 use crate::security::{Mechanism, Password, UserName};
 use parking_lot::Mutex;
 
-/// How far a connection's login is.
+/// The identity and SASL progress of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Login(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Who logged in, or has shown a certificate.
+    /// The identity established by SASL or by a client certificate.
     identity: Option<Identity>,
     step: Step,
     is_unframed: bool,
 }
 
-/// What a client has said last.
+/// The current step of a SASL exchange.
 #[derive(Debug, Default)]
 pub(super) enum Step {
-    /// No mechanism was named, or all is said.
+    /// No mechanism has been selected, or the exchange is complete.
     #[default]
     Idle,
-    /// It sends its name and password as they are.
+    /// The client will send its user name and password in plain text.
     Plain,
-    /// It sends a token.
+    /// The client will send a bearer token.
     Bearer,
-    /// It begins with this mechanism.
+    /// The client will send the first SCRAM message for this mechanism.
     Scram(Mechanism),
-    /// It responds to the SCRAM challenge, which was made for this password.
+    /// The client will respond to the SCRAM challenge that was generated for this password.
     Challenged(Box<(Exchange, Password)>),
     /// The login could not be checked. The connection closes without a response, so that the client retries.
     Postponed,
-    /// It failed: whatever comes now ends the connection.
+    /// Authentication failed, and any further request closes the connection.
     Failed,
 }
 
 impl Login {
-    /// Of a client that may have shown a certificate.
+    /// Creates the state of a new connection, with the identity from its client certificate, if any.
     pub(super) fn new(identity: Option<Identity>) -> Self {
         Self(Mutex::new(State { identity, ..State::default() }))
     }
 
-    /// Who is there.
+    /// Returns the authenticated user, or the anonymous user.
     pub(super) fn user(&self) -> UserName {
         let state = self.0.lock();
         state.identity.as_ref().map_or_else(UserName::anonymous, |identity| identity.user.clone())
     }
 
-    /// Notes what comes next; gives what came before.
+    /// Sets the next step and returns the previous one.
     pub(super) fn turn(&self, step: Step) -> Step {
         std::mem::replace(&mut self.0.lock().step, step)
     }
 
-    /// Whether it has failed.
+    /// Returns whether authentication has failed.
     pub(super) fn has_failed(&self) -> bool {
         matches!(self.0.lock().step, Step::Failed)
     }

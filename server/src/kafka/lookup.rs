@@ -1,4 +1,4 @@
-//! Topics by name or id, and where brokers are as this client reaches them.
+//! Resolves topics by name or id, and broker addresses for a client's listener.
 
 use super::state::Client;
 use crate::metadata::{Image, Topic};
@@ -8,13 +8,13 @@ use raft::NodeId;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A topic that a request names.
+/// A topic resolved from a request, with its name.
 pub(super) struct Named {
     pub(super) name: TopicName,
     pub(super) topic: Arc<Topic>,
 }
 
-/// Where a broker is, for this client.
+/// A broker's advertised address on the client's listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) node: i32,
@@ -23,17 +23,17 @@ pub(super) struct Address {
     pub(super) rack: Option<String>,
 }
 
-/// A topic by its id, or by its name where the id is that of no topic.
+/// Looks up a topic by id, or by name if the id is nil.
 pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<Named, ErrorCode> {
     if !id.is_nil() {
         let (name, topic) = image.topic_of(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         return Ok(Named { name: name.clone(), topic: Arc::clone(topic) });
     }
     if name.is_empty() {
-        // The request knows ids only, and has none.
+        // This request version identifies topics only by id, and the id is nil.
         return Err(ErrorCode::UNKNOWN_TOPIC_ID);
     }
-    // What cannot be a name is that of no topic.
+    // An invalid name is reported as an unknown topic.
     let name = TopicName::new(name).map_err(|_invalid| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     match image.topic(&name) {
         Ok(topic) => Ok(Named { topic: Arc::clone(topic), name }),
@@ -41,28 +41,28 @@ pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<Named, ErrorC
     }
 }
 
-/// The number of a partition; one below 0 is that of none.
+/// Converts a wire partition index. A negative index maps to an id that no partition has.
 pub(super) fn partition(number: i32) -> PartitionId {
     PartitionId(u32::try_from(number).unwrap_or(u32::MAX))
 }
 
-/// A node's number as the protocol has it.
+/// Converts a node id to its wire type, saturating on overflow.
 pub(super) fn node_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// A term as a leader epoch.
+/// Converts a Raft term to a leader epoch, saturating on overflow.
 pub(super) fn epoch(term: u64) -> i32 {
     i32::try_from(term).unwrap_or(i32::MAX)
 }
 
-/// An offset as the protocol has it.
+/// Converts an offset to its wire type, saturating on overflow.
 pub(super) fn offset(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 
 impl Client {
-    /// Where a client of this listener reaches a broker, if that has the listener too.
+    /// Returns a broker's address on this client's listener, or `None` if the broker has no such listener.
     pub(super) fn address(&self, image: &Image, node: NodeId) -> Option<Address> {
         let address = image.listeners_of(node)?.get(&*self.listener)?;
         let (host, port) = address.rsplit_once(':')?;

@@ -1,5 +1,4 @@
-//! A request of Kafka's protocol from its first byte to the last of its answer, for those who want to know where its time
-//! went.
+//! Latency breakdown of a Kafka request, from its first byte to the last byte of its response.
 
 use super::frames::Frame;
 use super::state::Client;
@@ -7,19 +6,19 @@ use crate::broker::RequestView;
 use crate::stages::{Stage, Stages};
 use std::time::Instant;
 
-/// A request that is being answered.
+/// The timing of a request whose response is ready but not yet written.
 #[derive(Debug)]
 pub(super) struct Measured {
     stages: Stages,
     api: &'static str,
-    /// The number that the client has given it.
+    /// The request's correlation id.
     number: i32,
-    /// Since when there is an answer, which waits for those before it and is then written.
+    /// The time at which the response became ready. It may then wait for earlier responses before it is written.
     answered: Instant,
 }
 
 impl Measured {
-    /// The parts of a request that is begun now.
+    /// Starts timing a request, recording how long it took to receive and how long it was queued.
     pub(super) fn begin(client: &Client, frame: &Frame) -> Stages {
         let stages = client.broker().monitor().stages(frame.began.into_std(), None);
         let came = frame.came.into_std();
@@ -28,12 +27,12 @@ impl Measured {
         stages
     }
 
-    /// The answer is there.
+    /// Records that the response is ready.
     pub(super) fn answered(stages: Stages, api: &'static str, number: i32) -> Self {
         Self { stages, api, number, answered: Instant::now() }
     }
 
-    /// The answer is written.
+    /// Records that the response was written, and reports the request to the monitor.
     pub(super) fn written(&self, client: &Client) {
         self.stages.note(Stage::Answer, (self.answered, Instant::now()));
         client.broker().monitor().answered(&self.stages, || RequestView {

@@ -1,16 +1,16 @@
-//! The bytes of requests and answers: what they may take, and what they take now.
+//! Memory budgets for Kafka requests and responses.
 
 use crate::callers::{Budget, Inflations, Purse};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
 
-/// Bytes of all requests being read or worked on.
+/// The maximum total size in bytes of the requests being read or processed.
 pub(super) const REQUESTS_BYTES_MAX: usize = 512 << 20;
-/// Bytes of all answers until their readers took them.
+/// The maximum total size in bytes of the responses that have not been written yet.
 pub(super) const ANSWERS_BYTES_MAX: usize = 512 << 20;
 
-/// What requests and answers are counted in; clones are the same.
+/// The memory budgets for requests and responses. Clones share the same budgets.
 #[derive(Debug, Clone)]
 pub(super) struct KafkaMemory {
     pub(super) requests: Budget,
@@ -19,12 +19,12 @@ pub(super) struct KafkaMemory {
 
 impl Default for KafkaMemory {
     fn default() -> Self {
-        // Nothing of Kafka's protocol is inflated as a whole.
+        // Kafka requests are never decompressed as a whole, so the decompression limiter is unused.
         let turns = Arc::new(Inflations::new(1, Duration::ZERO));
         let budget = |most, what| Budget::new(vec![Purse::new(most, what)], Arc::clone(&turns));
         Self {
             requests: budget(REQUESTS_BYTES_MAX, "the bytes of requests"),
-            answers: budget(ANSWERS_BYTES_MAX, "the bytes of answers"),
+            answers: budget(ANSWERS_BYTES_MAX, "the bytes of responses"),
         }
     }
 }

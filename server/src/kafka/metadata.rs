@@ -1,4 +1,5 @@
-//! Who is there and who leads what: `Metadata`, and `DescribeTopicPartitions`, which asks the leaders.
+//! `Metadata` and `DescribeTopicPartitions`: brokers, topics and partition leaders. `DescribeTopicPartitions` queries
+//! the leaders.
 
 use super::errors;
 use super::lookup::{self, Named};
@@ -23,12 +24,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long a topic may take to be made that a client only asked for.
+/// The timeout for creating a topic automatically.
 const CREATE_PATIENCE: Duration = Duration::from_secs(10);
-/// Topics whose leaders are asked at the same time.
+/// The number of topics whose leaders are queried concurrently.
 const TOPICS_AT_ONCE: usize = 16;
 
-/// Answers `Metadata`.
+/// Handles a `Metadata` request.
 pub(super) async fn metadata(client: &Client, version: i16, request: Request) -> Response {
     let cluster = client.broker().cluster();
     let auto_create = request.allow_auto_topic_creation && client.state.options.auto_create_topics;
@@ -85,7 +86,7 @@ pub(super) async fn metadata(client: &Client, version: i16, request: Request) ->
     Response {
         brokers: brokers.collect(),
         cluster_id: Some(image.cluster().to_string()),
-        // Any broker takes requests that administer: this one is as good as any other, and it answers.
+        // Every broker serves admin requests, so report this one as the controller: it is known to be reachable.
         controller_id: lookup::node_id(client.id()),
         topics,
         cluster_authorized_operations: client
@@ -94,7 +95,7 @@ pub(super) async fn metadata(client: &Client, version: i16, request: Request) ->
     }
 }
 
-/// The response to a request whose topics cannot be looked up in its version.
+/// Returns the response to a request that identifies topics in a way that its version does not support.
 fn invalid_request(topics: Vec<RequestTopic>) -> Response {
     let topic = |RequestTopic { topic_id, name }| ResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST.0,
@@ -105,7 +106,7 @@ fn invalid_request(topics: Vec<RequestTopic>) -> Response {
     Response { topics: topics.into_iter().map(topic).collect(), ..Response::default() }
 }
 
-/// A topic that is asked for, or what is answered instead.
+/// Looks up a requested topic, creating it if allowed. On failure, returns the topic's error entry.
 async fn find_or_create(
     client: &Client,
     asked: RequestTopic,
@@ -128,7 +129,7 @@ async fn find_or_create(
         let error = if topic_id.is_nil() && TopicName::new(&name).is_err() {
             ErrorCode::INVALID_TOPIC_EXCEPTION
         } else if cluster.topics().is_err() {
-            // After a start this node does not know everything yet.
+            // This node has just started and has not loaded the cluster metadata yet.
             ErrorCode::LEADER_NOT_AVAILABLE
         } else {
             error
@@ -138,7 +139,7 @@ async fn find_or_create(
     })
 }
 
-/// Makes a topic with the defaults.
+/// Creates a topic with default settings.
 async fn create(client: &Client, name: &str) -> Result<(), ErrorCode> {
     let name = TopicName::new(name).map_err(|_invalid| ErrorCode::INVALID_TOPIC_EXCEPTION)?;
     let new = NewTopic {
@@ -194,7 +195,8 @@ fn offline(client: &Client, replicas: &[NodeId], in_sync: &[NodeId]) -> Vec<i32>
     replicas.iter().copied().filter(is_down).map(lookup::node_id).collect()
 }
 
-/// The leader of a partition, if this client can reach it, and its epoch.
+/// Returns a partition's leader id, leader epoch and error code. The id is -1 if there is no leader on the client's
+/// listener.
 fn leader(client: &Client, image: &Image, led: Option<&(NodeId, u64)>) -> (i32, i32, ErrorCode) {
     let Some((leader, term)) = led else {
         return (-1, -1, ErrorCode::LEADER_NOT_AVAILABLE);
@@ -206,7 +208,8 @@ fn leader(client: &Client, image: &Image, led: Option<&(NodeId, u64)>) -> (i32, 
     (lookup::node_id(*leader), epoch, ErrorCode::NONE)
 }
 
-/// Answers `DescribeTopicPartitions`: page by page, each topic as its leaders see it.
+/// Handles a `DescribeTopicPartitions` request. The response is paginated and reflects the view of each partition's
+/// leader.
 pub(super) async fn describe_partitions(
     client: &Client,
     _: i16,
@@ -283,7 +286,7 @@ async fn describe_one(client: &Client, name: String) -> partitions::ResponseTopi
         leader_epoch: row.leader_epoch.map_or(-1, lookup::epoch),
         replica_nodes: row.replicas.iter().copied().map(small).collect(),
         isr_nodes: row.in_sync.iter().copied().map(small).collect(),
-        // Java's client does not take none.
+        // The Java client does not accept null here.
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
         offline_replicas: offline(client, &nodes(&row.replicas), &nodes(&row.in_sync)),

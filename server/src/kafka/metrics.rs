@@ -1,4 +1,5 @@
-//! What `/metrics` shows of Kafka's protocol: requests by API, errors, time, bytes, and whose software is connected.
+//! Prometheus metrics of the Kafka protocol: request latency, errors and bytes by API, and connections by client
+//! software.
 
 use super::memory::KafkaMemory;
 use parking_lot::Mutex;
@@ -14,12 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
 
-/// Seconds; the slowest answers are those of fetches and joins that wait.
+/// The latency buckets in seconds. The slowest responses are those of fetches and joins that wait.
 const BUCKETS: [f64; 10] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.05, 0.25, 1.0, 5.0, 30.0];
-/// Names of clients' software that are counted; others are counted as `other`.
+/// The maximum number of distinct client software names. Further names are counted as `other`.
 const SOFTWARE_MAX: usize = 64;
 
-/// The counters of Kafka's protocol; clones are the same.
+/// The metrics of the Kafka protocol. Clones share the same values.
 #[derive(Debug, Clone)]
 pub struct KafkaMetrics {
     requests: Family<OfApi, Histogram>,
@@ -48,7 +49,7 @@ struct OfSoftware {
     software: String,
 }
 
-/// One more connection, for as long as it lives.
+/// A guard that counts one connection in a gauge until it is dropped.
 #[derive(Debug)]
 pub(super) struct Counted(Gauge);
 
@@ -74,39 +75,40 @@ impl Default for KafkaMetrics {
 }
 
 impl KafkaMetrics {
-    /// Shows the counters in a registry.
+    /// Returns a function that registers the metrics in a registry.
     pub fn registration(self) -> impl FnOnce(&mut Registry) + Send {
         move |to| {
             to.register_with_unit(
                 "kafka_request_duration",
-                "How long requests of Kafka's protocol took, by API",
+                "Duration of Kafka requests, by API",
                 Unit::Seconds,
                 self.requests,
             );
-            to.register("kafka_errors", "Errors in answers, by API and Kafka's name", self.errors);
+            to.register("kafka_errors", "Errors in responses, by API and Kafka error name", self.errors);
             to.register("kafka_received_bytes", "Bytes of requests, by API", self.received);
-            to.register("kafka_sent_bytes", "Bytes of answers, by API", self.sent);
+            to.register("kafka_sent_bytes", "Bytes of responses, by API", self.sent);
             to.register("kafka_connections", "Open connections", self.connections);
             to.register(
                 "kafka_client_connections",
-                "Open connections by what the client's software calls itself",
+                "Open connections, by client software name",
                 self.software,
             );
         }
     }
 
-    /// The memory that requests and answers take.
+    /// Returns the memory used by requests and responses.
     pub fn memory(&self) -> Vec<MemoryPart> {
         self.memory.parts()
     }
 
-    /// A connection is open.
+    /// Counts an open connection until the returned guard is dropped.
     pub(super) fn connection(&self) -> Counted {
         self.connections.inc();
         Counted(self.connections.clone())
     }
 
-    /// The connection of a client that has told what it runs. What clients make up must not become series without end.
+    /// Counts a connection under its client software name. Clients choose the names, so their number is capped to bound
+    /// the label cardinality.
     pub(super) fn client(&self, name: &str) -> Counted {
         let mut names = self.names.lock();
         let is_counted = names.contains(name) || names.len() < SOFTWARE_MAX;
@@ -118,7 +120,7 @@ impl KafkaMetrics {
         Counted(gauge)
     }
 
-    /// A request was answered.
+    /// Records the latency and sizes of a completed request.
     pub(super) fn answered(&self, api: &'static str, received: usize, sent: usize, took: Duration) {
         let of_api = OfApi { api };
         let wide = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
@@ -127,7 +129,7 @@ impl KafkaMetrics {
         self.sent.get_or_create(&of_api).inc_by(wide(sent));
     }
 
-    /// An answer has this in it; counted if it is an error.
+    /// Counts an error code in a response, unless it is `NONE`.
     pub(super) fn error(&self, api: &'static str, error: ErrorCode) {
         if error != ErrorCode::NONE {
             let error = error.name().unwrap_or_default();

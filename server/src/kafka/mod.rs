@@ -1,21 +1,21 @@
-//! Kafka's protocol: a second way to the same broker, for the clients that people have.
+//! The Kafka protocol front end, which lets existing Kafka clients use the same broker as the HTTP API.
 //!
 //! ```text
-//!   listener ── connections
-//!     └── connection ── requests in order, several produces at a time; frames, answers
+//!   listener ── accepts connections
+//!     └── connection ── requests in order, with pipelined produces; framing and output
 //!           └── dispatch ── by API and version
-//!                 ├── versions, metadata, cluster    who is there, and who leads what
-//!                 ├── produce, fetch, offsets        records, from the partitions that this node leads
+//!                 ├── versions, metadata, cluster         supported APIs, brokers and leaders
+//!                 ├── produce, fetch, offsets             records of the partitions that this node leads
 //!                 ├── topics, configs, config_resources   administration
-//!                 └── groups                         classic groups, and what groups have stored
-//!   sasl    logins                                 acls      users and access rules
-//!   rights  what a client may do
-//!   lookup  topics by name or id, addresses of brokers      errors   numbers of errors
-//!   state   what all requests have at hand                  metrics  what `/metrics` shows
+//!                 └── groups                              group membership and committed offsets
+//!   sasl    authentication                       acls     users and ACLs
+//!   rights  authorization
+//!   lookup  topics and broker addresses          errors   error codes
+//!   state   shared and per-connection state      metrics  Prometheus metrics
 //! ```
 //!
-//! Clients find leaders and coordinators by themselves (`Metadata`, `FindCoordinator`), so nothing is passed on to another
-//! node: it is named, with its address (KIP-951). Requests that administer are served by any node.
+//! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their requests are not
+//! forwarded. A response instead identifies the new leader and its address (KIP-951). Any node serves admin requests.
 
 mod acls;
 mod audit;
@@ -63,20 +63,20 @@ use tokio_util::sync::CancellationToken;
 
 pub use metrics::KafkaMetrics;
 
-/// How Kafka's protocol is served.
+/// The settings of the Kafka protocol listeners.
 #[derive(Debug, Clone)]
 pub struct KafkaOptions {
-    /// Whether a topic is made that a client asks for and that is not there.
+    /// Whether a `Metadata` request may create a missing topic.
     pub auto_create_topics: bool,
-    /// Connections; further ones wait in the kernel's queue.
+    /// The maximum number of connections. Further ones wait in the kernel's accept queue.
     pub connections_max: usize,
-    /// Bytes of one request.
+    /// The maximum size of a request in bytes.
     pub request_bytes_max: usize,
-    /// What the node shows its clients, if their connections are encrypted.
+    /// The node's TLS configuration, if client connections are encrypted.
     pub tls: Option<Arc<Tls>>,
 }
 
-/// Serves until `stopping` is cancelled, then until the requests under way are answered.
+/// Serves the listeners until `stopping` is cancelled, then waits for in-flight requests to complete.
 pub async fn serve(
     listeners: Vec<(String, Endpoint)>,
     broker: Broker,

@@ -15,20 +15,20 @@ use protocol::kafka::{ErrorCode, delete_records, list_offsets, offset_for_leader
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The end of the log.
+/// The `ListOffsets` timestamp that selects the log end.
 pub(super) const LATEST: i64 = -1;
-/// The first offset of the log.
+/// The `ListOffsets` timestamp that selects the log start offset.
 pub(super) const EARLIEST: i64 = -2;
-/// The record with the latest time (KIP-734).
+/// The `ListOffsets` timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
-/// The first offset on local disks (KIP-405).
+/// The `ListOffsets` timestamp that selects the first offset on local disk (KIP-405).
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in remote storage (KIP-1005).
+/// The `ListOffsets` timestamp that selects the last offset in remote storage (KIP-1005).
 const LATEST_TIERED: i64 = -5;
-/// The longest time that a request may ask for.
+/// The upper bound on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
 
-/// What an offset is, and the time and epoch of the record there.
+/// A resolved offset, with the timestamp and leader epoch of its record.
 struct Found {
     offset: i64,
     timestamp: i64,
@@ -37,7 +37,7 @@ struct Found {
 
 const NOTHING: Found = Found { offset: -1, timestamp: -1, epoch: -1 };
 
-/// Answers `ListOffsets`.
+/// Handles a `ListOffsets` request.
 pub(super) async fn list_offsets(
     client: &Client,
     version: i16,
@@ -130,7 +130,7 @@ fn place(
     Ok(at)
 }
 
-/// Answers `OffsetForLeaderEpoch`.
+/// Handles an `OffsetForLeaderEpoch` request.
 pub(super) async fn epoch_ends(
     client: &Client,
     _: i16,
@@ -169,7 +169,7 @@ pub(super) async fn epoch_ends(
     Response { topics, ..Response::default() }
 }
 
-/// Answers `DeleteRecords`: moves the start of logs up.
+/// Handles a `DeleteRecords` request, which advances the log start offset of partitions.
 pub(super) async fn delete_records(
     client: &Client,
     _: i16,

@@ -1,10 +1,10 @@
-//! The operations that a client may do, as the clients that ask for them show them: a bit each, by its number in Kafka.
+//! The `authorized_operations` fields of responses: a bit mask with one bit per Kafka operation code.
 
 use super::state::Client;
 use crate::security::rule::CLUSTER;
 use crate::security::{Operation, ResourceKind};
 
-/// What can be done to a topic.
+/// The operations that apply to a topic.
 const ON_TOPIC: &[Operation] = &[
     Operation::Read,
     Operation::Write,
@@ -15,10 +15,10 @@ const ON_TOPIC: &[Operation] = &[
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-/// What can be done to a consumer group.
+/// The operations that apply to a consumer group.
 const ON_GROUP: &[Operation] =
     &[Operation::Read, Operation::Delete, Operation::Describe, Operation::DescribeConfigs];
-/// What can be done to the cluster.
+/// The operations that apply to the cluster.
 const ON_CLUSTER: &[Operation] = &[
     Operation::Create,
     Operation::Alter,
@@ -30,17 +30,17 @@ const ON_CLUSTER: &[Operation] = &[
 ];
 
 impl Client {
-    /// What it may do to a topic, if it asks for that, else what stands for nothing.
+    /// Returns the client's authorized operations on a topic, or `i32::MIN` if they were not requested.
     pub(super) fn on_topic(&self, is_asked: bool, name: &str) -> i32 {
         self.operations(is_asked, ResourceKind::Topic, name, ON_TOPIC)
     }
 
-    /// The same of a consumer group.
+    /// Returns the client's authorized operations on a consumer group, or `i32::MIN` if they were not requested.
     pub(super) fn on_group(&self, is_asked: bool, name: &str) -> i32 {
         self.operations(is_asked, ResourceKind::Group, name, ON_GROUP)
     }
 
-    /// The same of the cluster.
+    /// Returns the client's authorized operations on the cluster, or `i32::MIN` if they were not requested.
     pub(super) fn on_cluster(&self, is_asked: bool) -> i32 {
         self.operations(is_asked, ResourceKind::Cluster, CLUSTER, ON_CLUSTER)
     }

@@ -10,39 +10,39 @@ use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
-/// How long a client may take next to nothing of an answer.
+/// The time within which a client must read `PROGRESS_BYTES` of a response.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// So many bytes are more than next to nothing.
+/// The number of written bytes that resets the write timeout.
 const PROGRESS_BYTES: usize = 64 << 10;
 
-/// Pieces of bytes, written as one.
+/// A queue of response buffers for vectored writes.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     bytes: VecDeque<Bytes>,
-    /// What they take of budgets until all of them are written.
+    /// The memory reservations, held until all buffers are written.
     shares: Vec<Share>,
-    /// The requests that it answers.
+    /// The timings of the requests whose responses are queued.
     requests: Vec<Measured>,
 }
 
 impl Pieces {
-    /// Adds an answer.
+    /// Queues a response with its memory reservation.
     pub(super) fn extend(&mut self, pieces: Vec<Bytes>, share: Option<Share>) {
         self.bytes.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         self.shares.extend(share);
     }
 
-    /// Notes whose answer was added.
+    /// Records the request that the queued response belongs to.
     pub(super) fn answers(&mut self, request: Option<Measured>) {
         self.requests.extend(request);
     }
 
-    /// The requests whose answers were written since the last time.
+    /// Drains the requests whose responses were written since the last call.
     pub(super) fn answered(&mut self) -> impl Iterator<Item = Measured> {
         self.requests.drain(..)
     }
 
-    /// Writes all of it.
+    /// Writes and flushes all queued responses.
     pub(super) async fn write_to(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -60,7 +60,7 @@ impl Pieces {
                 (until, missing) = (Instant::now() + PAUSE_MAX, PROGRESS_BYTES);
             }
         }
-        // With TLS the last of it may still be here.
+        // With TLS, the last bytes may still be buffered.
         timeout_at(until, stream.flush()).await.map_err(|_elapsed| Closed::Slow)??;
         self.shares.clear();
         Ok(())

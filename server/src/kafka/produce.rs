@@ -1,5 +1,5 @@
-//! `Produce`, `InitProducerId` and `DescribeProducers`. The records of a batch are never decoded here: the leader checks them,
-//! and its log gets the bytes that came.
+//! `Produce`, `InitProducerId` and `DescribeProducers`. This module never decodes records: the partition leader
+//! validates a batch and appends the bytes as they were received.
 
 use super::closed::Closed;
 use super::errors;
@@ -27,15 +27,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The place of a produce among those of its connection: what it waits for, and what the next one waits for.
+/// The channels that order the produce requests of a connection: one to wait for the previous request, and one to
+/// release the next.
 pub(super) type Order = (Option<oneshot::Receiver<()>>, oneshot::Sender<()>);
 
-/// The longest time that a request may ask for.
+/// The upper bound on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
-/// How long an id for a producer may take.
+/// The timeout for allocating a producer id.
 const ID_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Lets the next produce of the connection begin once the log has all batches of this one, or will not have them.
+/// Releases the connection's next produce request once every batch of this one has been appended or has failed.
 struct Placed(Mutex<Option<Arc<oneshot::Sender<()>>>>);
 
 impl ProposalObserver for Placed {
@@ -46,7 +47,7 @@ impl ProposalObserver for Placed {
     }
 }
 
-/// Answers `Produce`; not at all where the client does not wait for it.
+/// Handles a `Produce` request. Returns `None` for `acks=0`, which has no response.
 pub(super) async fn produce(
     client: &Client,
     version: i16,
@@ -54,7 +55,7 @@ pub(super) async fn produce(
     (before, order): Order,
 ) -> Result<Option<Response>, Closed> {
     if let Some(before) = before {
-        // An error says that the one before is dropped, which is what it waits for.
+        // The previous request signals by dropping its sender, so a receive error is the expected result.
         let _in_turn = stages::begin(Stage::Turn, None);
         drop(before.await);
     }
@@ -87,7 +88,7 @@ pub(super) async fn produce(
             partitions.map(|it| ErrorCode(it.error_code)).find(|it| *it != ErrorCode::NONE);
         return match failed {
             None => Ok(None),
-            // The only way to tell it.
+            // With `acks=0`, closing the connection is the only way to report an error.
             Some(error) => Err(Closed::Unacknowledged(error.name().unwrap_or_default().to_owned())),
         };
     }
@@ -98,7 +99,7 @@ pub(super) async fn produce(
     Ok(Some(response))
 }
 
-/// Where the leaders are that the answer names.
+/// Returns the endpoints of the leaders that the response refers to.
 fn leaders(client: &Client, response: &Response) -> Vec<NodeEndpoint> {
     let image = client.broker().cluster().metadata();
     let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
@@ -231,7 +232,7 @@ fn answer(
 
 fn refusal(why: &NotServed) -> (ErrorCode, Option<String>) {
     let NotServed::Failed(error) = why else { return (errors::of_produce(why), None) };
-    // What cannot be read as one batch is an invalid record for Kafka, unless its checksum says that it was damaged.
+    // Kafka reports a batch that cannot be parsed as `INVALID_RECORD`, unless its checksum shows corruption.
     let code = if error.kind == ErrorKind::CorruptBatch && !error.message.contains("CRC") {
         ErrorCode::INVALID_RECORD
     } else {
@@ -240,7 +241,7 @@ fn refusal(why: &NotServed) -> (ErrorCode, Option<String>) {
     (code, Some(error.message.clone()))
 }
 
-/// Who leads a partition that is not led here any more (KIP-951).
+/// Returns the current leader of a partition that this node no longer leads (KIP-951).
 async fn new_leader(client: &Client, at: &PartitionHere) -> Option<LeaderIdAndEpoch> {
     let placed = at.placement();
     let leaders = client.broker().replicas().leaders(&[placed], WantedLeader::Elsewhere).await;
@@ -251,7 +252,7 @@ async fn new_leader(client: &Client, at: &PartitionHere) -> Option<LeaderIdAndEp
     })
 }
 
-/// Answers `InitProducerId`. A producer that names itself gets its next epoch (KIP-360).
+/// Handles an `InitProducerId` request. A producer that sends its current id gets the next epoch (KIP-360).
 pub(super) async fn new_producer(
     client: &Client,
     _: i16,
@@ -290,7 +291,7 @@ pub(super) async fn new_producer(
     }
 }
 
-/// Answers `DescribeProducers`.
+/// Handles a `DescribeProducers` request.
 pub(super) async fn describe_producers(
     client: &Client,
     _: i16,
@@ -310,7 +311,7 @@ pub(super) async fn describe_producers(
             producer_id: known.id.get(),
             producer_epoch: known.epoch.into(),
             last_sequence: known.last_sequence,
-            // There is no transaction, so no coordinator of one.
+            // Transactions are not supported, so there is no transaction coordinator.
             coordinator_epoch: -1,
             ..ProducerState::default()
         };

@@ -1,5 +1,5 @@
-//! What clients may have in a second, as `kafka-configs` changes it (KIP-546, KIP-599, KIP-612). A client that has had too much is
-//! told so at once, and its next request waits (KIP-219).
+//! Client quotas and the APIs through which `kafka-configs` manages them (KIP-546, KIP-599, KIP-612). A client that
+//! exceeds a quota gets its response immediately with a throttle time, and its next request is delayed (KIP-219).
 
 use super::state::Client;
 use super::topics::{Refused, refused};
@@ -15,23 +15,24 @@ use tokio::time::Instant;
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
-/// Whom there are quotas of.
+/// The supported quota entity types.
 const KINDS: [&str; 3] = [USER, CLIENT_ID, IP];
-/// How a part of an owner is asked for: by its name, as that for each, or whatever it is.
+/// The match types of a filter component: an exact name, or the default entity. Any other value matches any entity of
+/// the type.
 const BY_NAME: i8 = 0;
 const BY_DEFAULT: i8 = 1;
-/// How long a change may take.
+/// The timeout for changing a quota.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The longest wait that a client is told: after it the next request is looked at again.
+/// The maximum throttle time. After it, the next request is processed and the quota is checked again.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// What it calls itself.
+    /// Returns the client id from the connection's first request.
     pub(super) fn client_id(&self) -> &str {
         self.id_said.get().map_or("", String::as_str)
     }
 
-    /// Counts what the client has had; how many milliseconds it has to wait for that.
+    /// Charges `amount` to the client's quota and returns the throttle time in milliseconds.
     pub(super) fn charge(&self, measured: Measured, amount: usize) -> i32 {
         let user = self.login.user();
         let who = (user.as_str(), self.client_id());
@@ -46,12 +47,12 @@ impl Client {
         i32::try_from(owed.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// The same of the time for which a request has kept a thread busy.
+    /// Charges a request's thread time to the client's quota and returns the throttle time in milliseconds.
     pub(super) fn charge_time(&self, busy: Duration) -> i32 {
         self.charge(Measured::Busy, usize::try_from(busy.as_micros()).unwrap_or(usize::MAX))
     }
 
-    /// Waits for what the client has had too much. Each of several requests that are under way does.
+    /// Waits until the client's throttle time has elapsed. Every in-flight request waits.
     pub(super) async fn until_heard(&self) {
         let muted_until = *self.muted_until.lock();
         if let Some(until) = muted_until {
@@ -62,7 +63,7 @@ impl Client {
     }
 }
 
-/// Answers `DescribeClientQuotas`.
+/// Handles a `DescribeClientQuotas` request.
 pub(super) async fn list(
     client: &Client,
     _: i16,
@@ -108,7 +109,7 @@ pub(super) async fn list(
     describe::Response { entries: Some(entries), ..Default::default() }
 }
 
-/// Answers `AlterClientQuotas`.
+/// Handles an `AlterClientQuotas` request.
 pub(super) async fn change(client: &Client, _: i16, request: alter::Request) -> alter::Response {
     let mut entries = Vec::new();
     for entry in request.entries {
@@ -139,7 +140,7 @@ async fn change_one(
             CLIENT_ID => owner.client_id = name,
             IP => owner.ip = name,
             other => {
-                let message = format!("no quotas of type {other:?}: there are those of {KINDS:?}");
+                let message = format!("unknown quota entity type {other:?}; the types are {KINDS:?}");
                 return Err((ErrorCode::INVALID_REQUEST, message));
             }
         }
@@ -152,10 +153,10 @@ async fn change_one(
         let measured = Measured::ALL.into_iter().find(|it| it.kafka_name() == change.key);
         let measured = measured.ok_or_else(|| {
             let names = Measured::ALL.map(Measured::kafka_name).join(", ");
-            refuse(format!("not limited here; these are: {names}"))
+            refuse(format!("unsupported quota; the supported ones are {names}"))
         })?;
         if !change.remove && !change.value.is_whole() {
-            return Err(refuse("a limit is a whole number".to_owned()));
+            return Err(refuse("the limit must be a whole number".to_owned()));
         }
         quota.set(measured, (!change.remove).then(|| change.value.whole()));
     }

@@ -1,4 +1,4 @@
-//! Replicas that move and brokers that leave, as Kafka's tools ask for them (KIP-455, KIP-500).
+//! The APIs for partition reassignment (KIP-455) and for unregistering brokers (KIP-500).
 
 use super::errors;
 use super::lookup::node_id;
@@ -15,10 +15,10 @@ use protocol::kafka::{
 use raft::NodeId;
 use std::collections::BTreeMap;
 
-/// How long a broker may take to leave.
+/// The timeout for unregistering a broker.
 const UNREGISTER_TIMEOUT_MS: i32 = 30_000;
 
-/// Answers `ListPartitionReassignments`.
+/// Handles a `ListPartitionReassignments` request.
 pub(super) async fn list(
     client: &Client,
     _: i16,
@@ -37,7 +37,7 @@ pub(super) async fn list(
     for moving in client.broker().cluster().moves().await {
         let MoveView { topic: Some(topic), partition: Some(partition), from, to, .. } = moving
         else {
-            // Coordinators are no partitions here.
+            // Skip moves of group coordinators, which are not topic partitions.
             continue;
         };
         let partition_index = i32::try_from(partition).unwrap_or(i32::MAX);
@@ -63,7 +63,8 @@ pub(super) async fn list(
     Response { topics: topics.into_iter().map(topic).collect(), ..Response::default() }
 }
 
-/// Answers `AlterPartitionReassignments`: each partition is checked alone, then all good ones are asked for at once.
+/// Handles an `AlterPartitionReassignments` request. Partitions are validated individually, and the valid ones are
+/// submitted together.
 pub(super) async fn alter(
     client: &Client,
     _: i16,
@@ -118,7 +119,7 @@ pub(super) async fn alter(
     response
 }
 
-/// What a row asks for: a place for a partition, or, without one, that it stays where it is.
+/// Converts a request entry into a reassignment, or into a cancellation if it has no replicas.
 fn wanted(topic: &str, partition: i32, replicas: Option<Vec<i32>>) -> Result<MoveRequest, Error> {
     let (topic, partition) = (TopicName::new(topic)?, super::lookup::partition(partition));
     let Some(replicas) = replicas else {
@@ -128,7 +129,7 @@ fn wanted(topic: &str, partition: i32, replicas: Option<Vec<i32>>) -> Result<Mov
     Ok(MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]))
 }
 
-/// A broker's number; one below 0 is that of none.
+/// Converts a wire broker id. A negative id maps to an id that no broker has.
 fn broker(number: i32) -> NodeId {
     NodeId(u64::try_from(number).unwrap_or(u64::MAX))
 }
@@ -146,7 +147,7 @@ fn code(error: &Error) -> ErrorCode {
     }
 }
 
-/// Answers `UnregisterBroker`: the broker leaves for good, once it has no replicas.
+/// Handles an `UnregisterBroker` request, which permanently removes a broker that has no replicas.
 pub(super) async fn unregister(
     client: &Client,
     _: i16,

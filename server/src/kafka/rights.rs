@@ -1,4 +1,4 @@
-//! What a client may do. A resource that it may not see gets the same answer whether it exists or not.
+//! Authorization checks. A client without permission gets the same error whether or not the resource exists.
 
 use super::lookup::{self, Named};
 use super::state::Client;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 impl Client {
-    /// What it may do, as of now.
+    /// Returns the client's current permissions.
     pub(super) fn rights(&self) -> Arc<Rights> {
         let access = self.broker().access();
         let rights = self.login.with_identity(|identity| access.rights_of(identity, self.ip));
@@ -39,7 +39,7 @@ impl Client {
         std::future::pending::<()>().await;
     }
 
-    /// Whether a list shows it this topic or group.
+    /// Returns whether the client may describe a topic or group, and therefore sees it in listings.
     pub(super) fn sees(&self, kind: ResourceKind, name: &str) -> bool {
         self.rights().may(Operation::Describe, kind, name)
     }
@@ -48,18 +48,18 @@ impl Client {
         self.decided(operation, (kind, name), self.rights().may(operation, kind, name))
     }
 
-    /// Whether it may do something to the cluster.
+    /// Checks that the client may perform `operation` on the cluster.
     pub(super) fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
         let may = self.may(operation, ResourceKind::Cluster, CLUSTER);
         if may { Ok(()) } else { Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) }
     }
 
-    /// Whether it may do something to the topic of that name, be there one or not.
+    /// Returns whether the client may perform `operation` on the topic `name`, which need not exist.
     pub(super) fn may_topic(&self, name: &str, operation: Operation) -> bool {
         self.may(operation, ResourceKind::Topic, name)
     }
 
-    /// The topic that a request names, if it may do that to it.
+    /// Resolves a topic by name or id and checks that the client may perform `operation` on it.
     pub(super) fn topic(
         &self,
         image: &Image,
@@ -79,7 +79,7 @@ impl Client {
         }
     }
 
-    /// The group of that name, if it may do that to it.
+    /// Checks that the client may perform `operation` on a group, and returns the validated group name.
     pub(super) fn group(&self, name: &str, operation: Operation) -> Result<GroupName, ErrorCode> {
         if !self.may(operation, ResourceKind::Group, name) {
             return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);

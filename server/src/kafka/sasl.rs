@@ -1,5 +1,6 @@
-//! Logins: `SaslHandshake` names the mechanism, `SaslAuthenticate` carries its messages. Until they are over nothing else is
-//! served but the question for versions. Why a login failed stays in the node's log.
+//! SASL authentication. `SaslHandshake` selects the mechanism, and `SaslAuthenticate` carries its messages. Until
+//! authentication completes, the only other request served is `ApiVersions`. The reason for a failure is logged but not
+//! sent to the client.
 //!
 //! Clients treat `SASL_AUTHENTICATION_FAILED` as fatal, so only wrong credentials get it. A login that is throttled, or whose
 //! identity provider is unavailable, waits; if that takes too long, the connection closes and the client retries.
@@ -19,15 +20,16 @@ use tokio::time::{sleep, timeout};
 
 const PLAIN: &str = "PLAIN";
 const BEARER: &str = "OAUTHBEARER";
-/// How long the answer to a failed login takes: who guesses gets it no sooner.
+/// The delay before responding to a failed login, which slows down password guessing.
 const FAILED_AFTER: Duration = Duration::from_millis(100);
-/// How long a login waits for a temporary obstacle to pass. Java clients allow 10 s to set up a connection.
+/// The time for which a login is retried after temporary errors. Java clients allow 10 s to set up a connection.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
-/// The longest pause between two attempts meanwhile. Pauses are random, so that waiting logins take turns.
+/// The maximum backoff between retries. The backoff is random, so that waiting logins do not retry in lockstep.
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
 
 impl Client {
-    /// Refuses a request before the login, and everything after one that failed.
+    /// Rejects requests that require authentication before the client has logged in, and all requests after a failed
+    /// login.
     ///
     /// A client whose session has expired may still re-authenticate: Java clients do so only when they next send (KIP-368).
     pub(super) fn check_login(&self, api: i16) -> Result<(), Closed> {
@@ -73,7 +75,8 @@ impl Client {
         self.login.with_identity(|identity| identity.ends_in(&self.broker().access().table()))?
     }
 
-    /// A password or a token is sent as it is only where nobody else can read it.
+    /// Returns the offered mechanisms. Those that send a password or token in plain text are offered only on a
+    /// confidential connection.
     fn mechanisms(&self) -> Vec<String> {
         let plain: &[&str] = if self.is_private { &[PLAIN, BEARER] } else { &[] };
         let scram = Mechanism::ALL.map(Mechanism::name);
@@ -81,7 +84,7 @@ impl Client {
     }
 }
 
-/// Answers `SaslHandshake`.
+/// Handles a `SaslHandshake` request.
 pub(super) async fn handshake(
     client: &Client,
     version: i16,
@@ -103,7 +106,7 @@ pub(super) async fn handshake(
     answer(ErrorCode::NONE, mechanisms)
 }
 
-/// Answers `SaslAuthenticate`.
+/// Handles a `SaslAuthenticate` request.
 pub(super) async fn authenticate(
     client: &Client,
     _: i16,
@@ -121,7 +124,7 @@ pub(super) async fn authenticate(
     let Some(auth_bytes) = exchange(client, step, &request.auth_bytes).await else {
         return failed(ErrorCode::SASL_AUTHENTICATION_FAILED, "authentication failed");
     };
-    // A client logs in again before that (KIP-368). Zero would mean that the session never expires.
+    // The client re-authenticates before the session expires (KIP-368). Zero would mean that it never expires.
     let session_lifetime_ms = client
         .session_left()
         .map_or(0, |left| i64::try_from(left.as_millis()).unwrap_or(i64::MAX).max(1));
@@ -177,7 +180,7 @@ async fn exchange(client: &Client, step: Step, message: &[u8]) -> Option<Bytes> 
         Err(error) => error,
     };
     if client.state.callers.may_tell() {
-        tracing::warn!(from = %client.ip, "a login by Kafka's protocol failed: {error}");
+        tracing::warn!(from = %client.ip, "a Kafka login failed: {error}");
     }
     if error.row().retriable {
         client.login.turn(Step::Postponed);
@@ -219,7 +222,7 @@ async fn plain(client: &Client, message: &[u8]) -> Result<Identity, Error> {
     client.broker().access().log_in(name, password.to_owned(), client.ip).await
 }
 
-/// Name and password of `[whom to act as] NUL name NUL password` (RFC 4616). Nobody acts as somebody else.
+/// Parses `[authzid] NUL name NUL password` (RFC 4616) into name and password. Impersonation is rejected.
 pub(super) fn read_plain(message: &[u8]) -> Option<(&str, &str)> {
     let mut fields = std::str::from_utf8(message).ok()?.split('\0');
     let (acts_as, name, password) = (fields.next()?, fields.next()?, fields.next()?);
@@ -237,7 +240,8 @@ async fn bearer(client: &Client, message: &[u8]) -> Result<Identity, Error> {
     Err(rejected(client, "the authorization id is not the token's user"))
 }
 
-/// The token, and whom to act as, of `n,[a=whom to act as],` and then `key=value` fields, each before the byte 1 (RFC 7628).
+/// Parses an `OAUTHBEARER` message (RFC 7628) into authorization id and token. The format is `n,[a=authzid],` followed
+/// by `key=value` fields delimited by the byte `0x01`.
 pub(super) fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
     let (begin, fields) = std::str::from_utf8(message).ok()?.split_once('\u{1}')?;
     let acts_as = begin.strip_prefix("n,")?.strip_suffix(',')?;

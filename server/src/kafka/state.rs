@@ -1,4 +1,4 @@
-//! What all requests have at hand, and what is known of the client that a request is from.
+//! The state shared by all connections, and the state of each connected client.
 
 use super::KafkaOptions;
 use super::login::Login;
@@ -16,20 +16,20 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The state of the interface; clones are the same.
+/// The shared state of the Kafka listeners. Clones refer to the same state.
 #[derive(Clone)]
 pub(super) struct KafkaState(Arc<Inner>);
 
-/// What a [`KafkaState`] derefs to.
+/// The contents of a [`KafkaState`].
 pub(super) struct Inner {
-    /// What all requests go to.
+    /// The broker that serves the requests.
     pub(super) broker: Broker,
     pub(super) options: KafkaOptions,
-    /// Who is connected.
+    /// The connected client addresses and their resource limits.
     pub(super) callers: Arc<Callers>,
-    /// What `/metrics` tells.
+    /// The metrics exported at `/metrics`.
     pub(super) metrics: KafkaMetrics,
-    /// Places of connections.
+    /// The permits that limit the number of connections.
     pub(super) places: Arc<Semaphore>,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
@@ -52,7 +52,7 @@ impl KafkaState {
         let of_caller = CallerLimits {
             connections: options.connections_max - options.connections_max / 4,
             bodies_bytes: REQUESTS_BYTES_MAX / 2,
-            // One that is read, and those before it that are worked on.
+            // Allow for one request being read while earlier ones are processed.
             bodies_bytes_per_connection: 2 * options.request_bytes_max,
             answers_bytes: ANSWERS_BYTES_MAX / 2,
             answers_bytes_per_connection: ANSWERS_BYTES_MAX / 4,
@@ -74,29 +74,29 @@ impl KafkaState {
 /// The client at the other end of a connection.
 pub(super) struct Client {
     pub(super) state: KafkaState,
-    /// The listener that it came to: the addresses of that are what it is told.
+    /// The name of the listener that the client connected to. Responses contain the broker addresses of that listener.
     pub(super) listener: Arc<str>,
     /// The address that the client connects from.
     pub(super) host: String,
     pub(super) ip: IpAddr,
-    /// Whether nobody else can read what it sends.
+    /// Whether the connection is confidential, so that credentials may be sent in plain text.
     pub(super) is_private: bool,
-    /// Who it is.
+    /// The client's authentication state.
     pub(super) login: Login,
-    /// Until when its requests wait, because it has had more than its quota.
+    /// The time until which the client's requests are throttled because it exceeded a quota.
     pub(super) muted_until: Mutex<Option<tokio::time::Instant>>,
-    /// The API key of the request that is being answered; only produces are answered side by side.
+    /// The API key of the request being handled. Only produce requests run concurrently.
     pub(super) answering: AtomicI16,
     pub(super) caller: Caller,
     /// The idempotent batches that failed on this connection and that the client will send again.
     pub(super) retries: PendingRetries,
-    /// What its first request calls it.
+    /// The client id from the connection's first request.
     pub(super) id_said: OnceLock<String>,
-    /// Its software, once it has told.
+    /// The client software, once `ApiVersions` has reported it.
     pub(super) software: OnceLock<Software>,
 }
 
-/// What a client runs.
+/// The name and version of a client's software.
 #[derive(Debug)]
 pub(super) struct Software {
     pub(super) name: String,
@@ -105,17 +105,17 @@ pub(super) struct Software {
 }
 
 impl Client {
-    /// What its requests are counted in.
+    /// Returns the memory budget for this client's requests.
     pub(super) fn requests(&self) -> Budget {
         self.caller.bodies(&self.state.metrics.memory.requests)
     }
 
-    /// What its answers are counted in.
+    /// Returns the memory budget for this client's responses.
     pub(super) fn answers(&self) -> Budget {
         self.caller.answers(&self.state.metrics.memory.answers)
     }
 
-    /// Notes what it runs.
+    /// Records the client's software name and version.
     pub(super) fn introduce(&self, name: &str, version: &str) {
         self.software.get_or_init(|| Software {
             name: name.to_owned(),
@@ -124,8 +124,10 @@ impl Client {
         });
     }
 
-    /// The error that says that there are no transactions. After any other than the first one, librdkafka asks again until the
-    /// time of its caller is over, who never learns why; the second one comes with words that others show.
+    /// Returns the error code that reports that transactions are not supported.
+    ///
+    /// For any code but `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`, librdkafka retries until its caller's timeout, and the
+    /// caller never sees the reason. Other clients get `UNSUPPORTED_VERSION` and display the accompanying message.
     pub(super) fn no_transactions(&self) -> ErrorCode {
         let calls_itself =
             |it: &Software| it.name.contains("rdkafka") || it.version.contains("rdkafka");
@@ -136,7 +138,7 @@ impl Client {
         }
     }
 
-    /// The id of this node.
+    /// Returns the id of this node.
     pub(super) fn id(&self) -> raft::NodeId {
         self.broker().cluster().node()
     }

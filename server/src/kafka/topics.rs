@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics. Any broker takes these requests.
+//! `CreateTopics`, `CreatePartitions` and `DeleteTopics`. Any broker accepts these requests.
 
 use super::state::Client;
 use super::{errors, lookup};
@@ -16,13 +16,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time that a request may ask for.
+/// The upper bound on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
-/// Where a setting of a topic comes from: it was set on it, or it is the default.
+/// The config sources of a topic setting: a topic override, or the default.
 pub(super) const SOURCE_TOPIC: i8 = 1;
 pub(super) const SOURCE_DEFAULT: i8 = 5;
 
-/// An error with its words.
+/// An error code with its message.
 pub(super) type Refused = (ErrorCode, String);
 
 pub(super) fn deadline(timeout_ms: i32) -> Instant {
@@ -30,13 +30,13 @@ pub(super) fn deadline(timeout_ms: i32) -> Instant {
     Instant::now() + timeout.clamp(Duration::from_secs(1), TIMEOUT_MAX)
 }
 
-/// An error of a request that administers.
+/// Converts the error of an admin request into a code and message.
 pub(super) fn refused(error: &Error) -> Refused {
     (errors::of_controller(error), error.message.clone())
 }
 
-/// The same of a request that creates or deletes partitions. A client whose version knows it is told that its quota is
-/// used up.
+/// Converts the error of a request that creates or deletes partitions. An exhausted quota becomes
+/// `THROTTLING_QUOTA_EXCEEDED` if the request version supports it.
 fn refused_by(requester: Requester<'_>, error: &Error) -> Refused {
     if error.kind == ErrorKind::Busy && requester.can_be_refused {
         return (ErrorCode::THROTTLING_QUOTA_EXCEEDED, error.message.clone());
@@ -44,7 +44,7 @@ fn refused_by(requester: Requester<'_>, error: &Error) -> Refused {
     refused(error)
 }
 
-/// What comes more than once.
+/// Returns the items that occur more than once.
 pub(super) fn repeated<T: Ord + Clone>(all: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     all.filter(|one| !seen.insert(one.clone())).collect()
@@ -57,10 +57,10 @@ pub(super) fn distinct<T, K: Ord>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> V
     items
 }
 
-/// Topics of one request that are made at the same time.
+/// The number of topics in one request that are created concurrently.
 const CREATED_AT_ONCE: usize = 32;
 
-/// Answers `CreateTopics`. Each topic is made, or not, by itself.
+/// Handles a `CreateTopics` request. Each topic succeeds or fails independently.
 pub(super) async fn create(
     client: &Client,
     version: i16,
@@ -82,13 +82,13 @@ pub(super) async fn create(
             ..Default::default()
         }
     };
-    // Each waits for its leaders, which come side by side.
+    // Each creation waits for leader elections, so several run concurrently.
     let topics = stream::iter(topics).map(create).buffered(CREATED_AT_ONCE).collect().await;
     let throttle_time_ms = client.charge(Measured::Mutations, 0);
     create_topics::Response { topics, throttle_time_ms }
 }
 
-/// On whose behalf topics change.
+/// Returns the user and client id on whose behalf topics are changed.
 fn requester<'a>(client: &'a Client, user: &'a UserName, can_be_refused: bool) -> Requester<'a> {
     Requester { user: user.as_str(), client_id: client.client_id(), can_be_refused }
 }
@@ -129,7 +129,7 @@ async fn create_one(
                 i16::try_from(summary.replication_factor).unwrap_or(i16::MAX);
             let name = TopicName::new(&summary.name).ok();
             let settings = name.and_then(|name| cluster.settings(&name).ok());
-            // After `validate_only` there is no topic.
+            // With `validate_only` the topic does not exist, so compute the settings that it would have.
             let settings =
                 settings.or_else(|| cluster.new_topic_settings(&config).ok()).unwrap_or_default();
             let row = |setting: protocol::api::SettingView| create_topics::CreatableTopicConfigs {
@@ -198,7 +198,7 @@ fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Ref
     let partitions = match topic.num_partitions {
         -1 => None,
         count => Some(u32::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
-            let message = format!("{count} partitions: a topic has at least 1");
+            let message = format!("{count} partitions: a topic needs at least 1");
             (ErrorCode::INVALID_PARTITIONS, message)
         })?),
     };
@@ -217,7 +217,7 @@ fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Ref
     Ok(NewTopic { name, partitions, replication_factor, config, validate_only })
 }
 
-/// Answers `DeleteTopics`.
+/// Handles a `DeleteTopics` request.
 pub(super) async fn delete(
     client: &Client,
     version: i16,
@@ -230,7 +230,7 @@ pub(super) async fn delete(
     let twice = repeated(all.iter().map(|asked| (asked.name.clone(), asked.topic_id)));
     let all = distinct(all, |asked| (asked.name.clone(), asked.topic_id));
     let is_clear = |asked: &delete_topics::DeleteTopicState| {
-        // It has either a name or an id, and stands there once.
+        // An entry must have either a name or an id, and must occur only once.
         asked.name.is_some() == asked.topic_id.is_nil()
             && !twice.contains(&(asked.name.clone(), asked.topic_id))
     };
@@ -256,7 +256,7 @@ pub(super) async fn delete(
                 deleted.map(|()| named).map_err(|error| refused_by(requester, &error))
             }
             Err(ErrorCode::INVALID_REQUEST) => {
-                let message = "a topic is named once, by its name or by its id";
+                let message = "each topic must be listed once, either by name or by id";
                 Err((ErrorCode::INVALID_REQUEST, message.to_owned()))
             }
             Err(code) => Err((code, "no such topic".to_owned())),
@@ -272,7 +272,7 @@ pub(super) async fn delete(
     delete_topics::Response { responses, throttle_time_ms }
 }
 
-/// Answers `CreatePartitions`: each topic grows to so many.
+/// Handles a `CreatePartitions` request, which increases each topic to the requested partition count.
 pub(super) async fn create_partitions(
     client: &Client,
     version: i16,
@@ -315,7 +315,7 @@ async fn grow(
     let have = named.topic.partition_count();
     let count = u32::try_from(topic.count).ok().filter(|count| *count > have).ok_or_else(|| {
         let message =
-            format!("{} partitions: topic {} has {have}, and only grows", topic.count, named.name);
+            format!("{} partitions: topic {} has {have}, and the count can only increase", topic.count, named.name);
         (ErrorCode::INVALID_PARTITIONS, message)
     })?;
     let assignment = match &topic.assignments {

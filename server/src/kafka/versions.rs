@@ -1,18 +1,18 @@
-//! `ApiVersions`: what is served. Every client begins with it.
+//! `ApiVersions`: reports the supported APIs and versions. It is the first request of every client.
 
 use super::closed::Closed;
 use super::state::Client;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
 
-/// The APIs that are served, by number.
+/// The keys of the supported APIs.
 pub(super) const SERVED: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33,
     34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 68, 69, 74, 75,
 ];
 
-/// Answers in any version. A client that asks in a version to come is told those there are, in the first form of the
-/// answer, and asks again (KIP-511).
+/// Handles an `ApiVersions` request of any version. For an unsupported version, the response uses version 0 and lists
+/// the supported `ApiVersions` range, so that the client can retry (KIP-511).
 pub(super) fn versions(
     client: &Client,
     header: &RequestHeader,
@@ -20,7 +20,7 @@ pub(super) fn versions(
 ) -> Result<Vec<Bytes>, Closed> {
     let own = |key: &i16| {
         let api = find_api(*key)?;
-        // Old versions of librdkafka compress only where produce begins at 0.
+        // Old librdkafka versions enable compression only if the minimum `Produce` version is 0.
         let min = if api.key == produce::Request::KEY { 0 } else { api.min };
         Some(api_versions::ApiVersion { api_key: api.key, min_version: min, max_version: api.max })
     };
@@ -48,7 +48,8 @@ pub(super) fn versions(
     Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
 }
 
-/// Whether a client may call itself so: letters and digits, with dots and hyphens between them.
+/// Returns whether a client software name or version is valid: ASCII letters and digits, with dots and hyphens only
+/// between them.
 fn is_name(name: &str) -> bool {
     let is_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     is_end(name.chars().next())

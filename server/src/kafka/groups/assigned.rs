@@ -1,11 +1,11 @@
-//! Members of groups whose coordinator assigns: `ConsumerGroupHeartbeat` (KIP-848). They are members of the same groups as
-//! those that come by HTTP.
+//! `ConsumerGroupHeartbeat` (KIP-848): group membership with server-side assignment. These members share their groups
+//! with HTTP consumers.
 //!
 //! ```text
-//!   epoch  0        joins, or joins again because the answer was lost
-//!   epoch  1 …      lives; once it has given up what it must, it acknowledges the newest generation
-//!   epoch -1        leaves
-//!   epoch -2        a static member stops for a while: its place is kept for as long as its session lasts
+//!   epoch  0        join, or rejoin after a lost response
+//!   epoch  1 …      heartbeat; acknowledges the latest generation once the revoked partitions are released
+//!   epoch -1        leave
+//!   epoch -2        a static member leaves temporarily and keeps its assignment until its session expires
 //! ```
 
 use crate::broker::{FIRST_EPOCH, Heartbeat, Identity, JoinGroup, OffsetReset};
@@ -27,20 +27,20 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long an answer may take.
+/// The timeout for a call to the coordinator.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a member of a new group waits for the first assignment.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
-/// How often a member is to be heard; its session lasts much longer.
+/// The heartbeat interval sent to members, which is much shorter than the session timeout.
 pub(in crate::kafka) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
-/// What a member says as its epoch that leaves, and a static one that will come back.
+/// The member epochs that indicate leaving the group, and a static member leaving temporarily.
 const LEAVES: i32 = -1;
 const PAUSES: i32 = -2;
 
-/// Why a heartbeat is refused.
+/// The error code and message of a rejected heartbeat.
 type Refused = (ErrorCode, String);
 
-/// Answers `ConsumerGroupHeartbeat`.
+/// Handles a `ConsumerGroupHeartbeat` request.
 pub(in crate::kafka) async fn heartbeat(
     client: &Client,
     version: i16,
@@ -60,7 +60,7 @@ pub(in crate::kafka) async fn heartbeat(
 async fn beat(client: &Client, version: i16, request: Request) -> Result<Response, Refused> {
     let group = client
         .group(&request.group_id, Operation::Read)
-        .map_err(|error| (error, format!("no group can be called {:?}", request.group_id)))?;
+        .map_err(|error| (error, format!("invalid or unauthorized group {:?}", request.group_id)))?;
     check(&request)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
     if let Some(topic) = topics.find(|topic| !client.may_topic(topic, Operation::Describe)) {
@@ -69,9 +69,9 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
     }
     let id = match request.member_id.as_str() {
         "" if version > 0 => {
-            return Err((ErrorCode::INVALID_REQUEST, "a member has an id".to_owned()));
+            return Err((ErrorCode::INVALID_REQUEST, "the member id must not be empty".to_owned()));
         }
-        // Before version 1 the coordinator gives the id.
+        // In version 0 the coordinator generates the member id.
         "" if request.member_epoch == 0 => Uuid::new_v4().to_string(),
         id => id.to_owned(),
     };
@@ -98,7 +98,7 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
         said(client, &group, &id, None, Duration::ZERO).await?
     };
     if u32::try_from(epoch).is_ok_and(|epoch| epoch > now.epoch.max(FIRST_EPOCH)) {
-        let message = format!("member {id} says epoch {epoch}; it is in {}", now.epoch);
+        let message = format!("member {id} sent epoch {epoch}; its current epoch is {}", now.epoch);
         return Err((ErrorCode::FENCED_MEMBER_EPOCH, message));
     }
     let now = if may_acknowledge(client, &request, &now) {
@@ -110,15 +110,16 @@ async fn beat(client: &Client, version: i16, request: Request) -> Result<Respons
         member_id,
         member_epoch: i32::try_from(now.epoch.max(FIRST_EPOCH)).unwrap_or(i32::MAX),
         heartbeat_interval_ms: i32::try_from(HEARTBEAT_EVERY.as_millis()).unwrap_or(i32::MAX),
-        // It always goes with the answer: one that was lost is then made good by the next.
+        // Every response includes the assignment, so the next one compensates for a lost response.
         assignment: Nullable(Some(by_topic(client, &now.assigned))),
         ..Response::default()
     })
 }
 
-/// Gives a static member that is shutting down a full session to return in, and releases what it was asked to revoke.
+/// Renews the session of a static member that is shutting down, so that it has time to return, and releases its revoked
+/// partitions.
 ///
-/// The member stops whatever the response is. If this fails, its earlier timeouts apply.
+/// The member stops regardless of the response. If this fails, its earlier timeouts apply.
 async fn pause(client: &Client, group: &GroupName, id: &MemberId) {
     if let Ok(now) = said(client, group, id, None, Duration::ZERO).await
         && !now.revoke.is_empty()
@@ -127,25 +128,26 @@ async fn pause(client: &Client, group: &GroupName, id: &MemberId) {
     }
 }
 
-/// What a member has to say at the least.
+/// Validates the required fields of a heartbeat.
 fn check(request: &Request) -> Result<(), Refused> {
     let missing = match request.member_epoch {
-        ..PAUSES => "a member's epoch is -2 at the least",
-        0 if request.rebalance_timeout_ms < 0 => "who joins says its rebalance timeout",
+        ..PAUSES => "the member epoch must be at least -2",
+        0 if request.rebalance_timeout_ms < 0 => "a joining member must set a rebalance timeout",
         0 if request.subscribed_topic_names.is_none()
             && request.subscribed_topic_regex.is_none() =>
         {
-            "who joins says which topics it reads"
+            "a joining member must subscribe to topic names or a pattern"
         }
         0 if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
-            "who joins has no partitions"
+            "a joining member must send an empty list of owned partitions"
         }
         _ => return Ok(()),
     };
     Err((ErrorCode::INVALID_REQUEST, missing.to_owned()))
 }
 
-/// Whether a member has given up what the newest generation takes from it, and has not acknowledged that yet.
+/// Returns whether the member has something to acknowledge and has released all partitions revoked in the latest
+/// generation.
 fn may_acknowledge(client: &Client, request: &Request, now: &MemberAssignment) -> bool {
     if now.epoch == now.generation && now.awaited.is_empty() && now.revoke.is_empty() {
         return false;
@@ -201,7 +203,7 @@ async fn join(
     let now = match groups.join(join, deadline).await {
         Ok(joined) => joined.assignment,
         Err(error) if error.kind == ErrorKind::MemberExists => {
-            // Its answer was lost, or it begins anew.
+            // The member is retrying after a lost response, or is rejoining.
             let subscribed = groups.subscribe(group, id, subscription, deadline).await;
             subscribed.map_err(|error| refused(&error))?;
             said(client, group, id, None, Duration::ZERO).await?
@@ -230,7 +232,7 @@ fn refused(error: &Error) -> Refused {
     let code = if error.kind == ErrorKind::StaleGeneration {
         ErrorCode::FENCED_MEMBER_EPOCH
     } else if error.kind == ErrorKind::GroupNotEmpty {
-        // Members that assign by themselves are in it.
+        // The group has members that use the classic protocol.
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL
     } else {
         errors::of_coordinator(error)
@@ -238,12 +240,12 @@ fn refused(error: &Error) -> Refused {
     (code, error.message.clone())
 }
 
-/// The assignors of Kafka's coordinators, by their names there.
+/// Returns the assignor for the name of a Kafka server-side assignor.
 fn assignor(name: &str) -> Result<Assignor, Refused> {
     match name {
         "uniform" => Ok(Assignor::Sticky),
         name => name.parse().map_err(|_unknown| {
-            let message = format!("no assignor {name:?}: uniform and range are");
+            let message = format!("no assignor {name:?}; use uniform or range");
             (ErrorCode::UNSUPPORTED_ASSIGNOR, message)
         }),
     }
@@ -293,7 +295,7 @@ fn by_topic(client: &Client, partitions: &Partitions) -> Assignment {
         topics.entry(topic).or_default().push(i32::try_from(partition.0).unwrap_or(i32::MAX));
     }
     let topics = topics.into_iter().filter_map(|(name, partitions)| {
-        // One that is deleted is not read any more.
+        // A deleted topic is omitted from the assignment.
         let topic_id = image.topic(name).ok()?.id;
         Some(TopicPartitions { topic_id, partitions })
     });

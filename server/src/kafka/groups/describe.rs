@@ -1,4 +1,4 @@
-//! Groups as they are shown, and their end: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe`, `DeleteGroups`.
+//! Group administration: `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe` and `DeleteGroups`.
 
 use crate::broker::{ClassicError, FIRST_EPOCH, GroupNow, member_host};
 use crate::coordinator::classic::CONSUMER;
@@ -19,13 +19,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long deleting a group may take.
+/// The timeout for deleting a group.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A group in words that clients know.
+/// A group's state and type, with the names that Kafka clients expect.
 struct Shown {
     state: &'static str,
-    /// Whether its members assign by themselves.
+    /// Whether the group uses the classic protocol.
     is_classic: bool,
     protocol_type: String,
 }
@@ -41,7 +41,7 @@ fn shown(group: &GroupNow) -> Shown {
             };
             Shown { state, is_classic: true, protocol_type: group.protocol_type.clone() }
         }
-        // Only offsets were committed to it: it is of no kind yet, which clients know as this.
+        // A group that only has committed offsets has no protocol yet. Clients expect it as an empty classic group.
         GroupNow::Native(group) if !group.was_joined() => {
             Shown { state: "Empty", is_classic: true, protocol_type: String::new() }
         }
@@ -61,7 +61,8 @@ fn native_state(state: GroupState) -> &'static str {
     }
 }
 
-/// Answers `ListGroups`: the groups that this node coordinates, as clients ask every broker.
+/// Handles a `ListGroups` request. It lists only the groups that this node coordinates, because clients query every
+/// broker.
 pub(in crate::kafka) async fn list(
     client: &Client,
     _: i16,
@@ -98,7 +99,7 @@ pub(in crate::kafka) async fn list(
     list_groups::Response { groups, ..Default::default() }
 }
 
-/// Answers `DescribeGroups`.
+/// Handles a `DescribeGroups` request.
 pub(in crate::kafka) async fn describe(
     client: &Client,
     version: i16,
@@ -119,7 +120,7 @@ pub(in crate::kafka) async fn describe(
                 row.protocol_type = shown.protocol_type;
                 (row.protocol_data, row.members) = members(client, &group);
             }
-            // Before version 6 an unknown group is a dead one, and no error.
+            // Before version 6, an unknown group is reported in state `Dead` without an error.
             Err(ErrorCode::GROUP_ID_NOT_FOUND) if version < 6 => {}
             Err(error) => {
                 row.error_code = error.0;
@@ -221,7 +222,8 @@ fn by_topic(client: &Client, partitions: &Partitions) -> Vec<(String, Vec<i32>)>
     topics.into_iter().filter(|(topic, _)| client.sees(ResourceKind::Topic, topic)).collect()
 }
 
-/// Answers `ConsumerGroupDescribe`: groups whose coordinator assigns. Clients ask about others with `DescribeGroups`.
+/// Handles a `ConsumerGroupDescribe` request for groups with server-side assignment. Clients use `DescribeGroups` for
+/// classic groups.
 pub(in crate::kafka) async fn describe_consumer(
     client: &Client,
     _: i16,
@@ -286,7 +288,7 @@ fn fill(client: &Client, group: &Group, row: &mut consumer_group_describe::Descr
     row.members = group.members().map(member).collect();
 }
 
-/// Answers `DeleteGroups`.
+/// Handles a `DeleteGroups` request.
 pub(in crate::kafka) async fn delete(
     client: &Client,
     _: i16,

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use protocol::kafka::{ErrorCode, heartbeat, join_group, leave_group, sync_group};
 use uuid::Uuid;
 
-/// The longest part of a client's id that is kept, and that stands in the id of its member.
+/// The maximum number of characters of a client id that are stored and used as the prefix of the member id.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Answers `JoinGroup`, once all members have joined.
+/// Handles a `JoinGroup` request. The response is sent once the join phase is complete.
 pub(in crate::kafka) async fn join(
     client: &Client,
     version: i16,
@@ -24,7 +24,7 @@ pub(in crate::kafka) async fn join(
     let protocol_type = request.protocol_type.clone();
     let failed = |error: ErrorCode, member_id: String| {
         client.state.metrics.error("JoinGroup", error);
-        // Where the name may not be null, it is empty.
+        // The protocol name is not nullable before version 7, so send an empty string.
         let protocol_name = (version < 7).then(String::new);
         Response { error_code: error.0, member_id, protocol_name, ..Response::default() }
     };
@@ -62,7 +62,7 @@ fn join_request(client: &Client, version: i16, request: join_group::Request) -> 
     let milliseconds = |said: i32| u32::try_from(said).unwrap_or(0);
     let session_timeout_ms = milliseconds(request.session_timeout_ms);
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
-        // Version 0 does not say it.
+        // Version 0 has no rebalance timeout.
         said if said <= 0 => session_timeout_ms,
         said => milliseconds(said),
     };
@@ -88,7 +88,7 @@ fn join_request(client: &Client, version: i16, request: join_group::Request) -> 
     }
 }
 
-/// Answers `SyncGroup`, once the leader of the group has assigned.
+/// Handles a `SyncGroup` request. The response is sent once the group leader's assignment is stored.
 pub(in crate::kafka) async fn sync(
     client: &Client,
     _: i16,
@@ -127,7 +127,7 @@ pub(in crate::kafka) async fn sync(
     }
 }
 
-/// Answers `Heartbeat`.
+/// Handles a `Heartbeat` request.
 pub(in crate::kafka) async fn heartbeat(
     client: &Client,
     _: i16,
@@ -149,7 +149,7 @@ pub(in crate::kafka) async fn heartbeat(
     }
 }
 
-/// Answers `LeaveGroup`.
+/// Handles a `LeaveGroup` request.
 pub(in crate::kafka) async fn leave(
     client: &Client,
     version: i16,

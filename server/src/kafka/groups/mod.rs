@@ -1,4 +1,4 @@
-//! Consumer groups: who coordinates them, their members, how far they have read.
+//! The consumer group APIs: coordinator lookup, membership and committed offsets.
 
 pub(super) mod assigned;
 pub(super) mod describe;
@@ -12,11 +12,11 @@ use crate::security::Operation;
 use protocol::kafka::ErrorCode;
 use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
 
-/// What is coordinated in Kafka: groups first, the state of share groups last.
+/// The first and last coordinator key types in the Kafka protocol: consumer groups and share group state.
 const GROUP: i8 = 0;
 const SHARE: i8 = 2;
 
-/// Answers `FindCoordinator`.
+/// Handles a `FindCoordinator` request.
 pub(super) async fn find_coordinator(client: &Client, version: i16, request: Request) -> Response {
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
     let mut coordinators = Vec::with_capacity(keys.len());
@@ -49,7 +49,7 @@ async fn find(
     key: &str,
 ) -> Result<Address, (ErrorCode, Option<String>)> {
     if !(GROUP..=SHARE).contains(&kind) {
-        return Err((ErrorCode::INVALID_REQUEST, Some(format!("nothing of kind {kind} has one"))));
+        return Err((ErrorCode::INVALID_REQUEST, Some(format!("unknown coordinator key type {kind}"))));
     }
     if kind != GROUP {
         let message =

@@ -1,4 +1,4 @@
-//! How far groups have read: `OffsetCommit`, `OffsetFetch`, `OffsetDelete`. What is stored is shared with the HTTP interface.
+//! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP API.
 
 use crate::broker::{ClassicSession, FIRST_EPOCH, FetchFrom, GroupNow, NewOffset};
 use crate::coordinator::GroupName;
@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// How long a commit may take.
+/// The timeout for committing or deleting offsets.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848 member may use.
 const COMMIT_WITH_EPOCH: i16 = 9;
 
-/// Answers `OffsetCommit`: what can be stored is, all of it or nothing.
+/// Handles an `OffsetCommit` request. The offsets that pass validation are stored atomically.
 pub(in crate::kafka) async fn commit(
     client: &Client,
     version: i16,
@@ -79,7 +79,7 @@ pub(in crate::kafka) async fn commit(
             let number = lookup::partition(partition.partition_index);
             let error = match &stored {
                 Err(error) => *error,
-                // A consumer tells its program by this that the partition was taken from it.
+                // With this code, a consumer reports to its application that the partition was reassigned.
                 Ok(_) if lost.contains(&(name.as_str(), number)) => ErrorCode::UNKNOWN_MEMBER_ID,
                 Ok(_) => continue,
             };
@@ -104,7 +104,8 @@ async fn new_offset(
     }
     let at = TopicPartition::new(topic.clone(), partition);
     let offset = match row.committed_offset {
-        // kafkajs means where the log ends or begins, as ListOffsets does. Stored is where that is now.
+        // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them to the current
+        // offsets.
         LATEST => client.broker().groups().find(&at, FetchFrom::Latest).await,
         EARLIEST => client.broker().groups().find(&at, FetchFrom::Earliest).await,
         offset => Ok(u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?),
@@ -117,22 +118,22 @@ async fn new_offset(
     })
 }
 
-/// What is asked of one group.
+/// The part of an `OffsetFetch` request that concerns one group.
 struct Asked {
     group: String,
-    /// The member that asks, and its epoch, if it is of a group that the coordinator assigns.
+    /// The requesting member and its epoch, for a group with server-side assignment.
     member: Option<(String, u32)>,
-    /// Names and numbers; all that is stored, if `None`.
+    /// The requested topics and partitions, or `None` for all committed offsets.
     topics: Option<Vec<(String, Vec<i32>)>>,
 }
 
-/// A topic of the answer.
+/// One topic of an `OffsetFetch` response.
 struct Told {
     name: String,
     partitions: Vec<offset_fetch::ResponsePartitions>,
 }
 
-/// Answers `OffsetFetch`.
+/// Handles an `OffsetFetch` request.
 pub(in crate::kafka) async fn fetch(
     client: &Client,
     version: i16,
@@ -154,7 +155,7 @@ pub(in crate::kafka) async fn fetch(
                 .map(|topic| ResponseTopics { name: topic.name, partitions: topic.partitions });
             groups.push(ResponseGroup {
                 group_id: asked.group,
-                // An error is about all of them.
+                // A group-level error applies to all topics, so none are listed.
                 topics: topics.filter(|_| error == ErrorCode::NONE).collect(),
                 error_code: error.0,
             });
@@ -171,7 +172,7 @@ pub(in crate::kafka) async fn fetch(
         committed_offset: row.committed_offset,
         committed_leader_epoch: row.committed_leader_epoch,
         metadata: row.metadata,
-        // Before version 2 there is no other place for it.
+        // Before version 2 the response has no top-level error code.
         error_code: if version < 2 && error != ErrorCode::NONE { error.0 } else { row.error_code },
     };
     let topics = topics.into_iter().map(|topic| ResponseTopic {
@@ -218,7 +219,7 @@ async fn stored(client: &Client, asked: &Asked) -> (Vec<Told>, ErrorCode) {
     (told, error)
 }
 
-/// Refuses a member that is none, or whose epoch is not that of its partitions (KIP-848).
+/// Rejects an unknown member or a stale member epoch (KIP-848).
 async fn check_member(
     client: &Client,
     name: &GroupName,
@@ -265,7 +266,7 @@ fn partition(number: i32, row: Option<CommittedOffset>) -> offset_fetch::Respons
     }
 }
 
-/// Answers `OffsetDelete`.
+/// Handles an `OffsetDelete` request.
 pub(in crate::kafka) async fn delete(
     client: &Client,
     _: i16,
