@@ -1,18 +1,18 @@
-//! What this node's memory is taken by: each cache and each bounded queue, but for those of the HTTP interface.
+//! Memory accounting for this node: every cache and bounded queue, except those of the HTTP interface.
 //!
-//! The table in `docs/operate.md` says what each part is, and which setting changes its limit.
+//! The operations manual describes each part and the setting that changes its limit.
 
 use super::{Broker, Parts, Replicas};
 use crate::producers::Remembered;
 use storage::MemoryPart;
 
-/// What a replica takes at rest: its Raft core with its queues, its tasks, and what its log knows of itself.
-/// Measured with `ottla bench idle`, from 500 to 3000 partitions.
+/// The memory use of an idle replica: its Raft core and queues, its tasks, and its log's metadata. Measured with `ottla
+/// bench idle`, from 500 to 3000 partitions.
 const REPLICA_BYTES: usize = 192 << 10;
 
 impl Broker {
-    /// The memory that the caches and queues of this node take, part by part. Cheap enough for each scrape: it
-    /// looks once at each replica, and at no entry.
+    /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on every scrape, because
+    /// it visits each replica once and reads no log entries.
     pub fn memory(&self) -> Vec<MemoryPart> {
         let Parts { router, replicas, groups, compaction, replicas_max, .. } = &*self.parts;
         let (taken, most) = (router.node().groups().len(), *replicas_max);
@@ -30,7 +30,7 @@ impl Broker {
     }
 }
 
-/// The memory of idempotent producers and of keys that the partitions here remember.
+/// Returns the memory that the local partitions use for idempotent producer state and idempotency keys.
 fn remembered(replicas: &Replicas) -> [MemoryPart; 2] {
     let replicated = replicas.all_replicated();
     let (mut producers, mut keys) = (0, 0);

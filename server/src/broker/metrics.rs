@@ -1,45 +1,45 @@
-//! The counts of this node, of its logs, its peers and its groups: read when `/metrics` is.
+//! The counters and gauges of this node, its logs, its peer connections and its Raft groups, collected for `/metrics`.
 
 use super::{Broker, Parts};
 use raft::{GroupHealth, Role};
 
-/// One reading. Nothing here asks another node.
+/// A snapshot of this node's metrics. Collecting it contacts no other node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metrics {
-    /// Replica groups on this node that lead, the metadata's among them.
+    /// The number of local replicas that are leaders, including that of the metadata group.
     pub leading: usize,
-    /// Those that follow a leader they know.
+    /// The number of local replicas that follow a known leader.
     pub following: usize,
-    /// Those that know of no leader, or are about to lead.
+    /// The number of local replicas that know no leader or are about to become leader.
     pub electing: usize,
-    /// Replicas that stopped, or could not be opened.
+    /// The number of replicas that stopped or could not be opened.
     pub broken: usize,
-    /// Replicas that run although a part of their log cannot be read.
+    /// The number of replicas that run although part of their log is unreadable.
     pub damaged: usize,
-    /// How full the disk is.
+    /// The total and free space of the disk.
     pub disk: storage::DiskSpace,
-    /// Those that lead although no majority of their group answers.
+    /// The number of local leaders that cannot reach a quorum.
     pub without_quorum: usize,
-    /// Those whose log lost committed entries.
+    /// The number of local replicas whose log lost committed entries.
     pub lost: usize,
-    /// Topics of the cluster.
+    /// The number of topics in the cluster.
     pub topics: usize,
-    /// Partitions of all topics.
+    /// The number of partitions of all topics.
     pub partitions: usize,
-    /// Groups whose replicas are to move, or do.
+    /// The number of Raft groups with a pending or running replica move.
     pub moves: usize,
-    /// Fetches that are being answered here, or wait for records.
+    /// The number of fetches that this node is serving or that are waiting for records.
     pub fetches: usize,
-    /// Of heartbeats and elections.
+    /// The heartbeat and election counters.
     pub elections: raft::GroupCounters,
-    /// Of the logs.
+    /// The counters of the log storage.
     pub storage: storage::Counters,
-    /// Of the wires to peers.
+    /// The counters of the peer connections.
     pub transport: raft::transport::Counters,
 }
 
 impl Broker {
-    /// The node's metrics now.
+    /// Returns a snapshot of this node's metrics.
     pub fn metrics(&self) -> Metrics {
         let Parts { router, replicas, cluster, .. } = &*self.parts;
         let (node, store, image) = (router.node(), replicas.store(), router.image());

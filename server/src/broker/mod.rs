@@ -1,19 +1,19 @@
-//! The broker: one node's part of the cluster, and the one interface to all of it. Any node answers; what lives
-//! elsewhere is asked for there, one hop, never a loop.
+//! The broker: one node's share of the cluster, and the single interface to the whole cluster. Any node accepts any
+//! request. A request for remote data is forwarded in one hop and never loops.
 //!
 //! ```text
-//!   Broker ── wires the parts; each is made from those above it
-//!     ├── routing  ── who leads a group, and how to ask it; typed calls between brokers
+//!   Broker ── wires the components; each depends only on those above it
+//!     ├── routing  ── finds the leader of a group; typed calls between brokers
 //!     ├── copies   ── sessions of mirrors and restores; keeps other writers out of their topics
 //!     ├── replicas ── partitions: produce, fetch, trim; the replicas and the disk of this node
 //!     ├── cluster  ── topics, brokers, health; changes of the metadata; membership
 //!     ├── access   ── authentication and authorization
 //!     ├── groups   ── consumer groups and their coordinators
 //!     ├── monitor  ── events, traffic of topics, lag of consumer groups
-//!     └── upkeep   ── replicas follow the metadata, preferred leaders, retention
+//!     └── upkeep   ── replica reconciliation, preferred-leader election, retention
 //!
-//!   service ── what other brokers ask: to the part that knows the call
-//!   metrics, memory ── what this node counts, and what its memory is taken by
+//!   service ── dispatches calls from other brokers to the component that handles them
+//!   metrics, memory ── this node's counters and memory accounting
 //! ```
 
 mod access;
@@ -65,13 +65,13 @@ use std::fmt;
 use std::sync::Arc;
 use upkeep::MemoryGauge;
 
-/// A broker; clones are the same broker.
+/// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]
 pub struct Broker {
     parts: Arc<Parts>,
 }
 
-/// The parts of a broker.
+/// The components of a broker.
 struct Parts {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
@@ -79,25 +79,25 @@ struct Parts {
     groups: Arc<ConsumerGroups>,
     access: Arc<Access>,
     monitor: Arc<Monitor>,
-    /// The memory of the compaction that is under way.
+    /// The memory used by the running compaction.
     compaction: MemoryGauge,
-    /// The most replicas that a broker is given.
+    /// The maximum number of replicas per broker.
     replicas_max: usize,
     tasks: Tasks,
 }
 
 impl Broker {
-    /// The partitions of the cluster: records in and out.
+    /// Returns the interface for producing to and fetching from the cluster's partitions.
     pub fn replicas(&self) -> &Replicas {
         &self.parts.replicas
     }
 
-    /// Topics, brokers and health.
+    /// Returns the interface for topics, brokers and health.
     pub fn cluster(&self) -> &Cluster {
         &self.parts.cluster
     }
 
-    /// The consumer groups of the cluster.
+    /// Returns the interface for consumer groups.
     pub fn groups(&self) -> &ConsumerGroups {
         &self.parts.groups
     }
@@ -107,12 +107,12 @@ impl Broker {
         self.parts.replicas.copies()
     }
 
-    /// What this node has seen.
+    /// Returns the interface for events, activity and consumer lag.
     pub fn monitor(&self) -> &Monitor {
         &self.parts.monitor
     }
 
-    /// Who calls, and what he may do.
+    /// Returns the interface for authentication, authorization and quotas.
     pub fn access(&self) -> &Access {
         &self.parts.access
     }

@@ -1,5 +1,5 @@
-//! Storing the start offsets of groups that begin at `latest`: with a join, a subscription, an assignment, or at
-//! the latest with a poll.
+//! Stores the start offsets of groups that begin at `latest`. This happens on a join, a subscription or an assignment,
+//! and at the latest on the first poll.
 
 use super::ConsumerGroups;
 use super::coordinator::{Session, now_ms};
@@ -16,40 +16,42 @@ use raft::Offset;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long the ends of logs are looked for; one without a leader is left for later.
+/// The timeout for looking up the end of a log. A partition without a leader is retried later.
 const ENDS_PATIENCE: Duration = Duration::from_millis(500);
-/// Ends that are looked for at the same time.
+/// The maximum number of log ends that are looked up concurrently.
 const ENDS_AT_ONCE: usize = 64;
-/// Starts in one command.
+/// The maximum number of start offsets in one command.
 const STARTS_MAX: usize = 1000;
-/// How long a join waits for metadata that the node knew which was asked.
+/// How long a join waits for the local metadata to catch up with that of the node that received the request.
 const METADATA_PATIENCE: Duration = Duration::from_secs(1);
 
 impl ConsumerGroups {
-    /// The topics as of a revision of the metadata that another node knows, or as they are known here if
-    /// that does not come soon.
+    /// Returns the topics at metadata `revision` or later. If that revision does not arrive soon, returns the locally
+    /// known topics.
     pub(super) async fn topics_since(&self, revision: u64) -> Topics {
         let mut images = self.router.images();
         let known = images.wait_for(|image| image.revision() >= revision);
-        // Without it a topic made a moment ago is taken for one that comes later: it is read as a whole.
+        // Without this wait, a topic created just before the join would count as created after it, and be read from the
+        // start.
         drop(timeout(METADATA_PATIENCE, known).await);
         Topics::of(&self.router.image())
     }
 
-    /// The end of a partition's log, if its leader tells it soon.
+    /// Returns a partition's high watermark, or `None` if its leader does not respond in time.
     async fn end_of(&self, at: &TopicPartition) -> Option<u64> {
         let deadline = Instant::now() + ENDS_PATIENCE;
         let tail = self.replicas.tail_by(&at.topic, at.partition, Freshness::Leader, deadline);
         Box::pin(tail)
             .await
-            .inspect_err(|error| tracing::debug!(partition = %at, %error, "its end is unknown"))
+            .inspect_err(|error| tracing::debug!(partition = %at, %error, "cannot get the high watermark"))
             .ok()
             .map(|tail| tail.high_watermark)
     }
 }
 
 impl Session<'_> {
-    /// Stores where a group begins, wherever that is due; `newcomer` is a member that joins.
+    /// Stores a group's start offset in every partition that needs one. `newcomer` is the member that is joining, if
+    /// any.
     pub(super) async fn store_starts(
         &self,
         group: &GroupName,

@@ -1,10 +1,10 @@
-//! What brokers ask each other about what they have seen.
+//! Inter-broker calls that collect monitoring data.
 
 use crate::broker::routing::{Call, Repeat, plain_messages};
 use protocol::api::{EventView, LagSample, NodeActivity};
 use serde::{Deserialize, Serialize};
 
-/// Asks a broker what goes on at it.
+/// Requests a broker's current activity.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetActivity;
 
@@ -17,7 +17,7 @@ impl Call for GetActivity {
     }
 }
 
-/// Asks a broker for what it has seen happen since a time, in milliseconds from 1970 on.
+/// Requests a broker's events since a time, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetEvents {
     pub(super) since_ms: i64,
@@ -32,7 +32,7 @@ impl Call for GetEvents {
     }
 }
 
-/// Asks a broker how far a consumer group was behind while it coordinated it.
+/// Requests the lag history that a broker recorded while it coordinated a consumer group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetLagHistory {
     pub(super) group: String,

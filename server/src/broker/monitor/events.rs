@@ -1,5 +1,6 @@
-//! Cluster events, found by comparing two snapshots of this node's state. Each node reports its own leaderships, disk
-//! and replicas; the metadata leader reports topics, brokers and moves. So each event is reported once.
+//! Cluster events, found by comparing consecutive snapshots of this node's state. Each node reports its own
+//! leaderships, disk and replicas, and the controller reports topics, brokers and moves, so each event is reported
+//! once.
 
 use super::Monitor;
 use crate::metadata::Image;
@@ -13,16 +14,16 @@ use std::time::Duration;
 use storage::{DiskState, Index};
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two looks.
+/// The interval between snapshots.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Events that a node keeps.
+/// The maximum number of events that a node retains.
 pub(super) const EVENTS_MAX: usize = 10_000;
-/// Things of one kind that have an event of their own; more of them share one.
+/// The maximum number of simultaneous changes of one kind that get separate events. More are merged into one event.
 const EACH_MAX: usize = 8;
-/// Of those that share one, how many are named.
+/// The number of objects that a merged event names.
 const NAMED_MAX: usize = 4;
 
-/// The last events.
+/// The most recent events of this node.
 #[derive(Debug)]
 pub(super) struct EventLog {
     node: u64,
@@ -47,7 +48,7 @@ impl EventLog {
         *number += 1;
     }
 
-    /// Adds an event for each name, or one for many.
+    /// Adds an event for each name, or a single merged event if there are many.
     fn add_each(&self, kind: &str, names: &[String], text: impl Fn(&str) -> String) {
         if names.len() <= EACH_MAX {
             for name in names {
@@ -65,13 +66,14 @@ impl EventLog {
     }
 }
 
-/// What was seen at a look.
+/// A snapshot of the state from which events are derived.
 struct Seen {
     image: Arc<Image>,
     /// The terms in which this node leads groups.
     led: BTreeMap<GroupId, u64>,
     stopped: BTreeSet<GroupId>,
-    /// Who lost acknowledged entries of groups that this node leads, and up to which one.
+    /// For groups that this node leads: the follower that lost acknowledged entries, and the last index that it had
+    /// acknowledged.
     setbacks: BTreeMap<GroupId, (NodeId, Index)>,
     silent: BTreeSet<NodeId>,
     disk: DiskState,
@@ -79,7 +81,7 @@ struct Seen {
 }
 
 impl Monitor {
-    /// Compares what there is with what there was, for as long as the broker runs.
+    /// Compares snapshots periodically and records the differences as events. Runs for the lifetime of the broker.
     pub(super) async fn watch_events(self: Arc<Self>) {
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -140,7 +142,7 @@ impl Monitor {
             if before.setbacks.get(group) != Some(setback) {
                 let (name, follower) = (self.router.name_of(*group), setback.0);
                 let text = format!(
-                    "node {follower} came back without records of {name} that it had acknowledged, and gets them again"
+                    "node {follower} returned without records of {name} that it had acknowledged; they are being replicated to it again"
                 );
                 events.add("replica-set-back", text);
             }
@@ -148,18 +150,18 @@ impl Monitor {
         match (before.has_controller, now.has_controller) {
             (true, false) => events.add(
                 "quorum-lost",
-                format!("node {node} knows no leader of the metadata with a majority"),
+                format!("node {node} has lost contact with the metadata quorum"),
             ),
             (false, true) => {
-                events.add("quorum-back", format!("node {node} knows a leader of the metadata"));
+                events.add("quorum-back", format!("node {node} is in contact with the metadata quorum"));
             }
             (true, true) | (false, false) => {}
         }
         if before.disk != now.disk {
             let word = match now.disk {
-                DiskState::Ample => "has room",
-                DiskState::Low => "is low",
-                DiskState::Full => "is full: records are refused",
+                DiskState::Ample => "has enough free space",
+                DiskState::Low => "is low on space",
+                DiskState::Full => "is full: records are rejected",
             };
             events.add("disk", format!("the disk of node {node} {word}"));
         }
@@ -171,9 +173,9 @@ impl Monitor {
             nodes.into_iter().map(|node| format!("node {node}")).collect()
         };
         let silent = nodes(now.silent.difference(&before.silent).copied().collect());
-        events.add_each("broker-silent", &silent, |name| format!("does not answer: {name}"));
+        events.add_each("broker-silent", &silent, |name| format!("not responding: {name}"));
         let back = nodes(before.silent.difference(&now.silent).copied().collect());
-        events.add_each("broker-back", &back, |name| format!("answers again: {name}"));
+        events.add_each("broker-back", &back, |name| format!("responding again: {name}"));
         if Arc::ptr_eq(&before.image, &now.image) {
             return;
         }
@@ -182,11 +184,11 @@ impl Monitor {
         let came = nodes(ids(new).difference(&ids(old)).copied().collect());
         events.add_each("broker-joined", &came, |name| format!("joined: {name}"));
         let left = nodes(ids(old).difference(&ids(new)).copied().collect());
-        events.add_each("broker-removed", &left, |name| format!("was removed: {name}"));
+        events.add_each("broker-removed", &left, |name| format!("removed: {name}"));
         for broker in ids(new).intersection(&ids(old)) {
             let (was, is) = (old.state_of(*broker), new.state_of(*broker));
             if was != is {
-                events.add("broker-state", format!("node {broker} is {} now", is.name()));
+                events.add("broker-state", format!("node {broker} is now {}", is.name()));
             }
         }
         let gone_from = |from: &Image, to: &Image| -> Vec<String> {
@@ -199,8 +201,8 @@ impl Monitor {
             let begun = from.moves().filter(|(group, _)| to.move_of(*group).is_none());
             begun.map(|(group, _)| new.name_of(group)).collect()
         };
-        events.add_each("move-begun", &moves(new, old), |name| format!("moves: {name}"));
-        events.add_each("move-ended", &moves(old, new), |name| format!("has moved: {name}"));
+        events.add_each("move-begun", &moves(new, old), |name| format!("move started: {name}"));
+        events.add_each("move-ended", &moves(old, new), |name| format!("move ended: {name}"));
     }
 }
 

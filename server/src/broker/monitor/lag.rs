@@ -1,5 +1,5 @@
-//! How far consumer groups are behind, in records and in time: of the groups that are coordinated here, so that over all
-//! nodes each is told once.
+//! Consumer group lag, in records and in time. Each node reports only the groups that it coordinates, so every group is
+//! reported once across the cluster.
 //!
 //! Lag in time is not read from the log. The ends of partitions are sampled: the oldest sample whose end lies beyond
 //! the group's committed offset gives the time since which the group has had records to read.
@@ -15,14 +15,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Groups with topics that metrics tell of, those with the largest lag: each is a series.
+/// The maximum number of group and topic pairs that are exported as metric series. Those with the largest lag are
+/// chosen.
 pub const LAG_SERIES_MAX: usize = 1000;
-/// Looks at the end of a partition that are kept; each second one is dropped when there are more.
+/// The maximum number of high watermark samples per partition. Beyond it, every second sample is dropped.
 const ENDS_MAX: usize = 32;
-/// Looks at a group that are kept: those of ten minutes.
+/// The number of lag samples kept per group, which covers ten minutes.
 const HISTORY_MAX: usize = 60;
 
-/// The lags, and what they follow from.
+/// The current lags, and the samples from which they are computed.
 #[derive(Debug, Default)]
 pub(super) struct Lags {
     now: Mutex<Arc<Vec<GroupLagView>>>,
@@ -30,12 +31,12 @@ pub(super) struct Lags {
     history: Mutex<History>,
 }
 
-/// How far each group was behind at the last looks, the oldest first: those groups that metrics tell of.
+/// The recent lag samples, oldest first, of each group that is exported in the metrics.
 #[derive(Debug, Default)]
 struct History(BTreeMap<String, VecDeque<LagSample>>);
 
 impl History {
-    /// Adds what a look has seen; the lags with the largest first.
+    /// Adds one sample per group. `lags` must be sorted with the largest lag first.
     fn note(&mut self, at_ms: i64, lags: &[GroupLagView]) {
         let mut now: BTreeMap<&str, LagSample> = BTreeMap::new();
         for lag in lags {
@@ -57,13 +58,13 @@ impl History {
     }
 }
 
-/// Where a partition ended, and when; the oldest first.
+/// The high watermark samples of a partition, oldest first.
 #[derive(Debug, Default)]
 struct Ends(VecDeque<(Instant, u64)>);
 
 impl Ends {
     fn note(&mut self, now: Instant, end: u64) {
-        // What did not move needs no second row: since the first it has been so.
+        // Only the first time at which an offset was seen matters.
         if self.0.back().is_some_and(|(_, last)| *last == end) {
             return;
         }
@@ -77,7 +78,7 @@ impl Ends {
         }
     }
 
-    /// Since when there is something after an offset, as far as that was seen.
+    /// Returns the time of the first sample whose high watermark exceeds `offset`.
     fn beyond(&self, offset: u64) -> Option<Instant> {
         self.0.iter().find(|(_, end)| *end > offset).map(|(at, _)| *at)
     }
@@ -88,12 +89,12 @@ impl Lags {
         Arc::clone(&self.now.lock())
     }
 
-    /// How far a group was behind in the last ten minutes, as long as it was coordinated here.
+    /// Returns the lag samples of the last ten minutes, for the time in which this node coordinated the group.
     pub(super) fn history(&self, group: &str) -> Vec<LagSample> {
         self.history.lock().0.get(group).into_iter().flatten().copied().collect()
     }
 
-    /// Looks at the ends of all partitions that groups of this node read.
+    /// Samples the high watermarks of all partitions that this node's groups consume, and recomputes the lags.
     pub(super) async fn look(&self, image: &Image, cluster: &Cluster, groups: &ConsumerGroups) {
         let progress = groups.progress_here();
         let placed = |at: &protocol::TopicPartition| {
@@ -119,7 +120,7 @@ impl Lags {
                 else {
                     continue;
                 };
-                // What was trimmed before it was read is not waited for any more.
+                // Records that were deleted before they were read do not count as lag.
                 let next = (*wanted).max(start);
                 let since = ends.get(&partition).and_then(|ends| ends.beyond(next));
                 let waits = since.map_or(0, |since| now.duration_since(since).as_secs());
@@ -163,7 +164,7 @@ mod tests {
         let last = LagSample { at_ms: looks - 1, lag_records: 10, lag_seconds: 7 };
         assert_eq!((history.0["a"].len(), history.0["a"].back()), (HISTORY_MAX, Some(&last)));
         history.note(looks, &[lag("b", "t", 1)]);
-        assert!(!history.0.contains_key("a"), "a group that is gone takes no memory");
+        assert!(!history.0.contains_key("a"), "the history of a deleted group is dropped");
         let many: Vec<_> = (0..2 * LAG_SERIES_MAX).map(|at| lag(&at.to_string(), "t", 1)).collect();
         history.note(looks + 1, &many);
         assert_eq!(history.0.len(), LAG_SERIES_MAX);
@@ -184,6 +185,6 @@ mod tests {
             ends.note(at(40 + second), 41 + second);
         }
         assert!(ends.0.len() <= ENDS_MAX);
-        assert!(ends.beyond(0) == Some(at(0)), "the oldest stays");
+        assert!(ends.beyond(0) == Some(at(0)), "the oldest sample is kept");
     }
 }

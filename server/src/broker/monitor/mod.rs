@@ -2,12 +2,12 @@
 //! cache it, so that readers never wait.
 //!
 //! ```text
-//!   Monitor ── the activity of this node; of all nodes, for whom that is asked
-//!     ├── events ── what changed between two looks: leaders, brokers, topics, moves, disks
+//!   Monitor ── the activity of this node, and on request of all nodes
+//!     ├── events ── changes between two snapshots: leaders, brokers, topics, moves, disks
 //!     ├── samples ── totals every five seconds, for the last ten minutes
-//!     ├── slow ── requests that took long, and what they waited for
-//!     ├── traces ── spans of requests, for a receiver of OpenTelemetry
-//!     └── lag ── how far the consumer groups are behind that are coordinated here
+//!     ├── slow ── slow requests, and what they waited for
+//!     ├── traces ── request spans, exported to an OpenTelemetry collector
+//!     └── lag ── the lag of the consumer groups that this node coordinates
 //! ```
 
 mod calls;
@@ -45,14 +45,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use traces::Traces;
 use uuid::Uuid;
 
-/// Between two looks at sizes, lags and the health of the cluster.
+/// The interval between samples of log sizes, consumer lag and cluster health.
 const SURVEY_EVERY: Duration = Duration::from_secs(10);
-/// How long another node may take to tell what it has seen.
+/// The timeout for another node to return its monitoring data.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a timer is set whose lateness is noted, and how often.
+/// The period of the timer that measures scheduling delay.
 const TIMER: Duration = Duration::from_millis(100);
 
-/// What this node has seen.
+/// The monitoring data of this node.
 pub struct Monitor {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
@@ -63,11 +63,11 @@ pub struct Monitor {
     lags: Lags,
     slow: SlowRequests,
     traces: Traces,
-    /// The bytes of each topic's replicas here.
+    /// The total size in bytes of each topic's local replicas.
     sizes: Mutex<HashMap<Uuid, u64>>,
-    /// How the cluster is, while this node leads the metadata or nobody does.
+    /// The last cluster health report, kept while this node is the controller or there is none.
     health: Mutex<Option<HealthView>>,
-    /// How late timers of this process were.
+    /// The scheduling delays of this process, measured as timer lateness.
     delays: Durations,
 }
 
@@ -95,7 +95,7 @@ impl Monitor {
         }
     }
 
-    /// Starts to look.
+    /// Starts the monitoring tasks.
     pub(super) fn begin(self: &Arc<Self>, tasks: &Tasks) {
         tasks.spawn("events", Arc::clone(self).watch_events());
         tasks.spawn("samples", Arc::clone(self).take_samples());
@@ -108,49 +108,51 @@ impl Monitor {
         });
     }
 
-    /// Where a request notes its parts that began then; `named` is the trace that its caller names.
+    /// Creates the stage recorder for a request that started at `began`. `named` is the client's `traceparent`, if any.
     pub(crate) fn stages(&self, began: std::time::Instant, named: Option<&str>) -> Stages {
         Stages::of_trace(began, self.traces.begin(named))
     }
 
-    /// The call of another node that this task answers belongs to a trace.
+    /// Attaches the inter-broker call that this task is serving to a trace.
     pub(super) fn join_trace(&self, trace: u128) {
         stages::join(self.traces.part_of(trace));
     }
 
-    /// A request was answered, or its client is gone: if that took long, the log and the events are told what it waited for; if
-    /// it is traced, its spans are sent.
+    /// Records that a request completed or that its client disconnected. A slow request is logged and reported as an
+    /// event, and the spans of a traced request are exported.
     pub(crate) fn answered(&self, stages: &Stages, describe: impl Fn() -> RequestView) {
         self.traces.end(stages, &describe);
         self.slow.answered(stages, |group| self.router.name_of(group), describe);
     }
 
-    /// Requests whose traces were sent, and those whose were dropped.
+    /// Returns the number of requests whose traces were exported, and the number whose traces were dropped.
     pub fn traces(&self) -> (u64, u64) {
         self.traces.counts()
     }
 
-    /// How many requests were slow since the start of this node, by the stage that took most of their time.
+    /// Returns the number of slow requests since this node started, by the stage that took the most time.
     pub fn slow_requests(&self) -> BTreeMap<&'static str, u64> {
         self.slow.totals()
     }
 
-    /// How late timers were: more than a few milliseconds say that this process lacks processor time.
+    /// Returns the histogram of timer delays. More than a few milliseconds indicates that the process is short of CPU
+    /// time.
     pub fn delays(&self) -> DurationCounts {
         self.delays.read()
     }
 
-    /// How the cluster was ten seconds ago at most, if this node leads its metadata or knows nobody who does.
+    /// Returns a cluster health report that is at most ten seconds old, if this node is the controller or knows of
+    /// none.
     pub fn health(&self) -> Option<HealthView> {
         self.health.lock().clone()
     }
 
-    /// The lag of the groups that are coordinated here, the largest first.
+    /// Returns the lag of the groups that this node coordinates, largest first.
     pub fn lags(&self) -> Arc<Vec<GroupLagView>> {
         self.lags.now()
     }
 
-    /// The topics with replicas here, by name.
+    /// Returns the activity of the topics with local replicas or traffic, sorted by name.
     pub fn topics(&self) -> Vec<TopicActivity> {
         let (image, id) = (self.router.image(), self.router.id());
         let (traffic, sizes) = (self.replicas.traffic(), self.sizes.lock());
@@ -188,7 +190,7 @@ impl Monitor {
         NodeActivity { node, samples, topics: self.topics(), groups }
     }
 
-    /// What goes on at every node that answers, by id.
+    /// Returns the activity of every node that responds, sorted by node ID.
     pub async fn activity(&self) -> Vec<NodeActivity> {
         let mut all = self.ask_others(GetActivity).await;
         all.push(self.activity_here());
@@ -196,7 +198,8 @@ impl Monitor {
         all
     }
 
-    /// The newest events of every node that answers, since a time in milliseconds from 1970 on; the oldest first.
+    /// Returns the latest `most` events since `since_ms` (milliseconds since the Unix epoch) from all nodes that
+    /// respond, oldest first.
     pub async fn events(&self, since_ms: i64, most: usize) -> Vec<EventView> {
         let mut all = self.ask_others(GetEvents { since_ms }).await.concat();
         all.extend(self.events.since(since_ms));
@@ -205,7 +208,7 @@ impl Monitor {
         all.split_off(skipped)
     }
 
-    /// How far a consumer group was behind in the last ten minutes, the oldest first; also where its coordinator has changed.
+    /// Returns a consumer group's lag over the last ten minutes, oldest first, even if its coordinator changed.
     pub async fn lag_history(&self, group: &str) -> Vec<LagSample> {
         let mut all = self.ask_others(GetLagHistory { group: group.to_owned() }).await.concat();
         all.extend(self.lags.history(group));
@@ -231,14 +234,15 @@ impl Monitor {
             *self.sizes.lock() = sizes;
             self.lags.look(&self.router.image(), &self.cluster, &self.groups).await;
             let leads = self.cluster.controller() == Some(self.router.id());
-            // Without a leader of the metadata whoever is left has to say what is amiss.
+            // Without a controller, every remaining node must report the cluster's health.
             let tells = leads || self.cluster.view().controller.is_none();
             let health = if tells { Some(self.cluster.health().await) } else { None };
             *self.health.lock() = health;
         }
     }
 
-    /// Asks the file system in one task for all logs: there may be thousands.
+    /// Returns the local size of each topic. A single blocking task reads all log sizes, because there may be
+    /// thousands.
     async fn topic_sizes(&self) -> HashMap<Uuid, u64> {
         let image = self.router.image();
         let groups = self.router.node().groups().into_iter();

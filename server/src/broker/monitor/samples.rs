@@ -1,4 +1,4 @@
-//! Totals of this node, every few seconds: whoever shows rates takes differences.
+//! Periodic samples of this node's totals. Clients compute rates from the differences.
 
 use super::Monitor;
 use crate::process;
@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two samples.
+/// The sampling interval.
 const EVERY: Duration = Duration::from_secs(5);
-/// How many are kept: those of ten minutes.
+/// The number of samples kept, which covers ten minutes.
 const SAMPLES_MAX: usize = 120;
 
-/// The last samples, the oldest first.
+/// The most recent samples, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Samples(Mutex<VecDeque<ActivitySample>>);
 
@@ -35,7 +35,7 @@ impl Samples {
 }
 
 impl Monitor {
-    /// Takes a sample now and then, for as long as the broker runs.
+    /// Takes samples periodically for the lifetime of the broker.
     pub(super) async fn take_samples(self: Arc<Self>) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);

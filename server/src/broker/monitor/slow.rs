@@ -8,33 +8,33 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use storage::GroupId;
 
-/// Lines of the log about slow requests in a second. The others are counted.
+/// The maximum number of slow requests logged per second. The rest are only counted.
 const LINES_PER_SECOND_MAX: u32 = 10;
-/// What no stage accounts for.
+/// The label for time that no stage accounts for.
 const OTHER: &str = "other";
-/// Between two events about slow requests.
+/// The minimum interval between slow request events.
 const EVENT_EVERY: Duration = Duration::from_secs(10);
 
-/// What a request was, as the log says it. It is put into words only if the request is told of.
+/// The description of a request for logs and traces. It is built only if the request is reported.
 #[derive(Debug, Clone)]
 pub struct RequestView {
-    /// What the client finds it by in its own log: its `Request-Id`, or its number on a connection of Kafka's protocol.
+    /// The ID by which the client can identify the request: its `Request-Id`, or its Kafka correlation ID.
     pub id: String,
-    /// What kind of request it was: a method and a route, or an API of Kafka.
+    /// The kind of request: an HTTP method and route, or a Kafka API name.
     pub name: String,
-    /// What was asked for: a method and a path, or an API of Kafka.
+    /// The specific request: an HTTP method and path, or a Kafka API name.
     pub request: String,
-    /// What it was answered with, if that is a number.
+    /// The status code of the response, if it has one.
     pub status: Option<u16>,
-    /// What the client calls itself.
+    /// The client ID or user agent.
     pub client: String,
-    /// Where it is.
+    /// The IP address of the client.
     pub address: Option<IpAddr>,
     /// The user that made the request.
     pub user: String,
 }
 
-/// Tells of slow requests.
+/// Logs and counts slow requests.
 #[derive(Debug)]
 pub(super) struct SlowRequests {
     live: LiveConfig,
@@ -43,31 +43,32 @@ pub(super) struct SlowRequests {
 
 #[derive(Debug, Default)]
 struct Told {
-    /// Since the last look, which comes each second.
+    /// The number of lines logged in the current second.
     lines: u32,
     left_out: u64,
-    /// Since the last event.
+    /// The number of slow requests since the last event.
     count: u64,
     slowest: Option<(Duration, String)>,
     event_at: Option<Instant>,
-    /// Since the start of the node, by what most of the time went to.
+    /// The number of slow requests since the node started, by the stage that took the most time.
     totals: BTreeMap<&'static str, u64>,
 }
 
-/// Where the time of a slow request went.
+/// The breakdown of a slow request's duration.
 #[derive(Debug, PartialEq, Eq)]
 struct Account {
     took: Duration,
-    /// How long it waited for each stage, as far as that made it longer.
+    /// The time that each stage contributed to the critical path.
     stages: BTreeMap<Stage, Duration>,
-    /// The partition, or other group, that it waited for longest.
+    /// The partition or other Raft group that the request waited for longest.
     group: Option<GroupId>,
-    /// The other node that it waited for when it waited longest.
+    /// The peer that the request was waiting for during its longest wait.
     node: Option<u64>,
 }
 
 impl Account {
-    /// The account of a request, if it was slow: what waits for records to come, or has reached a quota, is as it should be.
+    /// Returns the breakdown of a request if it was slow. Time spent waiting for new records or throttled by a quota is
+    /// intended and does not count.
     fn of(parts: &[Part], took: Duration, slow: Duration) -> Option<Self> {
         let path = critical_path(parts, took);
         let mut stages: BTreeMap<Stage, Duration> = BTreeMap::new();
@@ -84,7 +85,7 @@ impl Account {
         };
         let mut waited = longest(&|part| !part.stage.is_by_design());
         if let Some(Part { stage: Stage::Leader, began, .. }) = waited {
-            // While nobody led, the one was missed that had been asked before.
+            // A wait for a leader is attributed to the unresponsive node that was tried before it.
             waited = longest(&|part| part.began < began && part.peer.is_some());
         }
         Some(Self {
@@ -95,12 +96,12 @@ impl Account {
         })
     }
 
-    /// What no stage accounts for: work of processors, and waiting for them.
+    /// Returns the time that no stage accounts for: CPU time and scheduling delay.
     fn other(&self) -> Duration {
         self.took.saturating_sub(self.stages.values().sum())
     }
 
-    /// What most of the time went to.
+    /// Returns the name and the duration of the stage that took the most time.
     fn main(&self) -> (&'static str, Duration) {
         let stages = self.stages.iter().filter(|(stage, _)| !stage.is_by_design());
         let stages = stages.map(|(stage, took)| (stage.name(), *took));
@@ -113,7 +114,7 @@ impl SlowRequests {
         Self { live, told: Mutex::default() }
     }
 
-    /// Looks whether a request that is answered was slow, and tells of it then.
+    /// Counts and logs a completed request if it was slow.
     pub(super) fn answered(
         &self,
         stages: &Stages,
@@ -134,8 +135,8 @@ impl SlowRequests {
                 let (request, (stage, of_it)) = (&view.request, main);
                 let (took, of_it) = (took.as_millis(), of_it.as_millis());
                 let most = match stage {
-                    OTHER => "working on it, or waiting for a processor".to_owned(),
-                    stage => format!("in its part {stage}"),
+                    OTHER => "using or waiting for the CPU".to_owned(),
+                    stage => format!("in the {stage} stage"),
                 };
                 let text = format!("{request} took {took} ms, {of_it} ms of that {most}");
                 told.slowest = Some((account.took, text));
@@ -150,13 +151,13 @@ impl SlowRequests {
         }
     }
 
-    /// Begins a new second; gives the text of an event, if one is due.
+    /// Resets the per-second log limit, and returns the text of an event if one is due.
     pub(super) fn look(&self, now: Instant) -> Option<String> {
         let mut told = self.told.lock();
         told.lines = 0;
         let left_out = std::mem::take(&mut told.left_out);
         if left_out > 0 {
-            tracing::warn!(left_out, "more slow requests than the log is told of");
+            tracing::warn!(left_out, "too many slow requests; some were not logged");
         }
         if told.event_at.is_some_and(|at| now.duration_since(at) < EVENT_EVERY) {
             return None;
@@ -167,8 +168,8 @@ impl SlowRequests {
         Some(if count == 1 { slowest } else { format!("{count} requests; the slowest: {slowest}") })
     }
 
-    /// How many there were since the start, by what most of their time went to: also where there were none, so that the first
-    /// is seen as one more.
+    /// Returns the number of slow requests since the start, by the stage that took the most time. Stages without any
+    /// are included, so that the first occurrence shows as an increase.
     pub(super) fn totals(&self) -> BTreeMap<&'static str, u64> {
         let stages = Stage::ALL.iter().filter(|stage| !stage.is_by_design());
         let none = stages.map(|stage| (stage.name(), 0)).chain([(OTHER, 0)]);
@@ -177,7 +178,7 @@ impl SlowRequests {
     }
 }
 
-/// One line of the log. Stages without time are left out.
+/// Logs one slow request. Stages that took no time are omitted.
 fn tell(view: &RequestView, account: &Account, partition: Option<&str>) {
     let ms = |took: &Duration| u64::try_from(took.as_millis()).ok().filter(|ms| *ms > 0);
     let of = |stage: Stage| account.stages.get(&stage).and_then(ms);
@@ -254,8 +255,8 @@ mod tests {
             there(3, part(Stage::Log, 4505, 10)),
         ];
         assert_eq!(node_of(&after_succession), Some(2), "the one that hung, not its successor");
-        assert_eq!(node_of(&after_succession[1..]), None, "it was gone before");
-        // A follower that its leader waited for, and a disk of this node.
+        assert_eq!(node_of(&after_succession[1..]), None, "no node was tried before the wait");
+        // A slow follower, and then a slow local disk.
         let replicated = |took| Part { peer: Some(NodeId(1)), ..part(Stage::Replicate, 20, took) };
         assert_eq!(node_of(&[asked(2, 0, 1000), there(2, replicated(900))]), Some(1));
         assert_eq!(node_of(&[part(Stage::Log, 0, 900), replicated(10)]), None);
@@ -287,10 +288,10 @@ mod tests {
         assert_eq!(told(|told| told.left_out), 3);
         let event = requests.look(now).unwrap();
         assert!(event.starts_with("13 requests; the slowest: GET /100000 took 100"), "{event}");
-        assert!(event.ends_with("ms of that working on it, or waiting for a processor"), "{event}");
+        assert!(event.ends_with("ms of that using or waiting for the CPU"), "{event}");
         assert_eq!(told(|told| told.left_out), 0);
         ask(70_000);
-        assert_eq!(requests.look(now), None, "too soon after the one before");
+        assert_eq!(requests.look(now), None, "too soon after the previous event");
         let event = requests.look(now + EVENT_EVERY).unwrap();
         assert!(event.starts_with("GET /70000 took 70"), "{event}");
         assert_eq!((requests.totals()["other"], requests.totals()["log"]), (14, 0));

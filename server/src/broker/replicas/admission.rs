@@ -1,4 +1,4 @@
-//! Limits of what a broker works on at once. Beyond them a caller is told to come again, before memory is taken.
+//! Limits on a broker's concurrent work. A request over the limit gets a retriable error before it allocates memory.
 
 use crate::error::{Error, ErrorKind};
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use storage::MemoryPart;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// When one that was turned away may come again.
+/// The retry delay for a rejected request.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// The limits of what a node works on at a time.
+/// The limits on concurrent fetches and on in-flight produce bytes.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct Admission {
     fetches: Bound,
@@ -31,22 +31,22 @@ impl Admission {
         }
     }
 
-    /// A place for one fetch, until the permit is dropped.
+    /// Acquires a permit for one fetch.
     pub(in crate::broker) fn fetch(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.fetches.take(1)
     }
 
-    /// A place for a batch. One that is larger than the whole bound takes all of it.
+    /// Acquires a permit for a batch of `bytes`. A batch that is larger than the limit acquires all of it.
     pub(in crate::broker) fn produce(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
         self.produce_bytes.take(bytes)
     }
 
-    /// Fetches that are being answered, or wait for records.
+    /// Returns the number of fetches that are being served or are waiting for records.
     pub(in crate::broker) fn fetches(&self) -> usize {
         self.fetches.max - self.fetches.free.available_permits()
     }
 
-    /// The memory that the batches take which are being produced.
+    /// Returns the memory used by in-flight produce batches.
     pub(in crate::broker) fn memory(&self) -> MemoryPart {
         let Bound { free, max, .. } = &self.produce_bytes;
         MemoryPart::new("produce_requests", max - free.available_permits(), *max)
@@ -62,7 +62,7 @@ impl Bound {
         let count = u32::try_from(count.min(self.max)).unwrap_or(u32::MAX);
         Arc::clone(&self.free).try_acquire_many_owned(count).map_err(|_full| {
             let Self { max, what, .. } = self;
-            Error::new(ErrorKind::Busy, format!("this broker works on its most, {max} {what}"))
+            Error::new(ErrorKind::Busy, format!("this broker is at its limit of {max} {what} in flight"))
                 .with_retry_after(RETRY_AFTER)
         })
     }

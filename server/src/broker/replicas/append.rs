@@ -1,21 +1,22 @@
-//! The records of one produce request, sorted into one batch per partition and appended.
+//! Groups the records of one produce request into batches per partition, and appends them.
 //!
 //! ```text
 //!   records ── push ──> lanes: partition 0 │ sealed batches, open batch
 //!                              partition 3 │ …
 //!                       placed: record 0 → lane, batch, delta; record 1 → …
-//!   send: lanes at the same time, the batches of a lane one after the other
-//!   AppendResult: what became of each batch, and through `placed` of each record, in the request's order
+//!   send: lanes (one per partition) run concurrently; the batches of a lane are sent in order
+//!   AppendResult: the outcome of each batch and, through `placed`, of each record in request order
 //! ```
 //!
-//! Records without a key stay together, as Kafka's producers send them (KIP-480): all those of a request go to
-//! one partition, whose turn it is (see `turns`). So a request makes few proposals, not one a partition.
+//! As in Kafka's sticky partitioner (KIP-480), all records of a request that have no key go to the same partition,
+//! which is chosen round-robin. A request therefore causes few proposals rather than one per partition.
 //!
-//! A lane has one batch unless the topic's limit makes it more; that of an idempotent producer has one. Once one
-//! of a lane fails, those after it are not sent: the order of a partition is the order of the request.
+//! A partition gets one batch unless the topic's size limit requires more, and always exactly one for an idempotent
+//! producer. After a batch fails, the later batches for that partition are not sent, which preserves the request's
+//! order.
 //!
-//! What a topic takes is the size of a batch as it is sent. Records that are compressed are many times smaller
-//! than that then, so a record of any size is tried, in a batch of its own.
+//! The topic's size limit applies to the batch after compression. Records may shrink many times over, so with
+//! compression a record of any size is tried, in a batch of its own.
 
 use super::normalize::without_key;
 use super::turns::Turn;
@@ -34,26 +35,27 @@ use std::sync::Arc;
 use storage::planted;
 use tokio::time::Instant;
 
-/// Records of one request: each takes room of its own, besides its bytes, until it is answered.
+/// The maximum number of records in a request. Each needs bookkeeping memory, in addition to its bytes, until the
+/// response is sent.
 const RECORDS_MAX: usize = 1_000_000;
 
-/// When an append is answered, and on which condition it is done.
+/// The acknowledgement level, precondition and deadline of an append.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendTerms {
-    /// When it is answered.
+    /// The acknowledgement level to wait for.
     pub acks: Acks,
-    /// Only if the next record would get this offset.
+    /// If set, the append succeeds only if its first record would get this offset.
     pub expected_end: Option<Offset>,
-    /// When the outcome is unknown if there is none yet.
+    /// The time after which the append fails with an unknown outcome.
     pub deadline: Instant,
 }
 
 /// A record of a request, without its headers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NewRecord<'a> {
-    /// The partition that it names.
+    /// The explicitly requested partition, if any.
     pub partition: Option<u32>,
-    /// The time that it names, in milliseconds since 1970; else the time of the request.
+    /// The timestamp in milliseconds since the Unix epoch. Defaults to the time of the request.
     pub timestamp: Option<i64>,
     /// The key of the record.
     pub key: Option<&'a [u8]>,
@@ -61,22 +63,23 @@ pub struct NewRecord<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// The records of one request, on their way to the partitions of a topic.
+/// A builder that batches the records of one request for the partitions of a topic.
 pub struct Append<'a> {
     replicas: &'a Replicas,
     name: TopicName,
-    /// The topic as it was when the request came.
+    /// The topic's metadata when the request arrived.
     topic: Arc<Topic>,
-    /// Where all records go, if the request says so.
+    /// The partition for all records, if the request specifies one.
     fixed: Option<PartitionId>,
     compression: Compression,
     now_ms: i64,
     idempotence: Idempotence,
     keyless: Keyless,
     turn: Option<Turn>,
-    /// The trace that the request belongs to, which its records name to their consumers.
+    /// The request's trace context, which is added to its records as a header for consumers.
     trace: Option<Arc<str>>,
-    /// Of the partitions that have records, ascending: a request costs the same however many others there are.
+    /// The batches of the partitions that have records, in ascending order. It is sparse, so that the cost of a request
+    /// does not depend on the partition count.
     lanes: Vec<(u32, Lane)>,
     placed: Vec<Place>,
 }
@@ -90,12 +93,12 @@ struct Lane {
     own_traces: BTreeSet<u32>,
 }
 
-/// The partition of the records without a key, the same for all of a request. It is chosen for the first of them,
-/// so that a request whose records all have keys takes no turn.
+/// The partition for all keyless records of a request. It is chosen lazily, so that a request in which every record has
+/// a key does not advance the round-robin.
 #[derive(Debug, Default)]
 struct Keyless(Option<PartitionId>);
 
-/// Where a record went.
+/// The position of a record: its partition, its batch, and its offset within the batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Place {
     partition: u32,
@@ -103,31 +106,31 @@ struct Place {
     delta: u32,
 }
 
-/// What became of a record or of a batch.
+/// The outcome of one record or prebuilt batch.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordResult<'a> {
     /// The partition that the record went to.
     pub partition: u32,
-    /// Its offset, unless the acknowledgement was not waited for.
+    /// The record's offset or the error. The offset is `None` if the request did not wait for an acknowledgement.
     pub offset: Result<Option<u64>, &'a Error>,
-    /// Whether it was there already.
+    /// Whether the record was a duplicate of one already in the log.
     pub duplicate: bool,
 }
 
-/// What became of a load.
+/// The outcome of an append.
 pub struct AppendResult {
-    /// By partition, then by batch.
+    /// The result of each batch, grouped by partition.
     lanes: Vec<(u32, Vec<Result<Produced, Error>>)>,
     placed: Vec<Place>,
-    /// How many records came and how many bytes their batches have.
+    /// The total size of the batches in bytes.
     pub bytes: usize,
 }
 
 impl<'a> Append<'a> {
     /// Begins an append to a topic, or to one of its partitions.
     ///
-    /// Where an `Idempotency-Key` stands for the request, records without a key go to the partition of that key: so a
-    /// retry finds them.
+    /// If the request has an `Idempotency-Key`, records without a key go to the partition that this key hashes to, so
+    /// that a retry reaches the same partition and is deduplicated.
     pub(super) fn new(
         replicas: &'a Replicas,
         name: TopicName,
@@ -148,7 +151,7 @@ impl<'a> Append<'a> {
         };
         Ok(Self {
             replicas,
-            // What the leader would encode anew is encoded so at once.
+            // Use the topic's codec right away, so that the leader need not recompress.
             compression: topic.settings.compression().unwrap_or(compression),
             name,
             topic,
@@ -163,14 +166,14 @@ impl<'a> Append<'a> {
         })
     }
 
-    /// Adds a record. One that cannot be taken refuses the request: nothing of it is sent.
+    /// Adds a record. An invalid record fails the whole request, and nothing is sent.
     pub fn push<'r>(
         &mut self,
         record: NewRecord<'_>,
         headers: &(impl Iterator<Item = (&'r str, Option<&'r [u8]>)> + Clone),
     ) -> Result<(), Error> {
         match self.add(record, headers) {
-            // No record is refused for the trace that was added to it, or to those before it.
+            // A record must not be rejected because of the trace headers added to it or to earlier records.
             Err(error)
                 if error.kind == ErrorKind::RecordTooLarge && self.trace.take().is_some() =>
             {
@@ -198,7 +201,7 @@ impl<'a> Append<'a> {
         let has_own = trace.is_some() && headers.clone().any(|(name, _)| name == TRACE_PARENT);
         let trace = trace.as_deref().filter(|_| !has_own);
         let trace = trace.map(|trace| (TRACE_PARENT, Some(trace.as_bytes())));
-        #[expect(clippy::map_identity, reason = "it lets them live as shortly as the trace does")]
+        #[expect(clippy::map_identity, reason = "it shortens the headers' lifetime to that of the trace")]
         let headers = headers.clone().map(|(name, value)| (name, value)).chain(trace);
         let lane = lane_of(&mut self.lanes, partition);
         let timestamp = record.timestamp.unwrap_or(self.now_ms);
@@ -207,7 +210,7 @@ impl<'a> Append<'a> {
         };
         let (most, mut bytes) = (self.topic.settings.batch_bytes_max(), with_it(&lane.open));
         let is_plain = self.compression == Compression::None;
-        // A codec makes what it cannot compress a little larger.
+        // Leave headroom, because a codec slightly enlarges incompressible data.
         let full = if is_plain { most } else { most - most / 64 };
         if bytes > full && !lane.open.is_empty() && self.idempotence == Idempotence::None {
             lane.sealed.push(finish(std::mem::take(&mut lane.open), self.compression, most));
@@ -216,9 +219,9 @@ impl<'a> Append<'a> {
         }
         if bytes > most && (is_plain || self.trace.is_some()) {
             let what = if lane.open.is_empty() {
-                "the record alone makes a batch"
+                "the record alone needs a batch"
             } else {
-                "an idempotent append takes one batch a partition, and this is one"
+                "an idempotent append allows one batch per partition, and these records need a batch"
             };
             return Err(too_large(&self.name, &format!("{what} of {bytes} bytes"), most));
         }
@@ -229,7 +232,7 @@ impl<'a> Append<'a> {
         }
         self.placed.push(Place {
             partition,
-            batch: u32::try_from(lane.sealed.len()).expect("a batch has many bytes"),
+            batch: u32::try_from(lane.sealed.len()).expect("the batch count fits in 32 bits"),
             delta: lane.open.record_count(),
         });
         if planted!(DropRecord) && lane.open.record_count() == 2 {
@@ -242,17 +245,17 @@ impl<'a> Append<'a> {
         Ok(())
     }
 
-    /// Adds batches that came ready made: their records are not looked at, a place is a batch's.
+    /// Adds prebuilt batches. Their records are not inspected, and the result has one entry per batch.
     ///
     /// # Panics
-    /// Without a fixed partition.
+    /// If the append has no fixed partition.
     pub fn push_batches(&mut self, batches: Vec<RecordBatch>) -> Result<(), Error> {
-        let partition = self.fixed.expect("ready-made batches name their partition").0;
+        let partition = self.fixed.expect("prebuilt batches require a fixed partition").0;
         let batches = self.idempotence.stamp_all(batches)?;
         for (batch, number) in batches.iter().zip(0..) {
             if batch.bytes().len() > self.topic.settings.batch_bytes_max() {
                 let message = format!(
-                    "batch {number} has {} bytes; topic {} takes at most {}",
+                    "batch {number} has {} bytes; topic {} accepts at most {}",
                     batch.bytes().len(),
                     self.name,
                     self.topic.settings.batch_bytes_max()
@@ -265,7 +268,7 @@ impl<'a> Append<'a> {
         Ok(())
     }
 
-    /// Sends all of it.
+    /// Sends all batches to their partition leaders.
     pub async fn send(self, terms: AppendTerms) -> Result<AppendResult, Error> {
         let Self { replicas, name, topic, lanes, placed, compression, idempotence, turn, .. } =
             self;
@@ -285,12 +288,12 @@ impl<'a> Append<'a> {
             turn.count(bytes);
         }
         if let Some(bytes) = sizes.max().filter(|bytes| *bytes > batch_bytes_max) {
-            let what = format!("a batch of {bytes} bytes, compressed, that cannot be split");
+            let what = format!("a batch has {bytes} bytes after compression and cannot be split");
             return Err(too_large(&name, &what, batch_bytes_max));
         }
         if terms.expected_end.is_some() && lanes.iter().any(|(_, lane)| lane.len() > 1) {
-            let message = "a conditional append takes one batch; these records are more than the \
-                           topic's batch holds";
+            let message = "a conditional append must fit in one batch, but these records exceed the \
+            topic's max.message.bytes";
             return Err(Error::new(ErrorKind::RecordTooLarge, message));
         }
         let sending = lanes.into_iter().map(|(partition, batches)| {
@@ -303,7 +306,8 @@ impl<'a> Append<'a> {
         Ok(AppendResult { lanes: join_all(sending).await, placed, bytes })
     }
 
-    /// Where a record goes: where the request says, where it says, where its key says, to the others without a key.
+    /// Chooses a record's partition. In order of precedence: the request's partition, the record's partition, the hash
+    /// of its key, and the request's sticky partition.
     fn partition_of(&mut self, record: NewRecord<'_>) -> Result<u32, Error> {
         let partitions = self.topic.partition_count();
         match (self.fixed, record.partition) {
@@ -332,14 +336,14 @@ impl<'a> Append<'a> {
     }
 }
 
-/// The lane of a partition, which is added in its place if it is new.
+/// Returns the lane of a partition, and inserts it in sorted order if it is new.
 fn lane_of(lanes: &mut Vec<(u32, Lane)>, partition: u32) -> &mut Lane {
     let found = lanes.binary_search_by_key(&partition, |(partition, _)| *partition);
     let at = found.unwrap_or_else(|at| {
         lanes.insert(at, (partition, Lane::default()));
         at
     });
-    &mut lanes.get_mut(at).expect("it was found or added").1
+    &mut lanes.get_mut(at).expect("the lane was found or inserted").1
 }
 
 impl Keyless {
@@ -349,15 +353,16 @@ impl Keyless {
 }
 
 impl Lane {
-    /// Takes the trace off the records of the open batch that did not come with it: it is their last header.
+    /// Removes the trace header that was appended to the records of the open batch. Records that had their own trace
+    /// header keep it.
     fn remove_traces(&mut self) {
         if self.open.is_empty() {
             return;
         }
         let batch = std::mem::take(&mut self.open).finish(Compression::None);
-        let records = batch.decode(batch.bytes().len()).expect("it was made here");
+        let records = batch.decode(batch.bytes().len()).expect("a locally built batch is valid");
         for (record, number) in records.iter().zip(0..) {
-            let record = record.expect("it was made here");
+            let record = record.expect("a locally built batch is valid");
             let added = usize::from(!self.own_traces.contains(&number));
             let kept = record.headers().count() - added;
             let headers: Vec<_> = record.headers().take(kept).collect();
@@ -380,7 +385,7 @@ impl Lane {
 }
 
 impl Replicas {
-    /// Appends the batches for one partition, one after the other; after one that failed no other is sent.
+    /// Appends the batches for one partition in order. After a failure, the remaining batches are not sent.
     async fn append_lane(
         &self,
         topic: &Topic,
@@ -403,7 +408,7 @@ impl Replicas {
         answers
     }
 
-    /// The partition that the next records without a key go to, together: the partitions of a topic take turns.
+    /// Chooses the partition for a request's keyless records, round-robin over the topic's partitions.
     fn next_partition(&self, topic: &Topic) -> (Turn, PartitionId) {
         let turn = self.turns.take(topic.id, &self.router.image());
         let partition = PartitionId(turn.number % topic.partition_count().max(1));
@@ -412,7 +417,7 @@ impl Replicas {
 }
 
 impl AppendResult {
-    /// What became of each record (or ready-made batch), in the request's order.
+    /// Returns the outcome of each record or prebuilt batch, in request order.
     pub fn records(&self, acks: Acks) -> impl Iterator<Item = RecordResult<'_>> {
         self.placed.iter().map(move |place| {
             let answer = self.answer(*place);
@@ -426,12 +431,12 @@ impl AppendResult {
         })
     }
 
-    /// How many there are of those.
+    /// Returns the number of records or prebuilt batches in the request.
     pub fn record_count(&self) -> usize {
         self.placed.len()
     }
 
-    /// The error that all of them met, if all met errors of one kind.
+    /// Returns the first error if all batches failed with the same kind of error.
     pub fn failed(&self) -> Option<&Error> {
         let mut answers = self.answers();
         let first = answers.next()?.as_ref().err()?;
@@ -440,17 +445,17 @@ impl AppendResult {
             .then_some(first)
     }
 
-    /// Whether all of it was there already.
+    /// Returns whether every batch was a duplicate.
     pub fn is_duplicate(&self) -> bool {
         !self.is_mixed() && self.produced().all(|produced| produced.duplicate)
     }
 
-    /// Whether some met an error.
+    /// Returns whether any batch failed.
     pub fn is_mixed(&self) -> bool {
         self.answers().any(Result::is_err)
     }
 
-    /// The weakest promise given.
+    /// Returns the weakest durability among the appended batches.
     pub fn durability(&self) -> Option<Durability> {
         self.produced().map(|produced| produced.durability).max_by_key(
             |durability| match durability {
@@ -462,7 +467,7 @@ impl AppendResult {
         )
     }
 
-    /// What was appended, batch by batch.
+    /// Returns the results of the batches that were appended.
     pub fn produced(&self) -> impl Iterator<Item = &Produced> {
         self.answers().filter_map(|answer| answer.as_ref().ok())
     }
@@ -477,18 +482,18 @@ impl AppendResult {
         let batch = usize::try_from(place.batch).ok();
         lane.zip(batch)
             .and_then(|((_, lane), batch)| lane.get(batch))
-            .expect("each batch that was placed was answered")
+            .expect("every batch has a result")
     }
 }
 
-/// The batch; what only its codec makes too large goes without one.
+/// Finishes a batch. If only compression would push it over `most` bytes, it stays uncompressed.
 fn finish(batch: BatchBuilder, codec: Compression, most: usize) -> RecordBatch {
     let plain_bytes = batch.len_bytes();
     let batch = batch.finish(codec);
     if batch.bytes().len() <= most || plain_bytes > most {
         return batch;
     }
-    batch.recompress(Compression::None, plain_bytes).expect("it was made here")
+    batch.recompress(Compression::None, plain_bytes).expect("a locally built batch is valid")
 }
 
 fn too_large(topic: &TopicName, what: &str, most: usize) -> Error {
@@ -501,7 +506,7 @@ fn known(topic: &TopicName, partition: u32, partitions: u32) -> Result<(), Error
         return Ok(());
     }
     let message =
-        format!("topic {topic} has no partition {partition}: it has {partitions}, from 0");
+        format!("topic {topic} has no partition {partition}: it has {partitions}, numbered from 0");
     Err(Error::new(ErrorKind::UnknownPartition, message))
 }
 
@@ -515,13 +520,13 @@ mod tests {
         let mut request = |records: usize| {
             let mut keyless = Keyless::default();
             let mut partition = || {
-                let next = || PartitionId(turns.next().expect("it has no end"));
+                let next = || PartitionId(turns.next().expect("the range is unbounded"));
                 keyless.partition(next).0
             };
             (0..records).map(|_| partition()).collect::<Vec<u32>>()
         };
         assert_eq!(request(3), [0, 0, 0]);
-        assert_eq!(request(0), [0; 0], "it takes no turn");
+        assert_eq!(request(0), [0; 0], "an empty request does not advance the round-robin");
         assert_eq!(request(1), [1]);
         assert_eq!(request(2), [2, 2]);
     }

@@ -1,4 +1,4 @@
-//! The calls that the leader of a partition answers, and what brokers say of their disks.
+//! Inter-broker calls that a partition leader serves, and disk space notifications.
 
 use super::{Fetched, Produced};
 use crate::broker::routing::{Call, Message, Repeat, no_batches, plain_messages};
@@ -32,7 +32,7 @@ impl Call for AppendBatch {
         }
     }
 
-    /// A gap before the batch shows that no copy of it was appended.
+    /// A sequence gap before the batch proves that no earlier attempt was appended.
     fn settles_earlier_copies(&self, error: &Error) -> bool {
         match (self.batch.sequenced(), error.due) {
             (None, _) => true,
@@ -54,7 +54,7 @@ impl Message for AppendBatch {
     }
 }
 
-/// Reads batches; waits for `bytes_min` of them.
+/// Reads batches, and waits up to `wait` for at least `bytes_min` bytes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::broker) struct FetchBatches {
     pub(super) from: FetchFrom,
@@ -86,7 +86,7 @@ impl Call for FetchBatches {
 }
 
 impl Message for Fetched {
-    /// Where the first batch was asked for, the ends of the log, and the length of each batch.
+    /// The first requested offset, the ends of the log, and the length of each batch.
     type Control = (u64, LogEnds, Vec<u32>);
 
     fn into_parts(self) -> (Self::Control, Vec<RecordBatch>) {
@@ -112,7 +112,7 @@ impl Message for Fetched {
     }
 }
 
-/// Asks for the ends of the log.
+/// Requests the log start offset and the high watermark.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::broker) struct GetTail {
     pub(in crate::broker) freshness: Freshness,
@@ -127,7 +127,7 @@ impl Call for GetTail {
     }
 }
 
-/// Moves the log start up to an offset.
+/// Advances the log start offset.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::broker) struct TrimLog {
     pub(super) offset: u64,
@@ -142,7 +142,7 @@ impl Call for TrimLog {
     }
 }
 
-/// How full the disk of a broker is.
+/// The disk usage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct DiskNote {
     pub(in crate::broker) state: DiskState,
@@ -156,7 +156,7 @@ impl From<DiskSpace> for DiskNote {
     }
 }
 
-/// Tells another broker how full the disk of the caller is.
+/// Notifies another broker of the caller's disk usage.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::broker) struct NoteDisk(pub(in crate::broker) DiskNote);
 

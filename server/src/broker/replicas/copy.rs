@@ -1,15 +1,15 @@
-//! Appending what another log has, at the offsets that it has there: how backups are restored and clusters mirrored.
+//! Appends the batches of another log at their original offsets. Backup restores and mirrors use this.
 //!
 //! ```text
-//!   the log here   │ 0 … 41 │ ends at 42
-//!   what comes              [40, 44) refused: 40 and 41 may be other records
-//!                  [30, 42)          left out: it is there
+//!   local log      │ 0 … 41 │ ends at 42
+//!   incoming                [40, 44) rejected: 40 and 41 may be different records
+//!                  [30, 42)          skipped: already present
 //!                           [42, 50) appended
-//!                                    [60, 70) appended behind a batch without records, [50, 60)
+//!                                    [60, 70) appended after an empty filler batch, [50, 60)
 //! ```
 //!
-//! The same request can therefore be sent again. Records of other writers would take the offsets, so a mirror or a restore
-//! claims the topic first, and names its session in each request.
+//! A request can therefore be retried safely. Records from other writers would occupy the offsets, so a mirror or a
+//! restore first claims the topic, and passes its session ID with each request.
 
 use super::Replicas;
 use super::normalize::checked_copies;
@@ -26,15 +26,15 @@ use std::io;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The bytes of batches that go to the leader in one call, unless a single batch is larger.
+/// The maximum total size of the batches in one call to the leader, unless a single batch is larger.
 const CALL_BYTES: usize = 8 << 20;
-/// The most offsets that a batch without records takes: a batch counts them in 31 bits.
+/// The maximum number of offsets that an empty filler batch can span, because a batch counts them in 31 bits.
 const HOLE_MAX: u32 = i32::MAX.cast_unsigned();
-/// Batches without records that fill one gap: offsets go up to 2^42 so, which is more than a partition gets in a hundred
-/// years at a thousand records a second.
+/// The maximum number of filler batches for one gap. That allows a gap of 2^42 offsets, which is more than a hundred
+/// years at a thousand records per second.
 const HOLES_MAX: u64 = 2048;
 
-/// Appends batches of another log at the offsets that they have there.
+/// Appends batches of another log at their original offsets.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct CopyBatches {
     batches: Vec<RecordBatch>,
@@ -64,15 +64,15 @@ impl Message for CopyBatches {
 }
 
 impl CopyBatches {
-    /// Bytes of its batches.
+    /// Returns the total size of the batches in bytes.
     pub(in crate::broker) fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.bytes().len()).sum()
     }
 }
 
 impl Replicas {
-    /// Appends batches of another log to a partition, at the offsets that they have there; gives the ends of the partition
-    /// after that. Batches that it has are left out. A claimed topic treats the caller like any other writer.
+    /// Appends batches of another log to a partition at their original offsets, and returns the new ends of the log.
+    /// Batches that are already present are skipped. A claimed topic treats the caller like any other writer.
     pub async fn copy(
         &self,
         topic: &TopicName,
@@ -86,7 +86,7 @@ impl Replicas {
         self.copy_to(&target, batches, deadline).await
     }
 
-    /// Does the same for the session that has claimed the topic.
+    /// Appends batches of another log at their original offsets, on behalf of the session that has claimed the topic.
     pub async fn copy_claimed(
         &self,
         session: Uuid,
@@ -160,7 +160,7 @@ impl Serve<CopyBatches> for Replicas {
             let end = Offset::new(ends.high_watermark);
             let outcome = partition.append_copied(missing, end, deadline).await;
             if matches!(outcome, Outcome::NotAppended(NotAppended::Conflict { .. })) {
-                // The same request came twice, because an answer was lost: the other one was faster.
+                // A duplicate of this request, retried after a lost response, was appended first.
                 continue;
             }
             self.router.appended(target, outcome)?;
@@ -169,7 +169,7 @@ impl Serve<CopyBatches> for Replicas {
     }
 }
 
-/// The batches that a log lacks, with others between them where offsets are missing.
+/// Returns the batches that the log lacks, with filler batches for gaps in the offsets.
 fn missing(
     name: &str,
     ends: LogEnds,
@@ -182,7 +182,7 @@ fn missing(
         let [first, next] =
             [batch.base_offset(), batch.next_offset()].map(|at| u64::try_from(at).unwrap_or(0));
         if first < before {
-            let message = format!("{name}: a batch from offset {first} after one up to {before}");
+            let message = format!("{name}: a batch starts at offset {first}, but the previous batch ends at {before}");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         before = next;
@@ -191,13 +191,13 @@ fn missing(
         }
         if first < end {
             let message = format!(
-                "{name} ends at offset {end}, within the batch from {first} to {next}: it is no copy of that log"
+                "{name} ends at offset {end}, within the batch from {first} to {next}: it is not a copy of that log"
             );
             let error = Error::new(ErrorKind::EndMoved, message);
             return Err(error.with_range(ends.log_start, end));
         }
         if first - end > HOLES_MAX * u64::from(HOLE_MAX) {
-            let message = format!("{name} ends at offset {end}, too far before {first}");
+            let message = format!("{name} ends at offset {end}; the gap to offset {first} is too large");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         while end < first {
@@ -217,7 +217,7 @@ mod tests {
     use protocol::batch::{Compression, Record};
     use raft::NodeId;
 
-    /// A batch of so many records at an offset.
+    /// Builds a batch of `count` records at offset `base`.
     fn batch(base: u64, count: usize) -> RecordBatch {
         let built = RecordBatch::build(&vec![Record::default(); count], Compression::None);
         let mut bytes = built.into_bytes().to_vec();

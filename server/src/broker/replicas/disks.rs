@@ -1,15 +1,15 @@
-//! How full the disks of the cluster are. Each broker looks at its own every second and, while it is not
-//! ample, tells the others. Records are refused before a log can break over a full disk:
+//! Disk usage across the cluster. Each broker checks its own disk every second, and notifies the others while it is low
+//! or full. Records are rejected before a full disk can make a log fail:
 //!
-//! | the disk of | a produce is |
+//! | full disk on | a produce request is |
 //! |---|---|
-//! | the partition's leader is full | refused; its leadership moves to a replica with room |
-//! | so many replicas is full that the others are no majority | refused |
-//! | fewer replicas is full | taken; the replicas that are full catch up once they have room |
+//! | the partition's leader | rejected; leadership moves to a replica with free space |
+//! | enough replicas that the rest are not a quorum | rejected |
+//! | fewer replicas | accepted; the full replicas catch up once they have free space |
 //!
-//! Trims, deletes, votes, the metadata and what groups commit are never refused for it: they are small, and
-//! some of them make room. A log that stopped all the same, or for want of file descriptors, is opened again
-//! by itself once that has passed.
+//! Trims, deletes, votes, metadata changes and offset commits are never rejected for lack of space, because they are
+//! small and some of them free space. A log that stops anyway, or that runs out of file descriptors, is reopened
+//! automatically once the condition clears.
 
 use super::Replicas;
 use super::calls::{DiskNote, NoteDisk};
@@ -26,14 +26,14 @@ use std::time::Duration;
 use storage::{DiskSpace, DiskState, planted};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Between two looks at the disk.
+/// The interval between disk checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// What another broker told of its disk holds so long: it says it again every second.
+/// How long another broker's disk report stays valid. The broker repeats it every second.
 const TOLD_FOR: Duration = Duration::from_secs(5);
-/// When a producer that was refused may come again.
+/// The retry delay for a rejected producer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How full the disks of other brokers are, by their last notice.
+/// The last disk report of each other broker whose disk is low or full.
 #[derive(Debug, Default)]
 pub(super) struct Disks(Mutex<BTreeMap<NodeId, (DiskNote, Instant)>>);
 
@@ -46,7 +46,7 @@ impl Disks {
         }
     }
 
-    /// Whether nobody told otherwise.
+    /// Returns whether no other broker has reported a low or full disk.
     fn are_ample(&self) -> bool {
         self.0.lock().is_empty()
     }
@@ -69,7 +69,7 @@ impl Replicas {
             let space = match blocking(move || store.survey()).await {
                 Ok(Ok(space)) => space,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "the file system does not say how full it is");
+                    tracing::warn!(%error, "cannot read the free space of the file system");
                     continue;
                 }
                 Err(_cancelled) => return,
@@ -85,7 +85,7 @@ impl Replicas {
         }
     }
 
-    /// Notes how full the disk of another broker is.
+    /// Records another broker's disk report.
     pub(in crate::broker) fn note_disk(&self, broker: NodeId, NoteDisk(note): NoteDisk) {
         self.disks.note(broker, note);
     }
@@ -95,11 +95,11 @@ impl Replicas {
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
         let told =
             others.map(|broker| self.router.ask(broker, METADATA_GROUP, NoteDisk(note), deadline));
-        // A broker that does not hear of it now does in a second.
+        // A broker that misses this report gets the next one a second later.
         drop(join_all(told).await);
     }
 
-    /// Has replicas opened again that stopped over something that has passed.
+    /// Reopens replicas that stopped because of a shortage that has since cleared.
     fn reopen_stopped(&self) {
         if planted!(ShortageStays) {
             return;
@@ -116,7 +116,7 @@ impl Replicas {
         self.reopen(&due.map(|group| group.id()).collect::<Vec<GroupId>>());
     }
 
-    /// How full a broker's disk is, if it is known not to be ample.
+    /// Returns a broker's disk usage if its disk is known to be low or full.
     pub(in crate::broker) fn disk_of(&self, broker: NodeId) -> Option<DiskNote> {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
@@ -126,12 +126,12 @@ impl Replicas {
         disk.filter(|disk| disk.state != DiskState::Ample)
     }
 
-    /// Whether a broker's disk takes no records.
+    /// Returns whether a broker's disk is too full to accept records.
     pub(in crate::broker) fn is_disk_full(&self, broker: NodeId) -> bool {
         self.disk_of(broker).is_some_and(|note| note.state == DiskState::Full)
     }
 
-    /// Refuses records for a partition whose replicas have no room for them.
+    /// Rejects records for a partition whose replicas lack the disk space for them.
     pub(super) fn check_room(&self, target: &Target) -> Result<(), Error> {
         let is_ample = self.store.space().state == DiskState::Ample && self.disks.are_ample();
         if is_ample || planted!(RoomUnchecked) {
@@ -147,7 +147,7 @@ impl Replicas {
         let disks: Vec<String> =
             full.iter().filter_map(|node| Some(describe(*node, self.disk_of(*node)?))).collect();
         let message = format!(
-            "{}: {}; trims and deletes are still done, and make room",
+            "{}: {}; trim or delete topics to free space",
             target.name,
             disks.join(", ")
         );
@@ -155,16 +155,16 @@ impl Replicas {
     }
 }
 
-/// Whether the leader refuses records with these of its replicas full.
+/// Returns whether the leader rejects records when the disks of the `full` replicas are full.
 fn is_refused(leader: NodeId, replicas: usize, full: &[NodeId]) -> bool {
     full.contains(&leader) || (!full.is_empty() && replicas - full.len() <= replicas / 2)
 }
 
-/// A clause that says how full a broker's disk is.
+/// Describes a broker's disk usage for errors and health reports.
 pub(in crate::broker) fn describe(node: NodeId, disk: DiskNote) -> String {
     let what = match disk.state {
-        DiskState::Ample => "has room",
-        DiskState::Low => "is low",
+        DiskState::Ample => "has enough free space",
+        DiskState::Low => "is low on space",
         DiskState::Full => "is full",
     };
     let mib = |bytes: u64| bytes >> 20;
@@ -178,10 +178,10 @@ pub(in crate::broker) fn describe(node: NodeId, disk: DiskNote) -> String {
 fn log_change(space: DiskSpace) {
     let DiskSpace { total, free, least, state, .. } = space;
     match state {
-        DiskState::Ample => tracing::info!(free, total, "the disk has room again"),
-        DiskState::Low => tracing::warn!(free, total, least, "the disk is low"),
+        DiskState::Ample => tracing::info!(free, total, "the disk has enough free space again"),
+        DiskState::Low => tracing::warn!(free, total, least, "the disk is low on space"),
         DiskState::Full => {
-            tracing::error!(free, total, least, "the disk is full: no records are taken");
+            tracing::error!(free, total, least, "the disk is full: records are rejected");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Requests about partitions that this node leads, for clients that find leaders by themselves: what another node leads is
-//! not passed on, its leader is named.
+//! Requests for partitions that this node leads, for clients that locate leaders themselves. A request for another
+//! node's partition is not forwarded, but fails with an error that names the leader.
 
 use super::normalize::checked;
 use super::{AppendBatch, FetchBatches, Fetched, GetTail, Produced, READ_DEADLINE, Replicas};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A partition of a topic that was looked up.
+/// A partition that was resolved in the metadata.
 #[derive(Debug, Clone)]
 pub struct PartitionHere {
     target: Target,
@@ -26,52 +26,52 @@ pub struct PartitionHere {
     partition: PartitionId,
 }
 
-/// Records for a partition that is led here, as they came.
+/// A produce request for a partition that this node leads.
 #[derive(Clone)]
 pub struct ProduceHere {
-    /// One record batch, not checked yet.
+    /// One record batch, not validated yet.
     pub records: Bytes,
-    /// When it is answered.
+    /// The acknowledgement level to wait for.
     pub acks: Acks,
-    /// Answered by then at the latest.
+    /// The deadline for the response.
     pub deadline: Instant,
-    /// Hears when the log has them: what is proposed then comes after them.
+    /// Notified when the batch is in the log. Anything proposed afterwards is ordered after it.
     pub observer: Option<Arc<dyn ProposalObserver>>,
 }
 
-/// Where records went that were produced here.
+/// The result of a produce request to a partition that this node leads.
 #[derive(Debug, Clone)]
 pub struct AppendedHere {
-    /// Where they are.
+    /// The offsets and the durability of the appended batch.
     pub produced: Produced,
-    /// The time that they got from the leader, in milliseconds since 1970, where the topic has that.
+    /// The timestamp that the leader assigned, in milliseconds since the Unix epoch, if the topic uses log append time.
     pub append_time_ms: Option<i64>,
 }
 
-/// Where to read a partition that is led here.
+/// A read of one partition that this node leads.
 #[derive(Debug, Clone)]
 pub struct ReadHere {
     /// The partition that the records are read from.
     pub at: PartitionHere,
-    /// The first offset.
+    /// The first offset to read.
     pub offset: u64,
-    /// Batches are added until this is reached.
+    /// A soft size limit: batches are added until it is reached.
     pub bytes_max: usize,
 }
 
-/// How much to read of several partitions together.
+/// The combined limits of a read of several partitions.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadLimits {
-    /// Batches are added until this is reached; at least one comes.
+    /// A soft size limit: batches are added until it is reached, and the first batch is always returned.
     pub bytes_max: usize,
-    /// Answered once this much is there, or `wait` has passed, or a partition has an error.
+    /// The read completes once it has this many bytes, `wait` has passed, or a partition has an error.
     pub bytes_min: usize,
     /// How long to wait for `bytes_min`.
     pub wait: Duration,
 }
 
 impl Replicas {
-    /// A partition of a topic, or the error that says what is unknown.
+    /// Resolves a partition, or fails if the topic or the partition is unknown.
     pub fn partition_here(
         &self,
         name: &TopicName,
@@ -99,7 +99,8 @@ impl Replicas {
         self.append_here(target, append, observer, deadline).await
     }
 
-    /// Reads partitions that this node leads, without a task for each. The answers are in the order of `reads`.
+    /// Reads partitions that this node leads, without spawning a task for each. The results are in the order of
+    /// `reads`.
     pub async fn fetch_here(
         &self,
         reads: &[ReadHere],
@@ -122,7 +123,7 @@ impl Replicas {
             let mut more: FuturesUnordered<_> =
                 reads.iter().zip(&found).filter_map(grows).collect();
             let _waits = stages::begin(Stage::Wait, None);
-            // Time out, or something has changed: both are reasons to look again.
+            // Read again after a change or after the timeout.
             drop(timeout_at(until, more.next()).await);
         }
     }
@@ -134,7 +135,7 @@ impl Replicas {
     ) -> Vec<Result<Fetched, NotServed>> {
         let mut found = Vec::with_capacity(reads.len());
         let mut has_batch = false;
-        // All at once: each may have to wait for a round of heartbeats.
+        // Run these concurrently, because each may wait for a round of heartbeats.
         let early = join_all(reads.iter().map(|read| self.answer_without_reading(read))).await;
         for (ReadHere { at, offset, bytes_max }, early) in reads.iter().zip(early) {
             if let Some(answer) = early {
@@ -152,7 +153,7 @@ impl Replicas {
             let mut read = Box::pin(self.serve(&at.target, call, deadline)).await;
             if let Ok(read) = &mut read {
                 if bytes_left == 0 && has_batch {
-                    // Its first batch comes whatever the limit is; the answer has one already.
+                    // A read returns its first batch regardless of the limit, but the response already has a batch.
                     read.batches.clear();
                 }
                 has_batch |= !read.batches.is_empty();
@@ -164,7 +165,7 @@ impl Replicas {
         found
     }
 
-    /// The answer of a leader that has nothing new, or that no majority follows any more.
+    /// Returns the result without reading the log if the leader has no new records or has lost its quorum.
     async fn answer_without_reading(&self, read: &ReadHere) -> Option<Result<Fetched, NotServed>> {
         let group = self.router.node().group(read.at.target.group)?;
         let Role::Leading { .. } = group.role() else { return None };
@@ -175,14 +176,14 @@ impl Replicas {
         }
     }
 
-    /// The ends of a partition that this node leads.
+    /// Returns the log start offset and the high watermark of a partition that this node leads.
     pub async fn ends_here(&self, at: &PartitionHere) -> Result<LogEnds, NotServed> {
         let call = GetTail { freshness: Freshness::Linearizable };
         self.serve(&at.target, call, Instant::now() + READ_DEADLINE).await
     }
 
-    /// The first batch with a record of a time (in milliseconds since 1970) or later, in a partition that this node
-    /// leads, and the offset of that record; no batch if there is none.
+    /// Finds the first record at or after `timestamp` (milliseconds since the Unix epoch) in a partition that this node
+    /// leads. Returns its offset and its batch, or no batch if there is no such record.
     pub async fn find_here(
         &self,
         at: &PartitionHere,
@@ -198,14 +199,14 @@ impl Replicas {
         self.serve(&at.target, call, Instant::now() + READ_DEADLINE).await
     }
 
-    /// The latest time of a record in a partition that this node leads; `None` if it has no record.
+    /// Returns the largest record timestamp in a partition that this node leads, or `None` if it is empty.
     pub async fn latest_time_here(&self, at: &PartitionHere) -> Result<Option<i64>, NotServed> {
         let replica = self.replica(at).ok_or_else(NotServed::no_leader)?;
         let latest = replica.latest_time().await;
         latest.map_err(|refused| self.router.refused(&at.target, refused))
     }
 
-    /// Where the records of a leader epoch end, in a partition that this node leads.
+    /// Returns the end offset of a leader epoch in a partition that this node leads.
     pub async fn epoch_end_here(
         &self,
         at: &PartitionHere,
@@ -216,34 +217,34 @@ impl Replicas {
         end.map_err(|refused| self.router.refused(&at.target, refused))
     }
 
-    /// The first offset that can be read of a partition that has a replica here.
+    /// Returns the log start offset of a partition's local replica, if there is one.
     pub fn log_start(&self, at: &PartitionHere) -> Option<u64> {
         let group = self.router.node().group(at.target.group)?;
         Some(group.watermark().log_start.get())
     }
 
-    /// The leaders of partitions and their terms, as far as they are known; waits a moment for those that are being elected.
+    /// Returns the known leaders of partitions and their terms. Waits briefly for elections in progress.
     pub async fn leaders(&self, placed: &[&Placement], wanted: WantedLeader) -> Leaders {
         self.router.leaders(placed, wanted).await
     }
 
-    /// The leader of a partition and its term, as the replica here knows them.
+    /// Returns a partition's leader and its term, according to the local replica.
     pub fn leader_of(&self, at: &PartitionHere) -> Option<(raft::NodeId, u64)> {
         self.router.leader_of(at.target.group)
     }
 
-    /// The idempotent producers that a partition remembers which has a replica here.
+    /// Returns the idempotent producers that a partition's local replica tracks.
     pub fn producers_here(&self, at: &PartitionHere) -> Vec<crate::producers::Known> {
         self.replicated(at.target.group).map_or_else(Vec::new, |it| it.producers.known())
     }
 
-    /// Bytes that the replica of a partition takes on the disk of this node, if it has one.
+    /// Returns the size on disk of a partition's local replica, if there is one.
     pub fn bytes_here(&self, at: &PartitionHere) -> Option<u64> {
         let group = self.router.node().group(at.target.group)?;
         group.log().disk_bytes().ok()
     }
 
-    /// The room on the disk of this node.
+    /// Returns the total and free space of this node's disk.
     pub fn space(&self) -> storage::DiskSpace {
         self.store.space()
     }
@@ -255,13 +256,13 @@ impl Replicas {
 }
 
 impl PartitionHere {
-    /// The topic that this partition belongs to.
+    /// Returns the topic that this partition belongs to.
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// Where its replicas are.
+    /// Returns the placement of the partition's replicas.
     pub fn placement(&self) -> &Placement {
-        self.topic.partition(self.partition).expect("it was looked up in this topic")
+        self.topic.partition(self.partition).expect("the partition was resolved in this topic")
     }
 }

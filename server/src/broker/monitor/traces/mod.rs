@@ -1,6 +1,6 @@
-//! Traces of requests, for a receiver of OpenTelemetry: each request that is traced becomes a span, with one below it for each
-//! stage that it waited for, and one for each follower that stored its records. They are sent from a queue with a limit:
-//! whoever asks never waits for the receiver.
+//! Exports request traces to an OpenTelemetry collector. Each traced request becomes a span, with a child span for each
+//! stage that it waited for and for each follower that stored its records. Spans pass through a bounded queue, so
+//! requests never wait for the collector.
 
 mod otlp;
 
@@ -19,51 +19,51 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Requests, and writes of followers, whose spans wait to be sent; those of later ones are dropped.
+/// The capacity of the export queue, in requests and follower writes. Spans are dropped while it is full.
 const QUEUE_MAX: usize = 1_024;
-/// Of those, how many are sent together.
+/// The maximum number of queue entries in one export request.
 const TOGETHER_MAX: usize = 256;
-/// How long spans wait for others.
+/// How long the exporter waits to fill a batch.
 const GATHER: Duration = Duration::from_secs(1);
-/// How long the receiver may take.
+/// The timeout for a request to the collector.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a node that stops goes on to send what is left.
+/// How long a stopping node keeps exporting the remaining spans.
 const LAST_PATIENCE: Duration = Duration::from_secs(3);
-/// Between two times that a receiver is told of that fails.
+/// The minimum interval between warnings about a failing collector.
 const TELL_EVERY: Duration = Duration::from_mins(1);
 
-/// What there is to tell the receiver.
+/// An entry of the export queue.
 #[derive(Debug)]
 enum Traced {
     Request(Box<TracedRequest>),
     Follower(TracedFollower),
 }
 
-/// A request that was answered.
+/// A completed, traced request.
 #[derive(Debug)]
 struct TracedRequest {
     trace: Trace,
     view: RequestView,
-    /// When it ended, in nanoseconds from 1970 on.
+    /// When the request ended, in nanoseconds since the Unix epoch.
     ended_ns: u64,
     took: Duration,
     parts: Vec<Part>,
 }
 
-/// A follower that has stored what a request wrote. That may have been answered long before.
+/// A follower's write of a traced request's records, which may finish long after the response.
 #[derive(Debug)]
 struct TracedFollower {
     trace: u128,
-    /// The span of what its leader did.
+    /// The ID of the leader's span.
     parent: u64,
     group: GroupId,
     follower: NodeId,
-    /// When it ended, in nanoseconds from 1970 on.
+    /// When the write ended, in nanoseconds since the Unix epoch.
     ended_ns: u64,
     took: Duration,
 }
 
-/// Has the spans of followers sent that store the records of a request.
+/// Queues a span for each follower that stores the records of a request.
 #[derive(Debug)]
 struct Followers {
     trace: u128,
@@ -77,12 +77,12 @@ impl FollowerObserver for Followers {
         let ended_ns = now_ns().saturating_sub(nanoseconds((began + took).elapsed()));
         let Self { trace, parent, .. } = *self;
         let traced = TracedFollower { trace, parent, group, follower, ended_ns, took };
-        // It is left out where the receiver is too slow for the requests themselves.
+        // The span is dropped if the queue is full.
         self.queue.try_send(Traced::Follower(traced)).ok();
     }
 }
 
-/// Chooses the requests that are traced, and sends their spans.
+/// Samples requests for tracing, and exports their spans.
 #[derive(Debug)]
 pub(super) struct Traces {
     node: NodeId,
@@ -91,7 +91,7 @@ pub(super) struct Traces {
     waiting: Mutex<Option<mpsc::Receiver<Traced>>>,
     sent: AtomicU64,
     dropped: AtomicU64,
-    /// Why the receiver took none, until that is told.
+    /// The last export failure, until it is reported as an event.
     refused: Mutex<Option<String>>,
 }
 
@@ -109,7 +109,7 @@ impl Traces {
         }
     }
 
-    /// The trace of a request that begins: the one that its caller names, or now and then a new one.
+    /// Returns the trace of a new request: the one that the client passed, or a new one if the request is sampled.
     pub(super) fn begin(&self, named: Option<&str>) -> Option<Trace> {
         let config = self.live.now();
         config.trace_url.address()?;
@@ -120,7 +120,7 @@ impl Traces {
         Some(if trace.is_sampled { self.with_followers(trace) } else { trace })
     }
 
-    /// What this node does for another one that records a trace.
+    /// Returns the trace context for work that this node does for another node's traced request.
     pub(super) fn part_of(&self, trace: u128) -> Trace {
         self.with_followers(Trace::part_of(trace))
     }
@@ -131,7 +131,7 @@ impl Traces {
         Trace { followers: Some(Arc::new(followers)), ..trace }
     }
 
-    /// Has the spans of a request sent that is answered.
+    /// Queues the spans of a completed request for export.
     pub(super) fn end(&self, stages: &Stages, describe: impl FnOnce() -> RequestView) {
         let Some(trace) = stages.recorded() else { return };
         let Ok(place) = self.queue.try_reserve() else {
@@ -147,17 +147,18 @@ impl Traces {
         })));
     }
 
-    /// Requests whose spans were sent, and those whose were dropped because the receiver is slow or gone.
+    /// Returns the number of requests whose spans were exported, and the number dropped because the collector was slow
+    /// or unreachable.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.sent.load(Ordering::Relaxed), self.dropped.load(Ordering::Relaxed))
     }
 
-    /// The text of an event, if the receiver takes no traces: once a minute at most.
+    /// Returns the text of an event if an export has failed, at most once a minute.
     pub(super) fn look(&self) -> Option<String> {
         self.refused.lock().take()
     }
 
-    /// Sends spans for as long as the broker runs, and then what is left of them.
+    /// Exports spans for the lifetime of the broker, and flushes the queue on shutdown.
     pub(super) async fn send(
         &self,
         stopping: &CancellationToken,
@@ -170,7 +171,7 @@ impl Traces {
         };
         tokio::select! {
             () = self.send_all(waiting, stopping, name_of) => {}
-            () = too_late => tracing::warn!("the last traces are not sent: their receiver is slow"),
+            () = too_late => tracing::warn!("dropping the last traces because the collector is too slow"),
         }
     }
 
@@ -183,12 +184,12 @@ impl Traces {
         let (mut http, mut told) = (None::<(String, Client)>, None::<Instant>);
         while let Some(together) = gather(&mut waiting, stopping).await {
             let to = self.live.now().trace_url.clone();
-            // It was turned off meanwhile.
+            // Tracing was disabled in the meantime.
             let Some(address) = to.address() else { continue };
             let requests = together.iter().filter(|traced| matches!(traced, Traced::Request(_)));
             let count = u64::try_from(requests.count()).unwrap_or(u64::MAX);
             let body = otlp::request(self.node, &together, &name_of);
-            // Made once there is something to send: reading the system's certificates takes a moment.
+            // The client is created lazily, because loading the system's root certificates is slow.
             let client = match http.take() {
                 Some((created_for, client)) if created_for == address => Ok(client),
                 Some(_) | None => client_for(address, PATIENCE),
@@ -203,7 +204,7 @@ impl Traces {
                 Ok(()) => self.sent.fetch_add(count, Ordering::Relaxed),
                 Err(why) => {
                     if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
-                        let text = format!("traces are not taken by {address}: {why}");
+                        let text = format!("cannot export traces to {address}: {why}");
                         tracing::warn!("{text}");
                         *self.refused.lock() = Some(text);
                         told = Some(Instant::now());
@@ -215,7 +216,7 @@ impl Traces {
     }
 }
 
-/// What is sent together next; nothing, once the node stops and all of it was sent.
+/// Returns the next batch to export, or `None` once the node is stopping and the queue is empty.
 async fn gather(
     waiting: &mut mpsc::Receiver<Traced>,
     stopping: &CancellationToken,
@@ -229,7 +230,7 @@ async fn gather(
                 waiting.recv_many(&mut together, room).await;
             }
         };
-        // Time out, or there are enough: both are reasons to send.
+        // Send the batch when it is full or when the timeout expires.
         drop(timeout(GATHER, others).await);
     };
     stopping.run_until_cancelled(gathering).await;

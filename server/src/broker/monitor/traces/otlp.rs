@@ -1,10 +1,10 @@
-//! The JSON form of an `ExportTraceServiceRequest` (OTLP 1.x): ids are hexadecimal, 64-bit numbers are text.
+//! The JSON encoding of an `ExportTraceServiceRequest` (OTLP 1.x): IDs are hexadecimal, and 64-bit numbers are strings.
 //!
 //! ```text
-//!   resourceSpans ── one for each node that had a part; its service.instance.id is the node's id
+//!   resourceSpans ── one for each node involved; its service.instance.id is the node's ID
 //!     └── scopeSpans ── spans: the request (kind 2, server), below it its stages (kind 1, internal);
-//!                       below `forward` (kind 3, client) `serve` (kind 2) of the node that was asked, and its stages;
-//!                       below what the leader did `store` (kind 1) of each follower
+//!                       below `forward` (kind 3, client), the remote node's `serve` (kind 2) and its stages;
+//!                       below the leader's span, a `store` (kind 1) for each follower
 //! ```
 
 use super::{Traced, TracedFollower, TracedRequest, nanoseconds};
@@ -14,16 +14,16 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What the spans are told to be made by.
+/// The service and scope name of all spans.
 const SERVICE: &str = "ottla";
 
 const INTERNAL: u8 = 1;
 const SERVER: u8 = 2;
 const CLIENT: u8 = 3;
-/// The code of a status that is an error.
+/// The OTLP status code for an error.
 const ERROR: u8 = 2;
 
-/// The body of a request with the spans of several requests, as `node` tells of them.
+/// Encodes the spans that `node` has collected as the body of an export request.
 pub(super) fn request(
     node: NodeId,
     traced: &[Traced],
@@ -55,7 +55,7 @@ pub(super) fn request(
     json!({ "resourceSpans": resources }).to_string().into_bytes()
 }
 
-/// The span of a follower that stored records.
+/// Builds the span of a follower that stored records.
 fn store(stored: &TracedFollower, name_of: &impl Fn(GroupId) -> String) -> Value {
     let TracedFollower { trace, parent, group, follower: _, ended_ns, took } = stored;
     json!({
@@ -116,7 +116,8 @@ fn add(
     }
 }
 
-/// Whether the span of a part stands below that of another one: what a node did for another one, below the question to it.
+/// Returns whether the span of `part` is a child of that of `other`. A remote node's work is nested under the call to
+/// that node.
 fn is_below(part: &Part, other: &Part) -> bool {
     let is_outer = match other.stage {
         Stage::Forward => part.stage == Stage::Serve && other.group == part.group,
@@ -226,7 +227,7 @@ mod tests {
         assert_eq!((&serve["kind"], &serve["parentSpanId"]), (&json!(2), &forward["spanId"]));
         assert_eq!((&log["name"], &log["parentSpanId"]), (&json!("log"), &serve["spanId"]));
         assert_eq!(log["startTimeUnixNano"], "920");
-        // What a follower did stands there too, whenever it did it.
+        // A follower's span is a child of `serve` too, regardless of when it ran.
         let store = &of(2)[0];
         assert_eq!((&store["name"], &store["parentSpanId"]), (&json!("store"), &serve["spanId"]));
         assert_eq!(store["startTimeUnixNano"], "930");
