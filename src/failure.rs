@@ -142,7 +142,7 @@ mod tests {
         let error = Error::Unreachable { tried: "a:1".into(), why: "refused".to_owned().into() };
         let failure = Failure::from(error);
         assert_eq!((failure.exit, failure.outcome), (Exit::Unavailable, None));
-        assert_eq!(failure.message, "no broker answers at a:1 (refused)");
+        assert_eq!(failure.message, "no broker is reachable at a:1 (refused)");
         assert!(failure.hint.unwrap().contains("ottla demo"));
     }
 

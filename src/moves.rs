@@ -1,4 +1,4 @@
-//! Moves of replicas that a command waits for.
+//! Helpers for commands that preview replica moves and leader changes, or wait for them.
 
 use super::failure::Failure;
 use super::output::Output;
@@ -11,34 +11,34 @@ use protocol::api::{MoveView, PartitionView, PlannedMove};
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
-/// Between two looks at moves that are waited for.
+/// The polling interval while waiting for moves or leader changes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Whether to wait for moves.
+/// The `--wait` flag.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct Wait {
-    /// Wait until it is done, however long that takes
+    /// Wait for the operation to complete, with no time limit
     #[arg(long, short, conflicts_with = "dry_run")]
     pub(super) wait: bool,
 }
 
-/// Whether only to show what would move.
+/// The `--dry-run` flag.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct DryRun {
-    /// Show what would move, and change nothing
+    /// Show the planned changes without applying them
     #[arg(long)]
     pub(super) dry_run: bool,
 }
 
-/// Whether to go on without a question.
+/// The `--yes` flag.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct Sure {
-    /// Do not ask before partitions get fewer replicas; without a terminal nothing is asked
+    /// Skip the confirmation prompt for reducing replicas, which appears only on a terminal
     #[arg(long, short)]
     pub(super) yes: bool,
 }
 
-/// Asks a person before a plan is carried out that leaves partitions with fewer replicas.
+/// Prompts for confirmation if the plan would leave any partition with fewer replicas.
 pub(super) async fn confirm_fewer(
     plan: &MovePlan,
     sure: Sure,
@@ -55,19 +55,19 @@ pub(super) async fn confirm_fewer(
     }
 }
 
-/// The question before partitions get fewer replicas; `None` if none does.
+/// Returns the confirmation prompt for moves that reduce replicas, or `None` if no move does.
 fn fewer(moves: &[PlannedMove]) -> Option<String> {
     let mut fewer = moves.iter().filter(|moving| moving.to.len() < moving.from.len());
     let PlannedMove { name, from, to, .. } = fewer.next()?;
     let (left, had) = (counted(to.len(), "replica"), from.len());
     let others = match fewer.count() {
         0 => String::new(),
-        others => format!(", and {} fewer too", counted(others, "other partition")),
+        others => format!(", and {} would also lose replicas", counted(others, "other partition")),
     };
-    Some(format!("{name} would have {left} instead of {had}{others}. Go on?"))
+    Some(format!("{name} would have {left} instead of {had}{others}. Continue?"))
 }
 
-/// Shows what a plan would move; nothing changes.
+/// Prints the moves that a plan would start, without starting them.
 pub(super) async fn show_plan(
     plan: MovePlan,
     client: &Client,
@@ -78,8 +78,8 @@ pub(super) async fn show_plan(
     Ok(())
 }
 
-/// Waits until no move is left that counts, and shows how far they are. There is no limit of time: a large log takes as
-/// long as it takes.
+/// Waits for all moves that match `counts` to finish, and shows their progress. There is no timeout, because copying a
+/// large log can take arbitrarily long.
 pub(super) async fn await_moves(
     client: &Client,
     output: &Output,
@@ -102,7 +102,7 @@ pub(super) async fn await_moves(
         let per_second = Size(before.map_or(0, rate));
         before = Some((now, copied));
         let waits = moves.iter().find_map(|moving| Some((&moving.name, moving.waits_for.first()?)));
-        let waits = waits.map_or_else(String::new, |(name, why)| format!("; {name} waits: {why}"));
+        let waits = waits.map_or_else(String::new, |(name, why)| format!("; {name} is waiting: {why}"));
         bar.set_message(format!(
             "{} to move, {} of {} copied, {per_second}/s{waits}",
             moves.len(),
@@ -112,7 +112,7 @@ pub(super) async fn await_moves(
     }
 }
 
-/// The partitions of all topics, or of one, that are not led by the broker which `due` names for them.
+/// Returns the partitions, of one topic or of all, whose leader differs from the broker that `due` returns for them.
 pub(super) async fn leader_changes(
     client: &Client,
     topic: Option<&TopicName>,
@@ -135,7 +135,7 @@ pub(super) async fn leader_changes(
     Ok(changes)
 }
 
-/// Waits until there are no such partitions, and shows how many are left.
+/// Waits until every partition is led by the broker that `due` returns for it, and shows how many changes remain.
 pub(super) async fn await_leader_changes(
     client: &Client,
     output: &mut Output,
@@ -143,13 +143,13 @@ pub(super) async fn await_leader_changes(
     due: &impl Fn(&PartitionView) -> Option<u64>,
 ) -> Result<(), Failure> {
     output.flush()?;
-    let bar = output.spinner("leaders change");
+    let bar = output.spinner("changing leaders");
     loop {
         let left = leader_changes(client, topic, due).await?;
         let Some(PlannedMove { name, to, .. }) = left.first() else { break };
         let (count, to) = (counted(left.len(), "leader"), ids(to));
         bar.set_message(format!(
-            "{count} to change; {name} waits for broker {to} to be active and in sync"
+            "{count} to change; {name} is waiting for broker {to} to be active and in sync"
         ));
         sleep(LOOK_EVERY).await;
     }
@@ -157,10 +157,10 @@ pub(super) async fn await_leader_changes(
     Ok(())
 }
 
-/// What a plan moves, as a table.
+/// Formats planned moves as a table.
 pub(super) fn planned(moves: &[PlannedMove]) -> String {
     if moves.is_empty() {
-        return "all replicas are where they are to be".to_owned();
+        return "no replicas need to move".to_owned();
     }
     let mut table = Table::new(["PARTITION", "FROM", "TO"]);
     for moving in moves {
@@ -169,7 +169,7 @@ pub(super) fn planned(moves: &[PlannedMove]) -> String {
     table.lines()
 }
 
-/// Brokers, one after the other.
+/// Formats broker ids as a comma-separated list.
 pub(super) fn ids(brokers: &[u64]) -> String {
     brokers.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }
@@ -191,12 +191,12 @@ mod tests {
         let one = moving(2, &[1, 2, 3], &[1]);
         assert_eq!(
             fewer(std::slice::from_ref(&one)).unwrap(),
-            "orders-2 would have 1 replica instead of 3. Go on?"
+            "orders-2 would have 1 replica instead of 3. Continue?"
         );
         let all = [one, moving(3, &[1, 2, 3], &[2]), moving(4, &[1, 2, 3], &[3])];
         assert_eq!(
             fewer(&all).unwrap(),
-            "orders-2 would have 1 replica instead of 3, and 2 other partitions fewer too. Go on?"
+            "orders-2 would have 1 replica instead of 3, and 2 other partitions would also lose replicas. Continue?"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The data directory of a node, for commands that look into it without the node.
+//! Direct access to a node's data directory, for commands that work without a running node.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -16,27 +16,27 @@ use storage::disk::RealDisk;
 use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
 use tempfile::TempDir;
 
-/// The catalogue of the logs in a data directory.
+/// The subdirectory that holds the catalogue of logs.
 const STATE: &str = "state";
-/// How often a directory whose node runs is copied at most.
+/// The maximum number of attempts to copy a directory that a running node is modifying.
 const COPIES_MAX: u32 = 5;
-/// Payload bytes that are read at once.
+/// The maximum number of payload bytes per read.
 const READ_BYTES: usize = 4 << 20;
 
-/// A data directory.
+/// The flags that identify a data directory.
 #[derive(Debug, Args)]
 pub(super) struct DataArgs {
     /// The data directory of a node
     #[arg(long = "data", value_name = "PATH")]
     pub(super) dir: PathBuf,
-    /// The engine that wrote it
+    /// The storage engine that wrote the directory
     #[arg(long, value_enum, default_value = "segment")]
     engine: Engine,
 }
 
 impl DataArgs {
-    /// Copies the directory and opens the copy. A node that runs may remove a file while it is copied; then all is copied
-    /// anew.
+    /// Copies the directory and opens the copy. A running node may delete a file during the copy, so the whole copy is
+    /// retried if it cannot be opened.
     pub(super) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
         self.check()?;
         let failed = |error: io::Error| Failure::file(&self.dir, &error);
@@ -44,7 +44,7 @@ impl DataArgs {
         let mut copies = 1;
         loop {
             let copy = tempfile::tempdir()?;
-            // The catalogue of the logs first: whatever it names is there, or was.
+            // Copy the catalogue first, so that every log it lists either exists or has since been deleted.
             copy_dir(&self.dir.join(STATE), &copy.path().join(STATE)).map_err(failed)?;
             copy_dir(&self.dir, copy.path()).map_err(failed)?;
             let opened = self.store(copy.path());
@@ -58,7 +58,7 @@ impl DataArgs {
         }
     }
 
-    /// Opens the directory itself, while its node does not run.
+    /// Opens the directory in place. Fails if its node is running.
     pub(super) fn open(&self) -> Result<Store, Failure> {
         self.check()?;
         self.store(&self.dir).map_err(|error| {
@@ -74,7 +74,7 @@ impl DataArgs {
         if self.dir.join(STATE).is_dir() {
             return Ok(());
         }
-        let message = format!("{}: there is no data of a node", self.dir.display());
+        let message = format!("{}: not the data directory of a node", self.dir.display());
         Err(Failure::new(Exit::NotFound, message))
     }
 
@@ -92,7 +92,8 @@ impl DataArgs {
     }
 }
 
-/// Gives each entry of a log after that index: its kind and its payload, stamped with its offsets.
+/// Calls `take` with the kind and payload of each log entry after the index `after`. Payloads carry their assigned
+/// offsets.
 pub(super) fn each_entry(
     log: &Log,
     after: Option<Index>,
@@ -113,7 +114,8 @@ pub(super) fn each_entry(
     Ok(())
 }
 
-/// The metadata as far as this disk has it; it names the logs.
+/// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The metadata provides the
+/// names of the logs.
 pub(super) fn image(store: &Store) -> io::Result<Image> {
     let log = store.log(METADATA_GROUP)?;
     let (mut image, mut applied) = (Image::default(), None);
@@ -123,7 +125,7 @@ pub(super) fn image(store: &Store) -> io::Result<Image> {
     }
     each_entry(&log, applied, |kind, payload| {
         if kind == EntryKind::Command {
-            // A command that was refused changes nothing here either.
+            // A command that the cluster rejected fails here too, and has no effect.
             image.apply(storage::codec::decode::<Command>(&payload)?).ok();
         }
         Ok(())
@@ -131,7 +133,7 @@ pub(super) fn image(store: &Store) -> io::Result<Image> {
     Ok(image)
 }
 
-/// Copies a directory without the holes of its files: segments take their space in advance.
+/// Copies a directory and keeps its files sparse, because segment files are sized in advance.
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -141,7 +143,7 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
             copy_dir(&path, &copy)?;
         } else if !copy.exists() {
             match copy_file(&path, &copy) {
-                // A node that runs removes files meanwhile.
+                // A running node may delete files during the copy.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 copied => copied?,
             }
@@ -158,7 +160,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     while at < len {
         let data = match seek(&from, SeekFrom::Data(at)) {
             Ok(data) => data,
-            // Only a hole follows.
+            // The rest of the file is a hole.
             Err(Errno::NXIO) => break,
             Err(error) => return Err(error.into()),
         };

@@ -1,4 +1,4 @@
-//! The one place that writes: results to standard output, notes and errors to standard error.
+//! All output of client commands: results go to standard output, and notes and errors go to standard error.
 //!
 //! Clients choose much of the text that commands print, so everything except [`Output::bytes`] is escaped on its way out.
 
@@ -17,41 +17,41 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// Bytes collected before a system call.
+/// The size of the standard output buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Between two pictures of a spinner.
+/// The interval between spinner frames.
 const TICK: Duration = Duration::from_millis(100);
 
-/// For whom results are written.
+/// The output format of results and errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
-    /// People: tables and sentences.
+    /// Human-readable tables and messages.
     #[default]
     Text,
-    /// Programs: one JSON value per result; errors as one JSON object on standard error.
+    /// One JSON value per result; errors as one JSON object on standard error.
     Json,
 }
 
-/// Whether escapes for colour may be written.
+/// Whether output may contain ANSI colour escapes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Colour {
     /// Never use colours
     Never,
-    /// Where it is a terminal.
+    /// Use colours if the stream is a terminal.
     Auto,
 }
 
-/// How much is said beside what was asked for.
+/// Whether notes and progress are shown in addition to results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Notes {
     /// Notes are not shown.
     Quiet,
-    /// Notes, progress, and what a command did.
+    /// Notes, progress and confirmations are shown.
     Shown,
 }
 
-/// Where a command writes. Buffered: [`Output::flush`] before waiting for something.
+/// The output streams of a command. Standard output is buffered, so call [`Output::flush`] before waiting.
 #[derive(Debug)]
 pub struct Output {
     stdout: BufWriter<Stdout>,
@@ -62,13 +62,13 @@ pub struct Output {
 }
 
 impl Output {
-    /// Standard output and standard error.
+    /// Creates an output that writes to standard output and standard error.
     pub fn new(format: Format, colour: Colour, notes: Notes) -> Self {
         let stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
         Self { stdout, is_terminal: io::stdout().is_terminal(), format, colour, notes }
     }
 
-    /// Whether results are text or JSON.
+    /// Returns the output format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -78,25 +78,25 @@ impl Output {
         self.is_terminal
     }
 
-    /// Whether a person watches standard error and wants to see progress.
+    /// Returns whether progress is shown, which requires a terminal on standard error and no `--quiet`.
     pub fn shows_progress(&self) -> bool {
         self.notes == Notes::Shown && io::stderr().is_terminal()
     }
 
-    /// A sign for people that something goes on; hidden from programs.
+    /// Starts a spinner with the message `what`. The spinner is hidden unless progress is shown.
     pub fn spinner(&self, what: &str) -> ProgressBar {
         if !self.shows_progress() {
             return ProgressBar::hidden();
         }
         let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
         let bar = ProgressBar::new_spinner()
-            .with_style(style.expect("a fixed template"))
+            .with_style(style.expect("the template is valid"))
             .with_message(escape_line(what).into_owned());
         bar.enable_steady_tick(TICK);
         bar
     }
 
-    /// Does something that may take long, with a sign for people.
+    /// Awaits `doing` while showing a spinner with the message `what`.
     pub async fn waiting<T>(&self, what: &str, doing: impl Future<Output = T>) -> T {
         let bar = self.spinner(what);
         let done = doing.await;
@@ -104,7 +104,8 @@ impl Output {
         done
     }
 
-    /// The same while results go to a file; in a pipe, others may have something to show.
+    /// Starts a spinner only if standard output is a regular file. In a pipeline, another command may be using the
+    /// terminal.
     pub fn spinner_beside_a_file(&self, what: &str) -> ProgressBar {
         let stat = fstat(io::stdout());
         let is_file = stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
@@ -116,18 +117,18 @@ impl Output {
         self.stdout.write_all(bytes)
     }
 
-    /// A result, for people.
+    /// Writes one line of text output, with control characters escaped.
     pub fn line(&mut self, line: impl AsRef<str>) -> io::Result<()> {
         writeln!(self.stdout, "{}", escape_text(line.as_ref()))
     }
 
-    /// Writes a line in a colour (an ANSI number), where colours are wanted.
+    /// Writes a line in the given ANSI colour, if colours are enabled.
     pub fn painted_line(&mut self, ansi: u8, line: &str) -> io::Result<()> {
         let painted = self.paint(&io::stdout(), ansi, &escape_text(line));
         writeln!(self.stdout, "{painted}")
     }
 
-    /// What a deletion deleted, if anything.
+    /// Reports the names of deleted objects. Prints nothing if `names` is empty.
     pub fn deleted(&mut self, names: &[&str]) -> io::Result<()> {
         if names.is_empty() {
             return Ok(());
@@ -136,14 +137,14 @@ impl Output {
         self.done(&value, |_| format!("deleted {}", names.join(", ")))
     }
 
-    /// A result, for programs: one line.
+    /// Writes a value as one line of JSON.
     pub fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
         let json = serde_json::to_string(value)?;
         self.stdout.write_all(escape_json(&json).as_bytes())?;
         self.stdout.write_all(b"\n")
     }
 
-    /// A result for whoever reads: `text` gives the lines for people.
+    /// Writes a result in the selected format. `text` renders it for text output.
     pub fn result<T: Serialize>(
         &mut self,
         value: &T,
@@ -155,7 +156,7 @@ impl Output {
         }
     }
 
-    /// What a command did, where nothing was asked for: `--quiet` keeps it from people, not from programs.
+    /// Writes the confirmation of a change. `--quiet` suppresses it in text output, but not in JSON output.
     pub fn done<T: Serialize>(
         &mut self,
         value: &T,
@@ -167,7 +168,7 @@ impl Output {
         }
     }
 
-    /// A remark that is not part of the result.
+    /// Writes an informational message to standard error, unless `--quiet` is set.
     pub fn note(&self, note: impl AsRef<str>) {
         if self.notes == Notes::Shown {
             Self::stderr(&escape_text(note.as_ref()));
@@ -180,17 +181,18 @@ impl Output {
         Self::stderr(&format!("{label} {}", escape_text(warning.as_ref())));
     }
 
-    /// Returns whether [`Output::done`] prints text for people.
+    /// Returns whether [`Output::done`] prints text output.
     pub fn shows_done_as_text(&self) -> bool {
         (self.format, self.notes) == (Format::Text, Notes::Shown)
     }
 
-    /// Whether there is a person to ask.
+    /// Returns whether prompts are possible, which requires terminals on standard input and standard error.
     pub fn can_ask(&self) -> bool {
         io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// Asks a person before something is destroyed; without a terminal, or with `--yes`, nothing is asked.
+    /// Prompts for confirmation of a destructive action, and fails if the user declines. Skips the prompt with `--yes`
+    /// or without a terminal.
     pub async fn confirm(&self, yes: bool, question: &str) -> Result<(), Failure> {
         if yes || !self.can_ask() {
             return Ok(());
@@ -200,16 +202,16 @@ impl Output {
         BufReader::new(tokio::io::stdin()).read_line(&mut answer).await?;
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
-            _ => Err(Failure::new(Exit::Failed, "nothing was done")),
+            _ => Err(Failure::new(Exit::Failed, "cancelled; nothing was changed")),
         }
     }
 
-    /// Everything written so far reaches the reader.
+    /// Flushes the standard output buffer.
     pub fn flush(&mut self) -> io::Result<()> {
         self.stdout.flush()
     }
 
-    /// `text` in a colour (an ANSI number), where colours are wanted.
+    /// Returns `text` in the given ANSI colour, if colours are enabled for `stream`.
     pub fn paint(&self, stream: &impl IsTerminal, ansi: u8, text: &str) -> String {
         match self.colour {
             Colour::Auto if stream.is_terminal() => format!("\x1b[1;{ansi}m{text}\x1b[0m"),
@@ -217,7 +219,7 @@ impl Output {
         }
     }
 
-    /// Writes what is buffered, says what went wrong, and tells how to leave.
+    /// Flushes the output, prints the failure if there is one, and returns the exit status.
     pub fn finish(mut self, result: Result<Exit, Failure>) -> Exit {
         let result = match self.flush() {
             Ok(()) => result,
@@ -242,13 +244,13 @@ impl Output {
         let mut told = format!("{} {message}", self.paint(&io::stderr(), RED, "error:"));
         if let Some(hint) = failure.hint.as_deref().map(escape_text) {
             told.push_str("\n  hint: ");
-            // Commands in a hint work as they stand.
+            // Use the name under which this program can be invoked, so that commands in a hint can be pasted.
             told.push_str(&hint.replace("`ottla ", &format!("`{} ", program::name())));
         }
         told
     }
 
-    /// Standard error may be closed; there is nobody left to tell.
+    /// Writes a line to standard error. Write errors are ignored, because there is nowhere to report them.
     fn stderr(line: &str) {
         drop(writeln!(io::stderr(), "{line}"));
     }

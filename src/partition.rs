@@ -1,4 +1,4 @@
-//! `ottla partition`: replicas that move from broker to broker.
+//! `ottla partition`: moves replicas and leadership between brokers.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -15,16 +15,16 @@ use protocol::{PartitionId, TopicName};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// What to do with partitions.
+/// The subcommands of `ottla partition`.
 #[derive(Debug, Subcommand)]
 pub(super) enum PartitionCommand {
-    /// Move the replicas of partitions to other brokers, while they are produced to and read from
+    /// Move the replicas of partitions to other brokers, while the partitions stay online
     Move(MoveArgs),
-    /// Have another broker lead a partition
+    /// Transfer the leadership of a partition to another replica
     MoveLeader(LeaderArgs),
-    /// Show the moves that are under way, and what holds them up
+    /// Show the moves in progress and what each one is waiting for
     Moves,
-    /// Call moves off: the replicas stay where they were
+    /// Cancel moves, leaving the replicas on their original brokers
     Cancel(CancelArgs),
 }
 
@@ -33,18 +33,18 @@ pub(super) enum PartitionCommand {
 #[command(after_help = "\
 Examples:
   ottla partition move orders-0 --to 1,2,4 --wait     broker 1 is the preferred leader
-  ottla partition move --plan plan.json --dry-run     what `kafka-reassign-partitions` writes")]
+  ottla partition move --plan plan.json --dry-run     a plan in `kafka-reassign-partitions` format")]
 pub(super) struct MoveArgs {
-    /// The partition: TOPIC-NUMBER
+    /// The partition, as TOPIC-NUMBER
     #[arg(required_unless_present = "plan", requires = "to")]
     partition: Option<Partition>,
-    /// The brokers that are to have its replicas, the preferred leader first
+    /// The target brokers for the replicas, with the preferred leader first
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     to: Vec<u64>,
-    /// Move what a file says: {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}
+    /// Read the moves from a JSON file: {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}
     #[arg(long, value_name = "FILE", conflicts_with_all = ["partition", "to"])]
     plan: Option<PathBuf>,
-    /// Show what would move, and change nothing
+    /// Show the planned moves without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -56,9 +56,9 @@ pub(super) struct MoveArgs {
 /// Flags of `ottla partition move-leader`.
 #[derive(Debug, Args)]
 pub(super) struct LeaderArgs {
-    /// The partition: TOPIC-NUMBER
+    /// The partition, as TOPIC-NUMBER
     partition: Partition,
-    /// The broker; it has a replica already [default: the next of the replicas]
+    /// The new leader, which must already have a replica [default: the next of the replicas]
     #[arg(long, value_name = "BROKER")]
     to: Option<u64>,
     #[command(flatten)]
@@ -70,10 +70,10 @@ pub(super) struct LeaderArgs {
 /// Flags of `ottla partition cancel`.
 #[derive(Debug, Args)]
 pub(super) struct CancelArgs {
-    /// The partition: TOPIC-NUMBER
+    /// The partition, as TOPIC-NUMBER
     #[arg(required_unless_present = "all")]
     partition: Option<Partition>,
-    /// All that move
+    /// Cancel all moves in progress
     #[arg(long, conflicts_with = "partition")]
     all: bool,
     #[command(flatten)]
@@ -82,7 +82,7 @@ pub(super) struct CancelArgs {
     plan: DryRun,
 }
 
-/// A partition as it is called in messages: `orders-0`.
+/// A partition in the form that messages use, such as `orders-0`.
 #[derive(Debug, Clone)]
 pub(super) struct Partition(TopicName, PartitionId);
 
@@ -91,14 +91,14 @@ impl FromStr for Partition {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let expected =
-            || format!("{text:?} is no partition: expected TOPIC-NUMBER, such as orders-0");
+            || format!("{text:?} is not a partition: expected TOPIC-NUMBER, such as orders-0");
         let (topic, number) = text.rsplit_once('-').ok_or_else(expected)?;
         let topic = TopicName::new(topic).map_err(|error| error.message)?;
         Ok(Self(topic, PartitionId(number.parse().map_err(|_not_a_number| expected())?)))
     }
 }
 
-/// Runs one of them.
+/// Runs an `ottla partition` subcommand.
 pub(super) async fn run(
     command: PartitionCommand,
     client: &Client,
@@ -125,8 +125,8 @@ async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Resul
     }
     let stay = client.call_off_moves(partition).await?;
     output.done(&stay, |stay| match stay.len() {
-        0 => "nothing moves".to_owned(),
-        count => format!("{count} stay where they were"),
+        0 => "no moves in progress".to_owned(),
+        count => format!("moves cancelled: {count}"),
     })?;
     if args.wait.wait {
         output.flush()?;
@@ -146,7 +146,7 @@ async fn move_partitions(
             MovePlan { partitions: vec![to], ..MovePlan::default() }
         }
         (None, Some(file)) => read(&file)?,
-        (None, None) => unreachable!("clap asks for one of them"),
+        (None, None) => unreachable!("clap requires a partition or --plan"),
     };
     plan.dry_run = args.dry_run;
     confirm_fewer(&plan, args.sure, client, output).await?;
@@ -193,9 +193,9 @@ async fn move_leader(
     let moves = client.move_partitions(&plan).await?;
     output.done(&moves, |moves| match moves.first().and_then(|moving| moving.from.first()) {
         Some(before) => {
-            format!("broker {to} is the preferred leader of {topic}-{at} now, instead of {before}")
+            format!("broker {to} is now the preferred leader of {topic}-{at}, instead of broker {before}")
         }
-        None => format!("broker {to} is the preferred leader of {topic}-{at} already"),
+        None => format!("broker {to} is already the preferred leader of {topic}-{at}"),
     })?;
     if args.wait.wait {
         let due = |view: &PartitionView| (view.partition == at.0).then_some(to);
@@ -204,7 +204,8 @@ async fn move_leader(
     Ok(Exit::Done)
 }
 
-/// Why a broker cannot lead a partition: there is none, or it has no replica.
+/// Returns the failure for a broker that cannot lead a partition, because the broker does not exist or has no replica
+/// of it.
 async fn has_no_replica(
     client: &Client,
     broker: u64,
@@ -214,14 +215,14 @@ async fn has_no_replica(
     if client.cluster().await?.brokers.iter().all(|view| view.id != broker) {
         return Ok(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
     }
-    let message = format!("broker {broker} has no replica of {topic}-{at}: {} have", ids(replicas));
-    let hint = format!("`ottla partition move {topic}-{at} --to …` gives it one");
+    let message = format!("broker {broker} has no replica of {topic}-{at}: the replicas are on {}", ids(replicas));
+    let hint = format!("move a replica there with `ottla partition move {topic}-{at} --to …`");
     Ok(Failure::new(Exit::Conflict, message).hint(hint))
 }
 
 fn under_way(moves: &[MoveView]) -> String {
     if moves.is_empty() {
-        return "nothing moves".to_owned();
+        return "no moves in progress".to_owned();
     }
     let titles = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "OF", "WAITS FOR"];
     let mut table = Table::new(titles).numbers([4, 5]);

@@ -1,24 +1,24 @@
-//! Places in the log of a partition, as every command takes them: `--offset`, `--to`, `--before`.
+//! Positions in a partition's log, in the syntax that `--offset`, `--to` and `--before` share.
 
 use super::{clock, span};
 use client::{Client, Ends, Error};
 use protocol::{PartitionId, TopicName, timestamp};
 use std::str::FromStr;
 
-/// `earliest`, `latest`, `N`, `-N` or `@TIME`.
+/// A position in a log, written as `earliest`, `latest`, `N`, `-N` or `@TIME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Position {
-    /// At the first record that is there.
+    /// The log start offset.
     Earliest,
-    /// After the last one.
+    /// The high watermark, after the last record.
     Latest,
-    /// At this offset.
+    /// An absolute offset.
     At(u64),
-    /// So many before the end.
+    /// This many offsets before the high watermark.
     Last(u64),
-    /// At the first record with this timestamp (ms) or a later one.
+    /// The first record with a timestamp at or after this one, in milliseconds since the Unix epoch.
     Since(i64),
-    /// The same, so many ms ago.
+    /// The first record with a timestamp at most this many milliseconds in the past.
     Ago(i64),
 }
 
@@ -28,8 +28,8 @@ impl FromStr for Position {
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "{text:?} is none of earliest, latest, N, -N, @DATE, @TIME (RFC 3339), @MS and @-SPAN \
-                 (@-1h)"
+                "{text:?} is not a position: expected earliest, latest, N, -N, @DATE, @TIME (RFC 3339), \
+                 @MS or @-SPAN (such as @-1h)"
             )
         };
         let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| wrong());
@@ -55,7 +55,7 @@ impl FromStr for Position {
 }
 
 impl Position {
-    /// The offset it stands for in a partition; [`Position::At`] may lie outside of its log.
+    /// Resolves the position to an offset in a partition. [`Position::At`] is not checked against the log's range.
     pub(super) async fn offset(
         self,
         client: &Client,
@@ -77,12 +77,12 @@ impl Position {
     }
 }
 
-/// The number of a partition.
+/// Parses a partition number.
 pub(super) fn partition(text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_not_a_number| format!("{text:?} is no partition: they count from 0"))
+    text.parse().map_err(|_not_a_number| format!("{text:?} is not a partition number: partitions count from 0"))
 }
 
-/// The number of a partition, or -1 for any, as Kafka's tools have it.
+/// Parses a partition number, or -1 for any partition, as Kafka's tools do.
 pub(super) fn partition_or_any(text: &str) -> Result<Choice, String> {
     match text {
         "-1" => Ok(Choice::Any),
@@ -90,17 +90,17 @@ pub(super) fn partition_or_any(text: &str) -> Result<Choice, String> {
     }
 }
 
-/// One partition, or any.
+/// A specific partition, or any partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// Whichever it is.
+    /// No specific partition.
     Any,
     /// One partition only.
     One(u32),
 }
 
 impl Choice {
-    /// Its number, if it is one.
+    /// Returns the partition number, or `None` for any partition.
     pub(super) const fn one(self) -> Option<u32> {
         match self {
             Self::Any => None,

@@ -1,10 +1,10 @@
-//! How this program is called: commands that are shown to people work when they are copied.
+//! Determines how to invoke this program, so that suggested commands work when they are pasted.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The first word of a command line that runs this very program from here: `ottla` where a shell finds it,
-/// else its path.
+/// Returns the command that runs this executable from the current directory: `ottla` if `PATH` resolves to it,
+/// otherwise its path.
 pub(super) fn name() -> String {
     let Ok(program) = env::current_exe().and_then(|program| program.canonicalize()) else {
         return "ottla".to_owned();
@@ -28,7 +28,7 @@ fn called(program: &Path, path: impl Iterator<Item = PathBuf>, here: Option<&Pat
     quoted(shown)
 }
 
-/// As a shell takes it for one word.
+/// Quotes `word` for the shell if necessary.
 fn quoted(word: String) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+@%".contains(letter);
     if word.chars().all(is_plain) { word } else { format!("'{}'", word.replace('\'', r"'\''")) }

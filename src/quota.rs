@@ -1,4 +1,4 @@
-//! `ottla quota`: how much users may do in a second, and how often an address may connect, at each broker.
+//! `ottla quota`: manages the per-broker rate limits of users, client ids and IP addresses.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -9,61 +9,61 @@ use super::user::user_name;
 use clap::{Args, Subcommand};
 use client::{Client, OwnedQuota};
 
-/// What to do with quotas.
+/// The subcommands of `ottla quota`.
 #[derive(Debug, Subcommand)]
 pub(super) enum QuotaCommand {
     /// List the quotas
     #[command(visible_alias = "ls")]
     List,
-    /// Set the limits of somebody, instead of those that he had
+    /// Set the quota of a user, client id or IP address, replacing its previous limits
     Set {
         #[command(flatten)]
         owner: Owner,
         #[command(flatten)]
         limits: Limits,
     },
-    /// Remove the limits of somebody: then those count that are for all
+    /// Remove the quota of a user, client id or IP address, so that the default quota applies
     #[command(visible_alias = "rm")]
     Remove(Owner),
 }
 
-/// Whose quota it is.
+/// The entity that a quota applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct Owner {
-    /// A user; * for each that has no quota of his own
+    /// A user name, or * as the default for users without their own quota
     #[arg(long)]
     user: Option<String>,
-    /// The client id of Kafka's protocol, which anybody can say
+    /// A Kafka client id; clients choose it freely, and it is not authenticated
     #[arg(long)]
     client_id: Option<String>,
-    /// An address that connections come from; * for each that has no quota of its own
+    /// A client IP address, or * as the default for addresses without their own quota
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "client_id"])]
     ip: Option<String>,
 }
 
-/// The limits, of each broker.
+/// The limits of a quota, which each broker enforces separately.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct Limits {
-    /// Bytes that he may write in a second
+    /// Maximum bytes produced per second
     #[arg(long, value_name = "BYTES")]
     produce: Option<u64>,
-    /// Bytes that he may read in a second
+    /// Maximum bytes fetched per second
     #[arg(long, value_name = "BYTES")]
     fetch: Option<u64>,
-    /// How much of one thread's time his requests may take, in percent
+    /// Maximum request processing time, as a percentage of one thread
     #[arg(long, value_name = "PERCENT")]
     request_percentage: Option<u64>,
-    /// Partitions that he may create or delete in a second
+    /// Maximum partitions created or deleted per second
     #[arg(long, value_name = "PARTITIONS")]
     controller_mutation_rate: Option<u64>,
-    /// Connections that may come from the address in a second
+    /// Maximum new connections per second from the address
     #[arg(long, value_name = "CONNECTIONS")]
     connection_creation_rate: Option<u64>,
 }
 
-/// Runs one of them.
+/// Runs an `ottla quota` subcommand.
 pub(super) async fn run(
     command: QuotaCommand,
     client: &Client,
@@ -94,7 +94,7 @@ pub(super) async fn run(
             }
             if !quotas.iter().any(|there| is_of_the_same(there, &quota)) {
                 let failure = Failure::new(Exit::NotFound, "there is no such quota");
-                return Err(failure.hint("`ottla quota list` shows those that there are"));
+                return Err(failure.hint("`ottla quota list` shows the existing quotas"));
             }
             client.set_quota(&quota).await?;
             output.deleted(&["quota"])?;

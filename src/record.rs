@@ -1,14 +1,14 @@
-//! A record as a line of JSON: what `ottla consume --format json` prints, `ottla produce --input json` takes.
-//! It is the form of the HTTP interface too.
+//! The JSON line format of a record, which `ottla consume --format json` prints and `ottla produce --input json` reads.
+//! The HTTP API uses the same format.
 //!
-//! | field | printed | taken |
+//! | field | output | input |
 //! |---|---|---|
-//! | `key`, `value` | a string, `null` if there is none | other JSON too: its own text |
-//! | `key_encoding`, `value_encoding` | `"base64"` where the bytes are not UTF-8 | the same, or `"utf8"` |
-//! | `headers` | `[{"name", "value"}]`, with `"encoding": "base64"` likewise | the same |
-//! | `timestamp` | ms since 1970 | the same, or RFC 3339; without one it is now |
-//! | `partition` | where the record is | for records without a key, see `ottla produce --help` |
-//! | `topic`, `offset` | where the record is | not used: the copy gets its own |
+//! | `key`, `value` | a string, or `null` if absent | also any other JSON value, which is stored as its JSON text |
+//! | `key_encoding`, `value_encoding` | `"base64"` if the bytes are not UTF-8 | `"base64"` or `"utf8"` |
+//! | `headers` | `[{"name", "value"}]`, with `"encoding": "base64"` if the value is not UTF-8 | as in the output |
+//! | `timestamp` | ms since 1970 | ms since 1970 or RFC 3339; defaults to the current time |
+//! | `partition` | the record's partition | used for records without a key; see `ottla produce --help` |
+//! | `topic`, `offset` | the record's topic and offset | ignored |
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,27 +22,27 @@ use serde_json::value::RawValue;
 use server::http::objects;
 use std::borrow::Cow;
 
-/// A record that can be printed, wherever it lies.
+/// A record that can be printed, whether it is owned or borrowed from a batch.
 pub(super) trait Printed {
-    /// The topic of the record.
+    /// Returns the topic of the record.
     fn topic(&self) -> &TopicName;
-    /// The partition of the record.
+    /// Returns the partition of the record.
     fn partition(&self) -> PartitionId;
-    /// The offset of the record.
+    /// Returns the offset of the record.
     fn offset(&self) -> i64;
-    /// Milliseconds since the Unix epoch.
+    /// Returns the timestamp in milliseconds since the Unix epoch.
     fn timestamp(&self) -> i64;
-    /// The key of the record.
+    /// Returns the key of the record.
     fn key(&self) -> Option<&[u8]>;
-    /// The value of the record.
+    /// Returns the value of the record.
     fn value(&self) -> Option<&[u8]>;
-    /// Its headers, in order.
+    /// Returns the headers of the record, in order.
     fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)>;
 }
 
-/// A record in its batch, of a partition.
+/// A record borrowed from a batch, with its topic and partition.
 pub(super) struct InBatch<'a> {
-    /// Where it comes from.
+    /// The topic of the record.
     pub(super) topic: &'a TopicName,
     /// The partition of the record.
     pub(super) partition: PartitionId,
@@ -110,7 +110,7 @@ impl Printed for Record {
     }
 }
 
-/// A record as JSON.
+/// A wrapper that serializes a record as a JSON object.
 pub(super) struct Object<'a, R>(pub(super) &'a R);
 
 impl<R: Printed> Serialize for Object<'_, R> {
@@ -144,7 +144,7 @@ impl Serialize for Header<'_> {
     }
 }
 
-/// As text, or as base64 with a field that says so.
+/// Serializes `bytes` as text or, if they are not UTF-8, as base64 with an additional encoding field.
 fn field<M: SerializeMap>(
     to: &mut M,
     [name, encoding]: [&'static str; 2],
@@ -166,15 +166,15 @@ pub(super) type NameAndValue<'a> = (Cow<'a, str>, Option<Cow<'a, [u8]>>);
 /// A record that was read from JSON.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Parsed<'a> {
-    /// Its partition, if it names one.
+    /// The source partition, if the line specifies one.
     pub(super) partition: Option<u32>,
-    /// Milliseconds since the Unix epoch, if it names a time.
+    /// The timestamp in milliseconds since the Unix epoch, if the line specifies one.
     pub(super) timestamp: Option<i64>,
     /// The key of the record.
     pub(super) key: Option<Cow<'a, [u8]>>,
     /// The value of the record.
     pub(super) value: Option<Cow<'a, [u8]>>,
-    /// Its headers, in order.
+    /// The headers of the record, in order.
     pub(super) headers: Vec<NameAndValue<'a>>,
 }
 
@@ -229,15 +229,15 @@ struct NamedValue<'a> {
     encoding: Encoding,
 }
 
-/// Whether a line looks as if it was printed by [`Object`].
+/// Returns whether a line looks like the output of [`Object`].
 pub(super) fn is_printed(line: &[u8]) -> bool {
     line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
 }
 
-/// Reads a line; the error says what is wrong with it.
+/// Parses a JSON line into a record. The error completes a sentence that starts with the line number.
 pub(super) fn parse(line: &[u8]) -> Result<Parsed<'_>, String> {
     let line: Line<'_> =
-        objects::from_slice(line).map_err(|error| format!("is no record as JSON: {error}"))?;
+        objects::from_slice(line).map_err(|error| format!("is not a JSON record: {error}"))?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
         let value = bytes(&format!("header {:?}", header.name), header.value, header.encoding)?;
         Ok((header.name, value))
@@ -253,10 +253,11 @@ pub(super) fn parse(line: &[u8]) -> Result<Parsed<'_>, String> {
 
 fn time(json: &str) -> Result<i64, String> {
     timestamp::parse(json.trim_matches('"'))
-        .map_err(|why| format!("has the timestamp {json}: {why}"))
+        .map_err(|why| format!("has an invalid timestamp {json}: {why}"))
 }
 
-/// The bytes that a field stands for: a string its text or what it decodes to, other JSON its own text.
+/// Returns the bytes of a field. A string yields its text, and any other JSON value yields its canonical JSON text. The
+/// text is then decoded according to `encoding`.
 fn bytes<'a>(
     what: &str,
     json: Option<&'a RawValue>,
@@ -265,7 +266,7 @@ fn bytes<'a>(
     let Some(json) = json.map(RawValue::get).filter(|json| *json != "null") else {
         return Ok(None);
     };
-    let wrong = |why: String| format!("has a {what} that is no {}: {why}", encoding.name());
+    let wrong = |why: String| format!("has a {what} that is not valid {}: {why}", encoding.name());
     let text: Cow<'a, str> = match json.strip_prefix('"').and_then(|json| json.strip_suffix('"')) {
         Some(plain) if !plain.contains('\\') => Cow::Borrowed(plain),
         Some(_) => serde_json::from_str(json).map_err(|error| wrong(error.to_string()))?,
@@ -344,11 +345,11 @@ mod tests {
     fn what_is_wrong_is_named() {
         for (line, part) in [
             ("", "EOF"),
-            ("hello", "is no record as JSON"),
+            ("hello", "is not a JSON record"),
             (r#"[null,"v"]"#, "sequence"),
             (r#"{"vlaue":1}"#, "`vlaue`"),
-            (r#"{"value":"?","value_encoding":"base64"}"#, "a value that is no base64"),
-            (r#"{"value":"\ud800"}"#, "a value that is no text"),
+            (r#"{"value":"?","value_encoding":"base64"}"#, "a value that is not valid base64"),
+            (r#"{"value":"\ud800"}"#, "a value that is not valid text"),
             (r#"{"timestamp":"noon"}"#, "\"noon\""),
             (r#"{"headers":[["a","b"]]}"#, "sequence"),
             (r#"{"headers":[{"name":"h","value":"?","encoding":"base64"}]}"#, "header \"h\""),

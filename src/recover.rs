@@ -1,9 +1,9 @@
-//! `ottla recover`: what to do when a majority is gone for good.
+//! `ottla recover`: recovers from the permanent loss of a quorum.
 //!
-//! | what lost its majority | command |
+//! | what lost its quorum | procedure |
 //! |---|---|
 //! | partitions, while the cluster has a controller | `recover plan`, then `recover apply` |
-//! | the metadata, so that there is no controller | `recover metadata` on the disk of one broker that is left, then those |
+//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `plan` and `apply` |
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -23,21 +23,21 @@ use std::collections::BTreeSet;
 use std::io;
 use uuid::Uuid;
 
-/// What lost its majority.
+/// The subcommands of `ottla recover`.
 #[derive(Debug, Subcommand)]
 pub(super) enum RecoverCommand {
-    /// Show which partitions lost their majority with some brokers, and what would be kept of them
+    /// Show which partitions have no quorum without the lost brokers, and which records would survive
     Plan(LostArgs),
-    /// Have the replica that has most go on in each of them; what only the lost brokers had is lost
+    /// Recover each such partition from its most up-to-date replica; records that only the lost brokers had are lost
     Apply(ApplyArgs),
-    /// Have one node go on with the cluster's metadata, whose majority is lost; the node must not run
+    /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must be stopped
     Metadata(MetadataArgs),
 }
 
-/// The brokers that never come back.
+/// The `--lost` flag.
 #[derive(Debug, Args)]
 pub(super) struct LostArgs {
-    /// The brokers that are gone for good; those that were removed already count too
+    /// The brokers that are permanently lost; brokers that were already removed are included automatically
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     lost: Vec<u64>,
 }
@@ -47,7 +47,7 @@ pub(super) struct LostArgs {
 pub(super) struct ApplyArgs {
     #[command(flatten)]
     lost: LostArgs,
-    /// The identity of the cluster, as `ottla cluster info` shows it: it confirms what is lost
+    /// The cluster id, as shown by `ottla cluster info`; passing it confirms the data loss
     #[arg(long, value_name = "ID")]
     cluster: Uuid,
 }
@@ -57,30 +57,30 @@ pub(super) struct ApplyArgs {
 pub(super) struct MetadataArgs {
     #[command(flatten)]
     data: DataArgs,
-    /// The brokers that are gone for good
+    /// The brokers that are permanently lost
     #[arg(long, value_name = "BROKERS", value_delimiter = ',', required = true)]
     lost: Vec<u64>,
-    /// The identity of the cluster, which confirms it; without it this only says what the node has
+    /// The cluster id, which confirms the recovery; without it, the command only shows the node's metadata state
     #[arg(long, value_name = "ID")]
     cluster: Option<Uuid>,
 }
 
-/// What a node has of the metadata.
+/// The state of the metadata log on one node.
 #[derive(Debug, Serialize)]
 struct MetadataView {
     node: u64,
     cluster: Uuid,
-    /// Who votes on the metadata now.
+    /// The voters of the metadata group before the recovery.
     voters: Vec<u64>,
-    /// The term and the index of the last entry: of several nodes the one with the highest has most.
+    /// The term of the last entry. The node with the highest term, then the highest index, is the most up to date.
     last_term: u64,
     last_index: u64,
     topics: usize,
-    /// Whether the node goes on alone with that.
+    /// Whether the node was made the only voter of the metadata group.
     recovered: bool,
 }
 
-/// Runs one of them.
+/// Runs an `ottla recover` subcommand.
 pub(super) async fn run(
     command: RecoverCommand,
     client: &Client,
@@ -105,7 +105,7 @@ pub(super) async fn run(
 fn plan(view: &RecoveryView, is_done: bool) -> String {
     let mut lines = Vec::new();
     if view.survivors.is_empty() && view.nothing_left.is_empty() {
-        lines.push("every partition has its majority".to_owned());
+        lines.push("every partition has a quorum".to_owned());
     }
     if !view.survivors.is_empty() {
         let titles = ["PARTITION", "HAD", "GOES ON", "REPLICAS", "START", "COMMITTED", "END"];
@@ -127,22 +127,22 @@ fn plan(view: &RecoveryView, is_done: bool) -> String {
     if !view.nothing_left.is_empty() {
         let names = view.nothing_left.join(", ");
         lines.push(format!(
-            "No replica is left of {names}: delete the topic, or bring a disk back."
+            "No replica of {names} survives: delete the topic, or restore one of the disks."
         ));
     }
     if !is_done && !view.survivors.is_empty() {
-        lines.push("To do it: ottla recover apply, with --cluster and the same --lost.".to_owned());
+        lines.push("To apply this plan, run ottla recover apply with --cluster and the same --lost.".to_owned());
     }
     lines.join("\n\n")
 }
 
-/// Looks what a node has, and has it go on alone if that was confirmed.
+/// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only voter.
 fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     let failed = |error: io::Error| Failure::file(&args.data.dir, &error);
     let refuse = |message: String| Failure::new(Exit::Conflict, message);
     let store = args.data.open()?;
     let identity = Identity::read(store.state()).map_err(failed)?;
-    let identity = identity.ok_or_else(|| refuse("no node has written here yet".to_owned()))?;
+    let identity = identity.ok_or_else(|| refuse("no node has initialized this directory".to_owned()))?;
     let image = image(&store).map_err(failed)?;
     let log = store.log(METADATA_GROUP).map_err(failed)?;
     let voters: BTreeSet<NodeId> =
@@ -150,14 +150,14 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     let lost: BTreeSet<NodeId> = args.lost.iter().copied().map(NodeId).collect();
     if lost.contains(&identity.node) {
         return Err(refuse(format!(
-            "this is the disk of broker {}, so it is not lost",
+            "this is the data directory of broker {}, so that broker cannot be listed in --lost",
             identity.node
         )));
     }
     let left: Vec<u64> = voters.difference(&lost).map(|node| node.0).collect();
     if left.len() > voters.len() / 2 {
         let message =
-            format!("brokers {} are a majority: start them, and nothing is lost", ids(&left));
+            format!("brokers {} still form a quorum: start them, and nothing is lost", ids(&left));
         return Err(refuse(message));
     }
     let newest = log.state().last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
@@ -193,14 +193,14 @@ fn metadata(view: &MetadataView, args: &MetadataArgs) -> String {
     );
     if view.recovered {
         return format!(
-            "{has}\nIt goes on alone with that. Start it; then see `ottla recover plan` for the partitions."
+            "{has}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
         );
     }
     let lost = ids(&args.lost);
     format!(
-        "{has}\nLater changes of topics and settings are lost, if the lost brokers had any. If other nodes are left, compare: \
-         the one with the highest term, then the highest entry, has most.\n\
-         To have this node go on: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
+        "{has}\nAny later changes to topics and settings that only the lost brokers had will be lost. If other nodes \
+         survive, use the one with the highest term, then the highest entry.\n\
+         To recover from this node: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
         args.data.dir.display()
     )
 }

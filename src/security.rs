@@ -1,4 +1,4 @@
-//! `ottla security`: the certificates and the first administrator of a cluster that is closed to strangers.
+//! `ottla security`: creates the certificates and the first administrator of a secured cluster.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -13,18 +13,18 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use uuid::Uuid;
 
-/// What to make.
+/// The subcommands of `ottla security`.
 #[derive(Debug, Subcommand)]
 pub(super) enum SecurityCommand {
-    /// Make all that the nodes of a cluster need: certificates and the first administrator
+    /// Create a CA, node certificates and the first administrator for a cluster
     Init(InitArgs),
-    /// Make a certificate for one more node, or a new one for a node or a user
+    /// Issue or renew a certificate for a node or a user
     Issue(IssueArgs),
-    /// Have the certificate of a node or a user count no more
+    /// Revoke the certificate of a node or a user
     Revoke(IssueArgs),
 }
 
-/// A node and the names under which it is reached.
+/// A node id and the host names for its certificate.
 #[derive(Debug, Clone)]
 struct NodeNames {
     id: NodeId,
@@ -46,13 +46,13 @@ impl FromStr for NodeNames {
 /// Flags of `ottla security init`.
 #[derive(Debug, Args)]
 pub(super) struct InitArgs {
-    /// Where the files go
+    /// The output directory
     #[arg(default_value = "ottla-security")]
     folder: PathBuf,
-    /// A node and the host names or addresses under which it is reached, joined by +; repeatable
+    /// A node id and the node's host names or IP addresses, joined by +; repeatable
     #[arg(long = "node", value_name = "ID=HOST", required = true)]
     nodes: Vec<NodeNames>,
-    /// The id of a cluster that runs already, as `ottla cluster info` tells it
+    /// The id of an existing cluster, as shown by `ottla cluster info`
     #[arg(long, value_name = "ID")]
     cluster: Option<Uuid>,
 }
@@ -60,18 +60,18 @@ pub(super) struct InitArgs {
 /// Flags of `ottla security issue`.
 #[derive(Debug, Args)]
 pub(super) struct IssueArgs {
-    /// Where the files of the cluster are
+    /// The directory that `ottla security init` created
     #[arg(default_value = "ottla-security")]
     folder: PathBuf,
     #[command(flatten)]
     whom: Whom,
 }
 
-/// Whose certificate it is to be.
+/// The subject of a certificate: a node or a user.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Whom {
-    /// A node and the host names or addresses under which it is reached, joined by +
+    /// A node id and the node's host names or IP addresses, joined by +
     #[arg(long, value_name = "ID=HOST")]
     node: Option<NodeNames>,
     /// The user that the certificate is for
@@ -79,7 +79,7 @@ struct Whom {
     user: Option<String>,
 }
 
-/// What was made.
+/// The result of `ottla security init`.
 #[derive(Debug, Serialize)]
 struct Made {
     folder: PathBuf,
@@ -87,7 +87,7 @@ struct Made {
     nodes: Vec<PathBuf>,
 }
 
-/// Runs one of them.
+/// Runs an `ottla security` subcommand.
 pub(super) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit, Failure> {
     match command {
         SecurityCommand::Init(args) => {
@@ -107,7 +107,7 @@ pub(super) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
             let list = list.map_err(failed)?;
             output.result(&list, |list| {
                 let list = list.display();
-                format!("{list}: put it into the folder of every node; they take it by themselves")
+                format!("{list}: copy it into the security directory of every node; the nodes load it automatically")
             })?;
         }
         SecurityCommand::Issue(IssueArgs { folder, whom }) => {
@@ -133,7 +133,7 @@ fn named(user: &str) -> Result<UserName, Failure> {
     UserName::external(user).map_err(|error| Failure::new(Exit::Usage, error.message))
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn failed(error: std::io::Error) -> Failure {
     let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
     Failure::new(if exists { Exit::Conflict } else { Exit::Failed }, error.to_string())
@@ -146,14 +146,14 @@ fn next(made: &Made) -> String {
     let first = made.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
     format!(
         "\
-made the files of {} nodes; each node needs its own folder, and nothing else:
+created the files for {} nodes; give each node only its own directory:
 {}
 
   {ottla} server --secure {first} --node-id … --http …    # on each node
 {}
   {ottla} cluster info
 
-Keep {} off the nodes: it makes certificates.",
+Do not copy {} to the nodes: it is the CA key, which signs certificates.",
         made.nodes.len(),
         nodes.join("\n"),
         exports(&made.folder, "https://HOST:8080"),
@@ -161,7 +161,7 @@ Keep {} off the nodes: it makes certificates.",
     )
 }
 
-/// What a shell needs so that every command speaks to a closed cluster as its administrator.
+/// Returns the shell `export` line that makes commands connect to a secured cluster as its administrator.
 pub(super) fn exports(folder: &Path, server: &str) -> String {
     let (ca, password) = (folder.join(AUTHORITY), folder.join(ADMIN_PASSWORD));
     format!(

@@ -1,4 +1,4 @@
-//! `ottla server`: one broker, until a signal, its parent's end, or a failure it cannot live with.
+//! `ottla server`: runs one broker until a signal arrives, its parent exits, or a fatal error occurs.
 
 use super::exit::Exit;
 use super::output::log::{JsonStderr, escaped_fields};
@@ -22,25 +22,26 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, fmt, reload};
 
-/// Libraries that tell what only their authors want to know; a filter of the operator's goes before.
-/// openraft warns of each request that a starting peer cannot answer yet, and calls each one an error that comes
-/// while the node stops; what an operator wants of it (who leads, what stopped, who cannot be reached) we say
-/// ourselves.
+/// The default log filter for noisy libraries. The operator's filter takes precedence.
+///
+/// openraft warns about every request that a starting peer cannot serve yet, and logs an error for every request that
+/// arrives during shutdown. Ottla itself logs what operators need: leader changes, stopped groups and unreachable
+/// peers.
 const QUIET: &str = "openraft=off,sled=warn,hyper=warn";
 
 /// Flags of `ottla server`.
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
+#[expect(clippy::struct_excessive_bools, reason = "each bool is a command-line flag")]
 #[derive(Debug, clap::Args)]
 pub(super) struct ServerArgs {
     #[command(flatten)]
     config: Config,
-    /// Reads what no flag and no variable says from this TOML file
+    /// Read settings from this TOML file; flags and environment variables take precedence
     #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
     file: Option<PathBuf>,
-    /// Only checks flags, variables and the file: opens no port and no data directory
+    /// Validate the flags, environment variables and config file, then exit without opening ports or the data directory
     #[arg(long)]
     check: bool,
-    /// Stops when standard input is closed: when whoever started it is gone
+    /// Stop when standard input is closed, which happens when the parent process exits
     #[arg(long, hide = true)]
     exit_with_parent: bool,
 }
@@ -63,7 +64,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
     }
     raise_open_files();
     limit_core_dumps(&config);
-    // Before the start: a signal that comes during it is not lost.
+    // Install the handlers first, so that a signal during startup is not lost.
     let stop = match stop_signal() {
         Ok(stop) => stop,
         Err(error) => return refuse(&format!("signals: {error}"), Exit::Failed),
@@ -74,7 +75,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
             return refuse(&error.to_string(), Exit::Configuration);
         }
         Err(error) => {
-            // Then another process has the data directory.
+            // `ResourceBusy` means that another process has locked the data directory.
             let exit = if error.kind() == io::ErrorKind::ResourceBusy {
                 Exit::Conflict
             } else {
@@ -106,7 +107,7 @@ pub(super) async fn run(args: ServerArgs) -> ExitCode {
     };
     systemd::stopping();
     if let Some(Failure { why, cause: Cause::Disk(fault) }) = &failure {
-        // Nothing that a shutdown does can be kept either. Its peers see at once that it is gone.
+        // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit immediately.
         refuse(why, of_fault(*fault));
         end_at_once(of_fault(*fault));
     }
@@ -144,14 +145,14 @@ fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
     is_default && !in_arguments && !in_file
 }
 
-/// Says why the server has ended, and gives the exit code for that.
+/// Reports why the server stopped, and returns the corresponding exit code.
 fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
     match (failure, closed) {
         (Some(Failure { why, cause: Cause::Refused }), _) => refuse(&why, Exit::Configuration),
         (Some(Failure { why, .. }), _) => refuse(&why, Exit::Failed),
         (None, Err(error)) => {
             let exit = fault::of_storage(&error).map_or(Exit::Failed, of_fault);
-            refuse(&format!("not closed in order: {error}"), exit)
+            refuse(&format!("shutdown failed: {error}"), exit)
         }
         (None, Ok(())) => {
             tracing::info!("stopped");
@@ -160,7 +161,7 @@ fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
     }
 }
 
-/// What a server ends with over its disk.
+/// Returns the exit status for a storage fault.
 fn of_fault(fault: Fault) -> Exit {
     match fault {
         Fault::NoSpace => Exit::DiskFull,
@@ -169,32 +170,33 @@ fn of_fault(fault: Fault) -> Exit {
     }
 }
 
-#[expect(clippy::exit, reason = "destructors would write to a disk that takes nothing")]
+#[expect(clippy::exit, reason = "destructors would write to the failed disk")]
 fn end_at_once(exit: Exit) -> ! {
     std::process::exit(exit.code().into())
 }
 
-/// Keeps the keys, passwords and records of a closed node out of core dumps, wherever the system sends those.
+/// Keeps the keys, passwords and records of a secured node out of core dumps, wherever the system sends them.
 fn limit_core_dumps(config: &Config) {
     if config.secure.is_some()
         && let Err(error) = fs::write("/proc/self/coredump_filter", "0")
     {
-        tracing::warn!(%error, "a core dump of this node would have its keys");
+        tracing::warn!(%error, "cannot restrict core dumps, so a dump of this node would contain its keys");
     }
 }
 
-/// Raises the limit of open files as far as the system lets us: each partition has one at least.
+/// Raises the open file limit to the hard limit, because each partition needs at least one file.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if limit.current != limit.maximum
         && let Err(error) = setrlimit(Resource::Nofile, raised)
     {
-        tracing::warn!(limit = ?limit.current, %error, "the limit of open files stays");
+        tracing::warn!(limit = ?limit.current, %error, "cannot raise the open file limit");
     }
 }
 
-/// The settings, checked. If there is a file, the command line is read again above it.
+/// Returns the validated settings. If there is a config file, parses the command line again with the file's values as
+/// defaults.
 fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
     let config = match file {
         Some(path) => {
@@ -203,7 +205,7 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
             let command = words::command().mut_subcommand("server", |server| file.below(server));
             let matches = command.get_matches();
-            let server = matches.subcommand_matches("server").expect("it was given before");
+            let server = matches.subcommand_matches("server").expect("the first parse found this subcommand");
             Config::from_arg_matches(server).map_err(|error| error.to_string())?
         }
         None => config,
@@ -212,7 +214,7 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
     Ok(config)
 }
 
-/// The answer to `--check` where nothing is wrong.
+/// Prints the result of a successful `--check`.
 fn report_valid() -> ExitCode {
     let mut output = Output::new(words::format(), Colour::Never, Notes::Quiet);
     let valid = serde_json::json!({ "valid": true });
@@ -220,16 +222,16 @@ fn report_valid() -> ExitCode {
     output.finish(printed.map(|()| Exit::Done).map_err(Into::into)).into()
 }
 
-/// Changes what is logged.
+/// A handle for changing the log filter at runtime.
 type Filter = reload::Handle<Targets, Registry>;
 
-/// What is logged at a level, or by a filter.
+/// Parses a log level or filter, and applies it on top of `QUIET`.
 fn targets(level: &str) -> Result<Targets, String> {
     let filter = format!("{QUIET},{level}").parse::<Targets>();
     filter.map_err(|error| format!("log-level {level:?}: {error}"))
 }
 
-/// Follows settings that change while the server runs: those of the cluster, and at SIGHUP those of its file and its certificates.
+/// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
 async fn follow_settings(server: &Server, filter: Filter, file: Option<&Path>) -> Infallible {
     let live = server.live();
     let mut changes = live.changes();
@@ -253,29 +255,29 @@ async fn follow_settings(server: &Server, filter: Filter, file: Option<&Path>) -
         if now != level {
             let reloaded = targets(&now).map(|targets| filter.reload(targets));
             let done = matches!(reloaded, Ok(Ok(())));
-            tracing::info!(level = now, done, "another log level");
+            tracing::info!(level = now, done, "the log level setting changed");
             level = now;
         }
     }
 }
 
-/// Reads the file of settings again.
+/// Reloads the config file.
 fn read_again(live: &LiveConfig, file: Option<&Path>) {
     let Some(path) = file else {
-        tracing::info!("SIGHUP: there is no file of settings to read again (--config)");
+        tracing::info!("SIGHUP: there is no config file to reload (--config)");
         return;
     };
     match configure(Config::default(), Some(path)) {
         Ok(config) => {
             live.set_own(&config);
             let (file, live) = (path.display(), LIVE.join(", "));
-            tracing::info!(%file, "settings were read again: {live}; others need a restart");
+            tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");
         }
-        Err(error) => tracing::error!("SIGHUP: the settings stay as they are: {error}"),
+        Err(error) => tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}"),
     }
 }
 
-/// Log lines go to standard error, from here on.
+/// Sets up logging to standard error.
 fn log(config: &Config) -> Result<Filter, String> {
     let (filter, handle) = reload::Layer::new(targets(&config.log_level)?);
     let lines = fmt::layer().with_writer(io::stderr).with_ansi(coloured_stderr());
@@ -284,12 +286,12 @@ fn log(config: &Config) -> Result<Filter, String> {
         LogFormat::Json => lines.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
     };
     let set = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init();
-    // Only a process that embeds us has one already; then it is the one to use.
+    // This fails only if an embedding process has installed its own subscriber, which then stays in use.
     drop(set);
     Ok(handle)
 }
 
-/// Resolves at SIGTERM or SIGINT, with its name.
+/// Returns a future that resolves to the signal's name on SIGTERM or SIGINT.
 fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -301,20 +303,20 @@ fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
     })
 }
 
-/// Resolves when standard input has ended.
+/// Waits until standard input is closed.
 async fn closed_stdin() {
     let mut stdin = tokio::io::stdin();
     let mut unread = [0; 256];
     while stdin.read(&mut unread).await.is_ok_and(|read| read > 0) {}
 }
 
-/// Says why it does not run, in one line.
+/// Prints why the server cannot run, on one line, and returns `exit` as the exit code.
 fn refuse(why: &str, exit: Exit) -> ExitCode {
     if words::format() == Format::Json {
         let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
         return output.finish(Err(super::failure::Failure::new(exit, why))).into();
     }
-    // There is nobody to tell if standard error is closed.
+    // Ignore a write error, because there is nowhere to report it.
     drop(writeln!(io::stderr(), "ottla server: {why}"));
     exit.into()
 }

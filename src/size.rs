@@ -1,4 +1,4 @@
-//! Numbers as people read them. Programs get plain numbers.
+//! Formats numbers for text output. JSON output uses plain numbers.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl fmt::Display for Size {
     }
 }
 
-/// A count with its thousands apart: `1,234,567`.
+/// A count, shown with thousands separators: `1,234,567`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Count(pub(super) u64);
 
@@ -49,31 +49,31 @@ impl fmt::Display for Count {
     }
 }
 
-/// A count with what is counted: `1 topic`, `1,200 records`.
+/// Formats a count with its noun, pluralized as needed: `1 topic`, `1,200 records`.
 pub(super) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
     format!("{} {noun}{}", Count(count), if count == 1 { "" } else { "s" })
 }
 
-/// How many a second; nothing took no time.
+/// Returns the rate per second. The elapsed time counts as at least a microsecond, so the result is finite.
 pub(super) fn rate(count: u64, elapsed: Duration) -> f64 {
     rounded(count) / elapsed.as_secs_f64().max(1e-6)
 }
 
-/// The same, without a fraction.
+/// Returns the rate per second, rounded down to a whole number.
 pub(super) fn whole_rate(count: u64, elapsed: Duration) -> Count {
     let nanos = elapsed.as_nanos().max(1);
     let each_second = u128::from(count) * 1_000_000_000 / nanos;
     Count(u64::try_from(each_second).unwrap_or(u64::MAX))
 }
 
-/// A rate without a fraction, with thousands apart.
+/// Formats a rate as a whole number with thousands separators.
 pub(super) fn whole(rate: f64) -> String {
     let nanos = Duration::try_from_secs_f64(rate / 1e9).unwrap_or_default().as_nanos();
     Count(u64::try_from(nanos).unwrap_or(u64::MAX)).to_string()
 }
 
-/// A figure with as many digits as say something.
+/// Formats a number with two decimals below 10, one below 100, and none from 100 up.
 pub(super) fn digits(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => whole(value),

@@ -1,12 +1,12 @@
-//! A span of time on the command line: `500ms`, `30s`, `2m`, `1h`, `7d`; a bare number is seconds.
+//! Parses durations on the command line: `500ms`, `30s`, `2m`, `1h`, `7d`. A bare number means seconds.
 
 use std::time::Duration;
 
-/// Reads one; the error names what is expected.
+/// Parses a duration. The error lists the accepted forms.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    let expected = || format!("{text:?} is not a time: expected 500ms, 30s, 2m, 1h or 7d");
+    let expected = || format!("{text:?} is not a duration: expected 500ms, 30s, 2m, 1h or 7d");
     let number: u64 = number.parse().map_err(|_not_a_number| expected())?;
     match unit {
         "ms" => Ok(Duration::from_millis(number)),
@@ -35,7 +35,7 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_millis(ms)));
         }
         for text in ["", "ms", "3x", "-1s", "1.5s"] {
-            assert!(parse(text).unwrap_err().contains("is not a time"), "{text}");
+            assert!(parse(text).unwrap_err().contains("is not a duration"), "{text}");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The ways in which a run is told to end early: Ctrl-C, SIGTERM, and a terminal that is closed. None of
-//! them just ends the process, as what was made must be removed first.
+//! Handles the signals that end a command early: Ctrl-C, SIGTERM and SIGHUP (a closed terminal). None of them
+//! terminates the process directly, because the command must clean up first.
 //!
-//! Signals are listened to from the beginning to the end of a command: one that comes between two of its
-//! steps is seen by the next.
+//! The handlers stay installed for the whole command, so a signal that arrives between two steps is seen by the next
+//! step.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -10,7 +10,7 @@ use std::future::Future;
 use std::pin::pin;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// What tells us to stop.
+/// A listener for SIGINT, SIGTERM and SIGHUP.
 #[derive(Debug)]
 pub(crate) struct Stop {
     interrupt: Signal,
@@ -19,7 +19,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// From now on.
+    /// Installs the signal handlers.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind).map_err(|error| Failure::new(Exit::Failed, format!("signals: {error}")))
@@ -31,7 +31,7 @@ impl Stop {
         })
     }
 
-    /// Does something, unless we are told to stop: then it is dropped where it stands.
+    /// Runs `work` until it completes or a signal arrives. A signal cancels `work` immediately.
     pub(crate) async fn unless<T>(
         &mut self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -42,8 +42,8 @@ impl Stop {
         }
     }
 
-    /// Does something to its end; then we may have been told to stop. For what cannot be undone while
-    /// nobody knows whether it was done.
+    /// Runs `work` to completion, then fails if a signal arrived meanwhile. Use this for work that could not be cleaned
+    /// up if its outcome were unknown.
     pub(crate) async fn after<T>(
         &mut self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -74,7 +74,7 @@ pub(crate) async fn or_interrupt(
     }
 }
 
-/// Resolves at Ctrl-C, or never if the signal cannot be listened to.
+/// Resolves on Ctrl-C, or never if the signal handler cannot be installed.
 pub(crate) async fn interrupt() {
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
@@ -96,7 +96,7 @@ mod tests {
         kill_process(getpid(), Number::HUP).unwrap();
         let mut done = false;
         let made = stop.after(async {
-            // It is let do this although we are told to stop.
+            // This work must run to completion despite the pending signal.
             for _ in 0..100 {
                 tokio::task::yield_now().await;
             }

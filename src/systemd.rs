@@ -1,4 +1,5 @@
-//! What systemd is told of a server that it has started (`sd_notify(3)`): without systemd, nothing is sent.
+//! Sends service status notifications to systemd (`sd_notify(3)`). Nothing is sent if the server does not run under
+//! systemd.
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use std::convert::Infallible;
@@ -10,18 +11,18 @@ pub(super) fn ready() {
     tell(NotifyState::Ready);
 }
 
-/// It is about to end.
+/// Notifies systemd that the server is shutting down.
 pub(super) fn stopping() {
     tell(NotifyState::Stopping);
 }
 
 fn tell(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
-        tracing::debug!(%error, "systemd was not told");
+        tracing::debug!(%error, "cannot notify systemd");
     }
 }
 
-/// Gives signs of life as often as systemd wants them: one that hangs is started anew.
+/// Sends watchdog pings three times per watchdog timeout, so that systemd restarts a server that hangs.
 pub(super) async fn keep_alive() -> Infallible {
     let Some(within) = watchdog_enabled() else { return std::future::pending().await };
     loop {

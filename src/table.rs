@@ -1,4 +1,4 @@
-//! A table for people: aligned columns, no frame, so that `awk` reads it too.
+//! Text tables with aligned columns and no borders, so that tools such as `awk` can parse them.
 
 use comfy_table::{CellAlignment, presets};
 use server::security::terminal::escape_line;
@@ -7,7 +7,7 @@ use server::security::terminal::escape_line;
 pub(super) struct Table(comfy_table::Table);
 
 impl Table {
-    /// With a title for each column.
+    /// Creates a table with the given column titles.
     pub(super) fn new<const N: usize>(titles: [&str; N]) -> Self {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING);
@@ -16,7 +16,7 @@ impl Table {
         Self(table)
     }
 
-    /// With columns of numbers, which stand to the right.
+    /// Right-aligns the given columns, which hold numbers.
     #[must_use]
     pub(super) fn numbers<const N: usize>(mut self, columns: [usize; N]) -> Self {
         for column in columns {
@@ -27,14 +27,14 @@ impl Table {
         self
     }
 
-    /// Adds a row. Control characters are escaped, so that a cell can neither start a row nor command the terminal.
+    /// Adds a row. Control characters are escaped, so that a cell cannot start a new row or inject terminal escapes.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.0.add_row(cells.map(|cell| escape_line(&cell).into_owned()));
     }
 
-    /// The lines, without blanks at their ends.
+    /// Renders the table without trailing whitespace.
     pub(super) fn lines(&self) -> String {
-        // Each cell is padded by one blank; the first column needs none.
+        // Each cell is padded with one space, which the first column does not need.
         let lines = self.0.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned());
         lines.map(|line| line.trim_end().to_owned()).collect::<Vec<_>>().join("\n")
     }

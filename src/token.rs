@@ -1,4 +1,4 @@
-//! `ottla token`: passwords for programs.
+//! `ottla token`: manages access tokens, which applications use in place of a password.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -10,20 +10,20 @@ use client::Client;
 use protocol::api::UserView;
 use std::time::Duration;
 
-/// What to do with tokens.
+/// The subcommands of `ottla token`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TokenCommand {
     /// List the tokens of all users
     #[command(visible_alias = "ls")]
     List,
-    /// Make a token and show it once: it logs in as its user, in place of his password
+    /// Create a token and print it once; it authenticates as its user in place of the password
     Create(CreateArgs),
-    /// Remove a token; what goes on by it ends
+    /// Delete a token and end the sessions that use it
     #[command(visible_alias = "rm")]
     Delete {
         /// The name of the user
         user: String,
-        /// What the token is called
+        /// The name of the token
         name: String,
     },
 }
@@ -33,14 +33,14 @@ pub(super) enum TokenCommand {
 pub(super) struct CreateArgs {
     /// The name of the user
     user: String,
-    /// What to call the token: the program that has it, say
+    /// A name for the token, such as the application that uses it
     name: String,
-    /// How long it counts, such as 90d [default: until it is removed]
+    /// How long the token is valid, such as 90d [default: until it is removed]
     #[arg(long, value_name = "TIME", value_parser = span::parse)]
     expires: Option<Duration>,
 }
 
-/// Runs one of them.
+/// Runs an `ottla token` subcommand.
 pub(super) async fn run(
     command: TokenCommand,
     client: &Client,
@@ -51,7 +51,7 @@ pub(super) async fn run(
         TokenCommand::Create(CreateArgs { user, name, expires }) => {
             let seconds = expires.map(|expires| expires.as_secs());
             let token = client.make_token(&user, &name, seconds).await?;
-            // The only time that it is there to be read.
+            // The token cannot be retrieved later, so print it even with `--quiet`.
             let row = serde_json::json!({ "user": user, "name": name, "token": token });
             output.result(&row, |_| format!("{user}:{token}"))?;
         }

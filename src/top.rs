@@ -1,4 +1,4 @@
-//! `ottla top`: brokers, topics and consumer groups with what goes on at them, drawn again every few seconds.
+//! `ottla top`: shows the activity of brokers, topics and consumer groups, refreshed every few seconds.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -20,22 +20,22 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 /// Flags of `ottla top`.
 #[derive(Debug, Args)]
 pub(super) struct TopArgs {
-    /// Between two looks: rates are those of this time
+    /// Refresh interval; topic rates are averaged over it
     #[arg(long, short, value_name = "TIME", value_parser = span::parse, default_value = "2s")]
     interval: Duration,
-    /// Topics and groups to show, those with the most traffic and the largest lag
+    /// Number of topics and groups to show, sorted by traffic and by lag
     #[arg(long, short = 'n', value_name = "N", default_value = "12")]
     rows: usize,
-    /// Print one table and end
+    /// Print one snapshot and exit
     #[arg(long)]
     once: bool,
 }
 
-/// What goes on, in rates.
+/// One snapshot of the cluster's activity.
 #[derive(Debug, Serialize)]
 struct Rates {
     brokers: Vec<BrokerRates>,
-    /// Brokers that do not answer.
+    /// The brokers that did not respond.
     silent: Vec<u64>,
     topics: Vec<TopicRates>,
     groups: Vec<GroupLagView>,
@@ -54,7 +54,7 @@ struct BrokerRates {
     fetched_bytes_per_second: u64,
 }
 
-/// A topic, over all brokers.
+/// The size and rates of a topic, summed over all brokers.
 #[derive(Debug, Serialize)]
 struct TopicRates {
     topic: String,
@@ -64,7 +64,7 @@ struct TopicRates {
     fetched_bytes_per_second: u64,
 }
 
-/// Shows it until Ctrl-C, or once.
+/// Refreshes the display until Ctrl-C, or prints it once with `--once`.
 pub(super) async fn run(
     args: TopArgs,
     client: &Client,
@@ -92,7 +92,7 @@ pub(super) async fn run(
 }
 
 fn per_second(before: u64, now: u64, elapsed: Duration) -> u64 {
-    // Less than before: it was started anew.
+    // A counter that decreased was reset by a restart.
     whole_rate(now.checked_sub(before).unwrap_or(now), elapsed).0
 }
 
@@ -141,7 +141,7 @@ fn broker(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerR
     let rate = |read: fn(&ActivitySample) -> u64| per_second(read(first), read(last), elapsed);
     BrokerRates {
         broker,
-        // Milliseconds a second are tenths of a percent.
+        // One CPU millisecond per second is a tenth of a percent.
         cpu_percent: rate(|it| it.cpu_ms) / 10,
         memory_bytes: last.memory_bytes,
         disk_free_bytes: last.disk_free_bytes,
@@ -189,7 +189,7 @@ fn tables(rates: &Rates) -> String {
             format!("{} s", it.lag_seconds),
         ]);
     }
-    let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not answer"));
+    let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not respond"));
     let brokers = brokers.lines() + &silent.collect::<String>();
     [brokers, topics.lines(), groups.lines()].join("\n\n")
 }
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(rates.topics[0].produced_records_per_second, 100);
         assert!(tables(&rates).contains("busy"));
         rates.silent = vec![3];
-        assert!(tables(&rates).contains("\nbroker 3 does not answer\n"));
-        assert_eq!(per_second(100, 40, Duration::from_secs(2)), 20, "it was started anew");
+        assert!(tables(&rates).contains("\nbroker 3 does not respond\n"));
+        assert_eq!(per_second(100, 40, Duration::from_secs(2)), 20, "the counter was reset");
     }
 }

@@ -1,4 +1,4 @@
-//! `ottla user` and `ottla acl`: who can log in, and what is allowed to whom.
+//! `ottla user` and `ottla acl`: manage users and their permissions.
 
 use super::exit::Exit;
 use super::failure::Failure;
@@ -14,15 +14,15 @@ use server::security::{Operation, ResourceKind, Rule, UserName};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// What to do with users.
+/// The subcommands of `ottla user`.
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
     /// List the users
     #[command(visible_alias = "ls")]
     List,
-    /// Make a user; without a file his password is made, and shown once
+    /// Create a user; by default, a password is generated and printed once
     Create(SetArgs),
-    /// Give a user another password, or another part
+    /// Change the password, roles or administrator status of a user
     Alter(SetArgs),
     /// Delete a user with its tokens, ACLs and quotas, and revoke its certificates
     #[command(visible_alias = "rm")]
@@ -37,22 +37,23 @@ pub(super) enum UserCommand {
 pub(super) struct SetArgs {
     /// The name that the user logs in with
     name: String,
-    /// File with his password, or - for standard input
+    /// File that contains the password, or - for standard input
     #[arg(long, value_name = "PATH")]
     password_file: Option<PathBuf>,
     /// No password: the user authenticates by a certificate or a token
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
-    /// Whether he may do everything
+    /// Whether the user is an administrator, who has all permissions
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     admin: Option<bool>,
-    /// All his roles, joined by commas, or nothing for none: `ottla acl allow role:NAME …` says what they may do
+    /// The user's complete list of roles, comma-separated, or no value for none; grant a role permissions with `ottla
+    /// acl allow role:NAME …`
     #[arg(long, value_name = "NAMES", num_args = 0..=1, default_missing_value = "")]
     roles: Option<String>,
 }
 
 impl SetArgs {
-    /// What it asks for, with a password that was made or read.
+    /// Builds the request from the flags and a password that was generated or read from a file.
     fn wanted(&self, password: Option<String>) -> UserWanted {
         let split = |roles: &String| {
             roles.split(',').filter(|role| !role.is_empty()).map(str::to_owned).collect()
@@ -69,59 +70,59 @@ impl SetArgs {
     }
 }
 
-/// What to do with access rules.
+/// The subcommands of `ottla acl`.
 #[derive(Debug, Subcommand)]
 pub(super) enum AclCommand {
-    /// List the rules
+    /// List the ACLs
     #[command(visible_alias = "ls")]
     List,
-    /// Allow something to a user
+    /// Allow a user or role to perform an operation on a resource
     Allow(RuleArgs),
-    /// Forbid something to a user, whatever else allows it
+    /// Deny a user or role an operation on a resource; a deny ACL overrides any allow ACL
     Deny(RuleArgs),
-    /// Remove a rule: give the words that made it
+    /// Remove an ACL; pass the same arguments that created it
     #[command(visible_alias = "rm")]
     Remove {
-        /// Whether it allows or forbids
+        /// Whether the ACL allows or denies
         permission: Permission,
         #[command(flatten)]
         rule: RuleArgs,
     },
-    /// Say whether a user may do something, and which rules decide that
+    /// Check whether a user may perform an operation, and show the ACLs that decide it
     Check(CheckArgs),
 }
 
-/// Whether a rule allows.
+/// Whether an ACL allows or denies its operation.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum Permission {
-    /// The rule allows the operation
+    /// The ACL allows the operation
     Allow,
-    /// The rule denies the operation
+    /// The ACL denies the operation
     Deny,
 }
 
-/// A rule, in words.
+/// The arguments that specify an ACL.
 #[derive(Debug, Args)]
 pub(super) struct RuleArgs {
-    /// The user as NAME or User:NAME, role:NAME for all who have that role, or * for all
+    /// The principal: a user as NAME or User:NAME, role:NAME for all users with that role, or * for all users
     user: String,
-    /// What he does
+    /// The operation that the ACL applies to
     operation: Operation,
     #[command(flatten)]
     what: What,
-    /// Where he calls from: an address, or a network such as 10.1.0.0/16
+    /// The client host that the ACL applies to: an IP address, or a network such as 10.1.0.0/16
     #[arg(long, default_value = "*")]
     host: String,
 }
 
-/// What something is done to.
+/// The resource that an operation is performed on.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct What {
-    /// A topic; * for all, and orders-* for those that begin so
+    /// A topic name, * for all topics, or a prefix such as orders-*
     #[arg(long)]
     topic: Option<String>,
-    /// A consumer group, named in the same way
+    /// A consumer group name, * for all groups, or a prefix such as billing-*
     #[arg(long)]
     group: Option<String>,
     /// The cluster as a whole
@@ -134,14 +135,14 @@ struct What {
 pub(super) struct CheckArgs {
     /// The name of the user
     user: String,
-    /// What he would do
+    /// The operation to check
     operation: Operation,
     #[command(flatten)]
     what: What,
 }
 
 impl What {
-    /// The kind, the name, and whether that is only how names begin.
+    /// Returns the resource kind, the resource name, and whether the name is a prefix.
     fn named(&self) -> (ResourceKind, String, bool) {
         let (kind, name) = match (&self.topic, &self.group) {
             (Some(topic), _) => (ResourceKind::Topic, topic),
@@ -155,7 +156,7 @@ impl What {
     }
 }
 
-/// How a value is written in JSON.
+/// Returns the name of an enum value, which is the same on the command line and in JSON.
 fn word(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
@@ -212,7 +213,7 @@ pub(super) async fn users(
         UserCommand::Alter(args) => {
             let wanted = args.wanted(args.password_file.as_deref().map(read_password).transpose()?);
             if wanted == UserWanted::default() && !args.no_password {
-                let message = "nothing to change: --password-file, --no-password, --admin=BOOL or --roles is needed";
+                let message = "nothing to change: pass --password-file, --no-password, --admin=BOOL or --roles";
                 return Err(Failure::new(Exit::Usage, message));
             }
             let name = &args.name;
@@ -221,7 +222,7 @@ pub(super) async fn users(
             }
             args.apply(&wanted, client).await?;
             output.done(&serde_json::json!({ "user": name }), |_| {
-                format!("user {name} is changed")
+                format!("updated user {name}")
             })?;
         }
         UserCommand::Delete { name } => delete(user_name(&name), client, output).await?,
@@ -247,7 +248,7 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
     let name = args.name.clone();
     if client.users().await?.iter().any(|user| user.name == name) {
         let failure = Failure::new(Exit::Conflict, format!("user {name} exists"));
-        return Err(failure.hint("ottla user alter changes him"));
+        return Err(failure.hint("change an existing user with `ottla user alter`"));
     }
     let given = args.password_file.as_deref().map(read_password).transpose()?;
     let made =
@@ -255,14 +256,14 @@ async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(
     let wanted = args.wanted(given.or_else(|| made.clone()));
     args.apply(&wanted, client).await?;
     match made {
-        // The only time that it is there to be read.
+        // The password cannot be retrieved later, so print it even with `--quiet`.
         Some(password) => {
             let row = serde_json::json!({ "user": name, "password": password });
             output.result(&row, |_| format!("{name}:{password}"))?;
         }
         None => {
             output
-                .done(&serde_json::json!({ "user": name }), |_| format!("user {name} is made"))?;
+                .done(&serde_json::json!({ "user": name }), |_| format!("created user {name}"))?;
         }
     }
     Ok(())
@@ -293,8 +294,8 @@ pub(super) async fn rules(
         AclCommand::Remove { permission, rule } => {
             let rule = rule.rule(permission);
             if !client.access_rules().await?.contains(&rule) {
-                let failure = Failure::new(Exit::NotFound, "there is no such rule");
-                return Err(failure.hint("ottla acl list shows those that there are"));
+                let failure = Failure::new(Exit::NotFound, "there is no such ACL");
+                return Err(failure.hint("`ottla acl list` shows the existing ACLs"));
             }
             client.change_access_rules(&[], std::slice::from_ref(&rule)).await?;
             output.deleted(&[&sentence(&rule)])?;
@@ -329,13 +330,13 @@ async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<
         }
         Some(("Role", name)) if !names.iter().any(|it| it.roles.iter().any(|its| its == name)) => {
             let hint = format!("ottla user alter NAME --roles {name}");
-            output.note(format!("nobody has the role {name} yet: {hint}"));
+            output.note(format!("no user has the role {name} yet: {hint}"));
         }
         _ => {}
     }
     if rule.is_prefix && rule.name.ends_with(char::is_alphanumeric) {
         let name = &rule.name;
-        output.note(format!("it holds for {name}x too: end the name with a dash or a dot"));
+        output.note(format!("this prefix also matches names such as {name}x: end it with a dash or a dot to avoid that"));
     }
     output.done(rule, sentence)?;
     Ok(())
@@ -351,10 +352,10 @@ fn sentence(rule: &AccessRule) -> String {
 fn why(decision: &AccessDecision) -> String {
     let word = if decision.allowed { "allowed" } else { "denied" };
     if decision.by == "administrator" {
-        return format!("{word}: he may do everything");
+        return format!("{word}: the user is an administrator");
     }
     if decision.rules.is_empty() {
-        return format!("{word}: no rule allows it");
+        return format!("{word}: no ACL allows it");
     }
     let rules: Vec<String> = decision.rules.iter().map(sentence).collect();
     format!("{word} by\n  {}", rules.join("\n  "))

@@ -9,10 +9,11 @@ use clap::{Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Stands below the help of each command.
+/// The footer of each subcommand's help.
 const EXIT_CODES: &str = "Exit codes: see `ottla --help`";
 
-/// Reads the words that this process was started with. What clap says itself (help, a mistake) is printed here.
+/// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit code
+/// as the error.
 pub(super) fn read() -> Result<Cli, ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let mut command = command();
@@ -26,12 +27,12 @@ pub(super) fn read() -> Result<Cli, ExitCode> {
         let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
         return Err(output.finish(Err(failure(&mistake, &mut command, &words))).into());
     }
-    // There is nobody to tell if the reader has gone.
+    // Ignore a write error, because there is nowhere to report it.
     drop(with_whole_usage(mistake, &mut command, &words).print());
     Err(if asked_for { Exit::Done } else { Exit::Usage }.into())
 }
 
-/// The command with all its verbs; each says where its exit codes are explained.
+/// Builds the clap command, with a pointer to the exit codes in the help of every subcommand.
 pub(super) fn command() -> Command {
     fn explained(command: Command) -> Command {
         if command.has_subcommands() {
@@ -43,8 +44,8 @@ pub(super) fn command() -> Command {
     Cli::command().mut_subcommands(explained)
 }
 
-/// The usage that clap shows names each flag that has a value, those from the environment too, as if it
-/// was needed. The usage of the verb is shorter and true.
+/// Replaces the usage line of an error with that of the subcommand. The line that clap generates lists every flag that
+/// has a value, even from the environment, as if it were required.
 fn with_whole_usage(
     mut mistake: clap::Error,
     command: &mut Command,
@@ -57,12 +58,12 @@ fn with_whole_usage(
     mistake
 }
 
-/// The verb that was meant, as far as the words say.
+/// Returns the deepest subcommand that the arguments name.
 fn verb<'a>(mut command: &'a mut Command, words: &[OsString]) -> &'a mut Command {
     for word in words.iter().skip(1) {
         let is_verb = command.find_subcommand(word).is_some();
         if is_verb {
-            command = command.find_subcommand_mut(word).expect("just found");
+            command = command.find_subcommand_mut(word).expect("the subcommand was just found");
         }
     }
     command
@@ -82,14 +83,14 @@ fn failure(mistake: &clap::Error, command: &mut Command, words: &[OsString]) -> 
     Failure::new(Exit::Usage, if no_verb { "a command is missing" } else { message }).hint(hint)
 }
 
-/// For whom results are, though the command line may not be understood.
+/// Returns the requested output format, even if the rest of the command line is invalid.
 pub(super) fn format() -> Format {
     let words: Vec<OsString> = std::env::args_os().collect();
     let is_json = wants_json(&words, std::env::var_os("OTTLA_FORMAT"));
     if is_json { Format::Json } else { Format::Text }
 }
 
-/// Whether results were to be JSON, of a command line that cannot be read otherwise.
+/// Returns whether the arguments or `OTTLA_FORMAT` select JSON, without parsing the whole command line.
 fn wants_json(words: &[OsString], environment: Option<OsString>) -> bool {
     let mut format = environment;
     let mut words = words.iter().skip(1);

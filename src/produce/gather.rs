@@ -1,4 +1,4 @@
-//! From records to batches: pure but for the clock that is passed in.
+//! Accumulates records into batches. The module does no I/O, and the caller supplies the time.
 //!
 //! A batch is closed when it has enough records or bytes, when its first record has lingered long
 //! enough, or when all open batches together grow too large.
@@ -12,43 +12,44 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// All open batches together; beyond it all are closed. Only topics of many partitions come here.
+/// The maximum total size of all open batches. When it is exceeded, all of them are closed. Only topics with many
+/// partitions reach it.
 const OPEN_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// When a batch is closed.
+/// The limits at which a batch is closed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// At so many records.
+    /// The maximum number of records in a batch.
     pub(super) records_max: u32,
-    /// At so many bytes; one record may be larger.
+    /// The maximum size of a batch in bytes. A single record may exceed it.
     pub(super) bytes_max: usize,
-    /// So long after its first record.
+    /// The maximum time that a batch stays open after its first record.
     pub(super) linger: Duration,
 }
 
-/// A line that became a record.
+/// An input line that was parsed into a record.
 #[derive(Debug)]
 pub(super) struct Line<'a> {
-    /// Its number, from 1.
+    /// The line number, starting at 1.
     pub(super) number: u64,
-    /// The time of a record that names none, in ms.
+    /// The default timestamp for a record without one, in milliseconds since the Unix epoch.
     pub(super) now: i64,
-    /// When it was read.
+    /// The time at which the line was read.
     pub(super) opened: Instant,
     /// The record parsed from the line.
     pub(super) record: Parsed<'a>,
 }
 
-/// A batch that is complete.
+/// A closed batch that is ready to send.
 #[derive(Debug)]
 pub(super) struct Closed {
-    /// Where it goes.
+    /// The destination partition.
     pub(super) partition: PartitionId,
     /// The records gathered into this batch.
     pub(super) records: BatchBuilder,
     /// The numbers of the first and the last line in it.
     pub(super) lines: (u64, u64),
-    /// Bytes of keys and values.
+    /// The total size of the keys and values, in bytes.
     pub(super) bytes: u64,
 }
 
@@ -57,12 +58,12 @@ struct Open {
     since: Instant,
 }
 
-/// The open batches.
+/// The accumulator, which holds at most one open batch per partition.
 pub(super) struct Gather {
     partitions: u32,
-    /// Where everything goes.
+    /// The partition for all records, if `--partition` was given.
     fixed: Option<u32>,
-    /// Where records without a key go until their batch is closed.
+    /// The partition for records without a key. It advances when its batch is closed.
     sticky: u32,
     limits: Limits,
     headers: Vec<Header>,
@@ -71,7 +72,8 @@ pub(super) struct Gather {
 }
 
 impl Gather {
-    /// For a topic of so many partitions; `start` is where records without a key go first.
+    /// Creates an accumulator for a topic with `partitions` partitions. `start` is the first partition for records
+    /// without a key.
     pub(super) fn new(
         partitions: u32,
         fixed: Option<u32>,
@@ -83,7 +85,7 @@ impl Gather {
         Self { partitions, fixed, sticky: start, limits, headers, open, open_bytes }
     }
 
-    /// Takes a record; gives the batches that are complete by it.
+    /// Adds a record, and returns the batches that were closed as a result.
     pub(super) fn push(&mut self, line: &Line<'_>) -> Vec<Closed> {
         let mut partition = self.partition(line);
         let (key, value) = (line.record.key.as_deref(), line.record.value.as_deref());
@@ -110,7 +112,7 @@ impl Gather {
         let timestamp = line.record.timestamp.unwrap_or(line.now);
         open.closed.records.push(timestamp, key, value, own.chain(headers));
         open.closed.lines.1 = line.number;
-        open.closed.bytes += u64::try_from(bytes).expect("a usize has 64 bits at most");
+        open.closed.bytes += u64::try_from(bytes).expect("a usize fits in a u64");
         let (len_bytes, count) =
             (open.closed.records.len_bytes(), open.closed.records.record_count());
         self.open_bytes += len_bytes - before;
@@ -123,17 +125,17 @@ impl Gather {
         closed
     }
 
-    /// When the oldest open batch has to be closed.
+    /// Returns the time at which the oldest open batch must be closed.
     pub(super) fn due(&self) -> Option<Instant> {
         self.open.values().map(|open| open.since + self.limits.linger).min()
     }
 
-    /// How many records are in open batches.
+    /// Returns the number of records in open batches.
     pub(super) fn open_records(&self) -> u64 {
         self.open.values().map(|open| u64::from(open.closed.records.record_count())).sum()
     }
 
-    /// Closes what has lingered long enough.
+    /// Closes and returns the batches whose linger time has expired.
     pub(super) fn close_due(&mut self, now: Instant) -> Vec<Closed> {
         let due = |open: &Open| open.since + self.limits.linger <= now;
         let due: Vec<u32> = self
@@ -151,8 +153,8 @@ impl Gather {
         open.into_iter().filter_map(|partition| self.close(partition)).collect()
     }
 
-    /// A record with a key goes where every client would send it. Those without one that came from one
-    /// partition stay together, so that they keep their order.
+    /// Chooses the partition of a record. Keys are hashed as Kafka clients hash them. Records without a key that came
+    /// from the same source partition go to the same partition, so that they keep their order.
     fn partition(&self, line: &Line<'_>) -> u32 {
         match (self.fixed, &line.record.key, line.record.partition) {
             (Some(fixed), ..) => fixed,
@@ -162,7 +164,8 @@ impl Gather {
         }
     }
 
-    /// Whether the batch would be larger than one may be with these bytes; there has to be a batch.
+    /// Returns whether adding `bytes` would push the partition's open batch over the size limit. Returns `false` if no
+    /// batch is open.
     fn would_overflow(&self, partition: u32, bytes: usize) -> bool {
         let records = self.open.get(&partition).map(|open| &open.closed.records);
         records.is_some_and(|records| records.len_bytes() + bytes > self.limits.bytes_max)
@@ -231,7 +234,7 @@ mod tests {
         assert!(push(&mut gather, 1, None, &large).is_empty());
         assert_eq!(push(&mut gather, 2, None, &large), [2]);
         let huge = "x".repeat(2000);
-        assert_eq!(push(&mut gather, 3, None, &huge), [2, 2], "one record may be larger");
+        assert_eq!(push(&mut gather, 3, None, &huge), [2, 2], "a single record may exceed the limit");
     }
 
     #[test]

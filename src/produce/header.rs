@@ -1,13 +1,13 @@
-//! `name:value` on the command line.
+//! Parses the `name:value` argument of `--header`.
 
 use std::str::FromStr;
 
-/// A header of each record.
+/// A header that is added to every record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     /// The name of the header.
     pub(super) name: String,
-    /// Its value, which may hold `:`.
+    /// The value of the header, which may contain `:`.
     pub(super) value: String,
 }
 

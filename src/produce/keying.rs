@@ -1,4 +1,4 @@
-//! From a line to a record: pure.
+//! Parses an input line into a record. The module does no I/O.
 
 use crate::record::{self, Parsed};
 use protocol::canonical;
@@ -6,47 +6,47 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// What lines are.
+/// The format of the input lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Input {
-    /// Values, perhaps with their keys.
+    /// Each line is a value, optionally with a key.
     Text(Keying, Nulls),
     /// Records as `ottla consume --format json` prints them.
     Json,
 }
 
-/// Where keys come from.
+/// The source of record keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Keying {
-    /// There are none.
+    /// Records have no key.
     Without,
-    /// Every record has this one.
+    /// Every record has this key.
     Fixed(Vec<u8>),
-    /// It stands before the first separator, the value after it.
+    /// The key precedes the first occurrence of this separator, and the value follows it.
     Before(Vec<u8>),
-    /// It is a field of the line, which is a JSON object and as a whole the value.
+    /// The line is a JSON object, and the key is this field of it. The value is the whole line.
     Field(String),
 }
 
-/// What stands for null.
+/// The rules for which keys and values become null.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Nulls {
-    /// Whether an empty value does.
+    /// Whether an empty value becomes null.
     pub(super) empty_value: bool,
-    /// This key or value does.
+    /// A key or value equal to this text becomes null.
     pub(super) marker: Option<String>,
 }
 
-/// A key, if there is one, and a value.
+/// An optional key and a value.
 type KeyValue<'a> = (Option<Cow<'a, [u8]>>, &'a [u8]);
 
 impl Input {
-    /// Whether a line is a value and nothing else.
+    /// Returns whether each line is only a value, without a key.
     pub(super) fn is_plain(&self) -> bool {
         matches!(self, Self::Text(Keying::Without, _))
     }
 
-    /// The record of a line, or what is wrong with it; none of an empty line where lines are JSON.
+    /// Parses a line into a record. Returns `None` for a blank line if lines are JSON.
     pub(super) fn record<'a>(&'a self, line: &'a [u8]) -> Result<Option<Parsed<'a>>, String> {
         match self {
             Self::Json | Self::Text(Keying::Field(_), _) if line.trim_ascii().is_empty() => {
@@ -71,7 +71,7 @@ impl Nulls {
 }
 
 impl Keying {
-    /// Key and value of a line, or what is wrong with it.
+    /// Splits a line into its key and value.
     ///
     /// | keying | line | key | value |
     /// |---|---|---|---|
@@ -80,7 +80,7 @@ impl Keying {
     /// | `Before(:)` | `a:b:c` | `a` | `b:c` |
     /// | `Before(:)` | `ab` | error | |
     /// | `Field(f)` | `{"f":"x"}` | `x` | the line |
-    /// | `Field(f)` | `{"f":7}` | `7`, digit by digit | the line |
+    /// | `Field(f)` | `{"f":7}` | `7`, exactly as written | the line |
     /// | `Field(f)` | `{"f":null}` | none | the line |
     /// | `Field(f.g)` | `{"f":{"g":"x"}}`, `{"f.g":"x"}` | `x` | the line |
     /// | `Field(f)` | `{}`, not JSON | error | |
@@ -107,9 +107,10 @@ fn split_at<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])
     Some((line.get(..at)?, line.get(at + separator.len()..)?))
 }
 
-/// Text as it is, anything else as JSON in one spelling, so that the same JSON is the same key.
+/// Extracts the key from a JSON line. A string yields its text. Any other value yields its canonical JSON, so that
+/// equivalent JSON gives the same key.
 fn key_in(line: &[u8], field: &str) -> Result<Option<Vec<u8>>, String> {
-    let found = find(line, field).map_err(|error| format!("is no JSON object: {error}"))?;
+    let found = find(line, field).map_err(|error| format!("is not a JSON object: {error}"))?;
     let json = found.ok_or_else(|| format!("has no field {field:?}"))?.get();
     if json == "null" {
         return Ok(None);
@@ -122,7 +123,7 @@ fn key_in(line: &[u8], field: &str) -> Result<Option<Vec<u8>>, String> {
     Ok(Some(spelled.into_owned().into_bytes()))
 }
 
-/// A field of an object. Where no field has the whole name, its dots lead into objects.
+/// Looks up a field of a JSON object. If no field has the exact name, dots in the name select nested objects.
 fn find<'a>(object: &'a [u8], name: &str) -> serde_json::Result<Option<&'a RawValue>> {
     let fields: BTreeMap<String, &'a RawValue> = serde_json::from_slice(object)?;
     if let Some(found) = fields.get(name) {
@@ -181,7 +182,7 @@ mod tests {
         assert_eq!(split(&field, r#"{"f":null}"#), Ok(none(r#"{"f":null}"#)));
         assert_eq!(split(&field, "{}"), Err("has no field \"f\"".to_owned()));
         let input = Input::Text(field.clone(), Nulls::default());
-        assert_eq!(input.record(b"  "), Ok(None), "where lines are JSON, an empty one is none");
+        assert_eq!(input.record(b"  "), Ok(None), "a blank JSON line is skipped");
         for wrong in ["{f", "7", "[1]"] {
             assert!(split(&field, wrong).unwrap_err().contains("JSON object"), "{wrong}");
         }

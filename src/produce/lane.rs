@@ -1,4 +1,4 @@
-//! The way of batches to their partitions: one lane each, one batch of a lane under way at a time.
+//! Sends batches to their partitions. Each partition has its own queue (a lane), with one batch in flight at a time.
 
 use super::gather::Closed;
 use crate::failure::Failure;
@@ -13,10 +13,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// Bytes of batches that were closed and are not acknowledged: reading waits beyond it.
+/// The maximum total size of closed batches that are not yet acknowledged. Reading pauses at this limit.
 pub(super) const UNDER_WAY_BYTES_MAX: u32 = 32 * 1024 * 1024;
 
-/// How batches are sent.
+/// The options for sending batches.
 #[derive(Debug, Clone)]
 pub(super) struct Sending {
     /// The client of the cluster.
@@ -25,48 +25,48 @@ pub(super) struct Sending {
     pub(super) topic: TopicName,
     /// The codec that batches are compressed with.
     pub(super) compression: Compression,
-    /// When a batch counts as sent.
+    /// The acknowledgement policy for batches.
     pub(super) acks: Acks,
-    /// Id and epoch of the idempotent producer, if batches are answered once a majority has them: then one that is
-    /// sent again is stored once.
+    /// The id and epoch of the idempotent producer, which is used with quorum acknowledgements. It ensures that a
+    /// retried batch is stored only once.
     pub(super) producer: Option<(i64, i16)>,
-    /// Whether a batch without such a producer is sent again if its outcome is not known.
+    /// Whether a non-idempotent producer retries a batch whose outcome is unknown.
     pub(super) retry_unknown: bool,
 }
 
-/// What became of a batch.
+/// The outcome of sending a batch.
 #[derive(Debug)]
 pub(super) enum Report {
-    /// It is there.
+    /// The batch was appended.
     Appended {
-        /// How many records.
+        /// The number of records in the batch.
         records: u64,
-        /// Bytes of their keys and values.
+        /// The total size of the keys and values, in bytes.
         bytes: u64,
     },
-    /// It is not, or nobody knows; its lane sends nothing more.
+    /// The batch was not appended, or its outcome is unknown. No further batches are sent to its partition.
     Failed(Failure),
-    /// It was not sent, since one before it failed.
+    /// The batch was not sent, because an earlier batch of its partition failed.
     Unsent {
-        /// How many records.
+        /// The number of records in the batch.
         records: u64,
     },
 }
 
 type Waiting = (Closed, OwnedSemaphorePermit);
 
-/// All lanes; they end when this is dropped.
+/// The send queues of all partitions. Dropping this aborts their tasks.
 pub(super) struct Lanes {
     sending: Sending,
     leaders: BTreeMap<PartitionId, String>,
-    /// Bounded by `room`, not by itself.
+    /// The channels are unbounded, but the `room` semaphore limits their total size.
     queues: BTreeMap<PartitionId, mpsc::UnboundedSender<Waiting>>,
     room: Arc<Semaphore>,
     reports: (mpsc::UnboundedSender<Report>, mpsc::UnboundedReceiver<Report>),
     tasks: JoinSet<()>,
 }
 
-/// Where each partition's leader is, as far as it is known.
+/// Returns the HTTP address of each partition's leader, where it is known.
 pub(super) fn leaders(topic: &TopicView, brokers: &[BrokerView]) -> BTreeMap<PartitionId, String> {
     let leader = |id: u64| brokers.iter().find(|broker| broker.id == id);
     topic
@@ -77,7 +77,7 @@ pub(super) fn leaders(topic: &TopicView, brokers: &[BrokerView]) -> BTreeMap<Par
 }
 
 impl Lanes {
-    /// None yet; each begins with its first batch.
+    /// Creates an empty set of queues. A partition's queue is created with its first batch.
     pub(super) fn new(sending: Sending, leaders: BTreeMap<PartitionId, String>) -> Self {
         Self {
             sending,
@@ -91,7 +91,7 @@ impl Lanes {
         }
     }
 
-    /// Hands a batch on; waits while too much is under way.
+    /// Queues a batch for sending. Waits while too many bytes are unacknowledged.
     pub(super) async fn submit(&mut self, closed: Closed) {
         let bytes = u32::try_from(closed.records.len_bytes()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(bytes.min(UNDER_WAY_BYTES_MAX)).await;
@@ -109,17 +109,17 @@ impl Lanes {
             self.tasks.spawn(lane.run(waiting));
             batches
         });
-        lane.send((closed, room)).expect("a lane ends only after its queue was closed");
+        lane.send((closed, room)).expect("a send task runs until its queue is closed");
     }
 
-    /// No batch comes any more: [`Lanes::report`] ends after the last one.
+    /// Closes the queues. [`Lanes::report`] returns `None` once the queued batches have been reported.
     pub(super) fn close(&mut self) {
         self.queues.clear();
         let (closed, _) = mpsc::unbounded_channel();
         self.reports.0 = closed;
     }
 
-    /// The next report, in no order among the lanes; `None` after [`Lanes::close`] and the last one.
+    /// Returns the next report from any partition, or `None` after [`Lanes::close`] and the last report.
     pub(super) async fn report(&mut self) -> Option<Report> {
         self.reports.1.recv().await
     }
@@ -128,10 +128,10 @@ impl Lanes {
 struct Lane {
     partition: PartitionId,
     sending: Sending,
-    /// The broker that is asked first.
+    /// The address of the broker to try first.
     leader: Option<String>,
     reports: mpsc::UnboundedSender<Report>,
-    /// The number of the next record, which an idempotent producer counts for each partition.
+    /// The sequence number of the next record, which an idempotent producer tracks per partition.
     sequence: i32,
 }
 
@@ -167,7 +167,7 @@ impl Lane {
         let batch = batch.into_bytes();
         let deadline = Instant::now() + self.sending.client.timeout();
         let mut backoff = Backoff::default();
-        // Once an outcome was not known, a later certainty is only about the later attempt.
+        // Once an attempt has an unknown outcome, the batch does too: a later rejection covers only the later attempt.
         let mut outcome = WriteOutcome::NotAppended;
         loop {
             let at = AppendAt {
@@ -219,10 +219,10 @@ impl Lane {
             }
             WriteOutcome::Unknown => {
                 failure.exit = crate::exit::Exit::Unavailable;
-                failure.message = format!("{which} may be appended or not: {}", failure.message);
+                failure.message = format!("{which} may or may not have been appended: {}", failure.message);
                 failure.hint = Some(match self.sending.producer {
-                    Some(_) => "look for them with `ottla consume`".to_owned(),
-                    None => "look for them with `ottla consume`; --retry-unknown sends such lines again, and may \
+                    Some(_) => "check for them with `ottla consume`".to_owned(),
+                    None => "check for them with `ottla consume`; --retry-unknown resends such lines, but may \
                              store them twice"
                         .to_owned(),
                 });

@@ -1,4 +1,4 @@
-//! Lines of a file or of standard input, without a copy where they lie whole in the buffer.
+//! Reads lines from a file or standard input. A line that lies entirely within the buffer is not copied.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -6,30 +6,30 @@ use std::path::Path;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
-/// Bytes read at once.
+/// The size of the read buffer.
 const BUFFER_BYTES: usize = 1024 * 1024;
-/// A longer line is no line: no topic takes a record of this size.
+/// The length at which a line is truncated. No topic accepts a record of this size.
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A source of lines: [`Lines::fill`], then [`Lines::next`] until it gives nothing, and again.
+/// A source of lines. Call [`Lines::fill`], then [`Lines::next`] until it returns `None`, and repeat.
 pub(super) struct Lines {
     reader: BufReader<Box<dyn AsyncRead + Send + Unpin>>,
-    /// The name, for messages.
+    /// The name of the source, for error messages.
     name: String,
-    /// All bytes of a file.
+    /// The size of the source in bytes, if it is a regular file.
     bytes: Option<u64>,
-    /// The beginning of a line that goes on in the next read.
+    /// The start of a line that continues in the next read.
     begun: Vec<u8>,
-    /// Bytes at the front of the buffer that were given out.
+    /// The number of bytes at the front of the buffer that have already been returned.
     given: usize,
-    /// Whether `begun` was given out.
+    /// Whether `begun` has already been returned.
     begun_given: bool,
     number: u64,
     position: u64,
 }
 
 impl Lines {
-    /// Of a file, or of standard input, which is `-` too.
+    /// Opens a file, or standard input if `path` is `None` or `-`.
     pub(super) async fn open(path: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             return Ok(Self::new(Box::new(tokio::io::stdin()), "standard input".to_owned(), None));
@@ -58,17 +58,17 @@ impl Lines {
         }
     }
 
-    /// How many bytes there are in all, if it is a file.
+    /// Returns the size of the source in bytes, if it is a regular file.
     pub(super) fn bytes(&self) -> Option<u64> {
         self.bytes
     }
 
-    /// How many bytes were read.
+    /// Returns the number of bytes consumed so far.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Waits for bytes; `false` at the end. May be dropped and called again: nothing is lost.
+    /// Waits for more input, and returns `false` at its end. This method is cancel safe.
     pub(super) async fn fill(&mut self) -> Result<bool, Failure> {
         match self.reader.fill_buf().await {
             Ok(bytes) => Ok(!bytes.is_empty()),
@@ -76,7 +76,8 @@ impl Lines {
         }
     }
 
-    /// The next line that is whole, with its number from 1; takes everything else that was read.
+    /// Returns the next complete line and its number, starting at 1. If the buffer has only a partial line, saves it
+    /// and returns `None`.
     pub(super) fn next(&mut self) -> Option<(u64, &[u8])> {
         self.forget_given();
         let Some(end) = self.reader.buffer().iter().position(|&byte| byte == b'\n') else {
@@ -95,7 +96,7 @@ impl Lines {
         Some((self.number, &self.begun))
     }
 
-    /// At the end: the line that has no line end, if there is one.
+    /// Returns the final line if it has no line ending. Call this at the end of the input.
     pub(super) fn last(&mut self) -> Option<(u64, &[u8])> {
         self.forget_given();
         if self.begun.is_empty() {
@@ -106,7 +107,8 @@ impl Lines {
         Some((self.number, &self.begun))
     }
 
-    /// A line beyond the limit is cut: it is refused by the broker anyway, and memory stays bounded.
+    /// Appends buffered bytes to the partial line. An overlong line is truncated to bound memory; the broker rejects it
+    /// anyway.
     fn begin(&mut self, bytes: usize) {
         let room = LINE_BYTES_MAX.saturating_sub(self.begun.len());
         let part = self.reader.buffer().get(..bytes.min(room)).unwrap_or_default();
@@ -123,24 +125,23 @@ impl Lines {
 
     fn consume(&mut self, bytes: usize) {
         self.reader.consume(bytes);
-        self.position += u64::try_from(bytes).expect("a usize has 64 bits at most");
+        self.position += u64::try_from(bytes).expect("a usize fits in a u64");
     }
 }
 
-/// A line without what its file has beside its text: a byte-order mark in front of the first line, and the
-/// `\r` of a file from Windows behind each. Text in UTF-16 is refused.
+/// Strips the byte-order mark from the first line, and a trailing `\r` from every line. Rejects UTF-16 input.
 pub(super) fn text(number: u64, line: &[u8]) -> Result<&[u8], String> {
     let mut line = line;
     if number == 1 {
         if is_utf16(line) {
-            return Err("is UTF-16, not UTF-8; `iconv -f UTF-16 -t UTF-8` converts it".to_owned());
+            return Err("is UTF-16, not UTF-8; convert it with `iconv -f UTF-16 -t UTF-8`".to_owned());
         }
         line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
     }
     Ok(line.strip_suffix(b"\r").unwrap_or(line))
 }
 
-/// Whether the first line of a file says so by its mark, or by a zero beside each of its letters.
+/// Returns whether a file's first line looks like UTF-16: it has a byte-order mark, or every other byte is zero.
 fn is_utf16(line: &[u8]) -> bool {
     let has_mark = line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]);
     let zeros = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte == 0);
@@ -170,7 +171,7 @@ mod tests {
         lines
     }
 
-    /// A source that gives each part by a read of its own.
+    /// Returns a source that yields each part in a separate read.
     fn tokio_test_reader(parts: &[&'static str]) -> Lines {
         let parts: Vec<_> =
             parts.iter().map(|&part| std::io::Result::Ok(part.as_bytes())).collect();
@@ -182,7 +183,7 @@ mod tests {
     fn what_a_file_has_beside_its_text_is_left_away() {
         assert_eq!(text(1, b"\xef\xbb\xbfa\r"), Ok(&b"a"[..]));
         assert_eq!(text(2, b"\xef\xbb\xbfa\rb"), Ok(&b"\xef\xbb\xbfa\rb"[..]));
-        assert_eq!(text(1, b"\0a\0"), Ok(&b"\0a\0"[..]), "bytes are no text");
+        assert_eq!(text(1, b"\0a\0"), Ok(&b"\0a\0"[..]), "binary data is not mistaken for UTF-16");
         for line in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"a\0b\0\r\0", b"\0a\0b\0"] {
             assert!(text(1, line).unwrap_err().contains("UTF-16"), "{line:?}");
             assert_eq!(text(2, line), Ok(line));

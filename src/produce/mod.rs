@@ -1,14 +1,14 @@
-//! `ottla produce`: lines in, batches out.
+//! `ottla produce`: reads lines and sends them to a topic in batches.
 //!
 //! ```text
-//!   lines ── line ── keying ── gather ── closed batches ── lane (one a partition) ── broker
+//!   lines ── line ── keying ── gather ── closed batches ── lane (one per partition) ── broker
 //! ```
 //!
 //! Invariants:
-//! - one batch of a partition is under way at a time, so that lines keep their order in a partition;
-//! - the batches that are not acknowledged have at most [`lane::UNDER_WAY_BYTES_MAX`] in all;
-//! - a batch whose outcome is not known is sent again, and stored once: the command is an idempotent producer. With
-//!   `--acks leader` or `none` it is not, and sends such a batch again only with `--retry-unknown`.
+//! - Each partition has at most one batch in flight, so lines keep their order within a partition.
+//! - Unacknowledged batches total at most [`lane::UNDER_WAY_BYTES_MAX`] bytes.
+//! - The command is an idempotent producer: a batch with an unknown outcome is retried and stored only once. With
+//!   `--acks leader` or `none` it is not idempotent, and retries such a batch only with `--retry-unknown`.
 
 mod gather;
 mod header;
@@ -40,18 +40,18 @@ use tokio::time::{Instant, sleep_until};
 /// Flags of `ottla produce`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each line is a record. Lines with a key keep their order in the key's partition (murmur2 of the key,
-as Kafka's clients do); lines without one go to the partitions in turn, a batch at a time.
-A line ends with \\n or \\r\\n, and is taken byte by byte; only UTF-16 files are refused.
+Each line is a record. Lines with a key keep their order in the key's partition (chosen by murmur2,
+as in Kafka clients). Lines without a key are distributed round-robin, one batch at a time.
+A line ends with \\n or \\r\\n, and its bytes are sent unchanged. UTF-16 files are rejected.
 
-With --input json a line is what `ottla consume --format json` prints: key and value (null or not),
-headers and timestamp come through unchanged, bytes that are no text too. Records without a key that
-were in one partition are in one partition again.
+With --input json, each line is a record as `ottla consume --format json` prints it. The key, value,
+headers and timestamp are preserved, including nulls and binary data. Records without a key that
+came from the same partition go to the same partition.
 
-A batch is sent again until --timeout; if it was appended already, that is noticed. With --acks leader
-or none it is not: if the outcome of a batch is not known, producing stops with exit code 6 and names
-the lines.
-A line that cannot be read ends it with exit code 1, after all lines before it were sent.
+A batch is retried until --timeout expires, and is stored only once. With --acks leader or none,
+duplicates cannot be detected: if the outcome of a batch is unknown, the command reports the affected
+lines and exits with code 6.
+If a line is invalid, the command sends all earlier lines and exits with code 1.
 
 Examples:
   echo 'hello' | ottla produce greetings
@@ -64,67 +64,66 @@ pub(super) struct ProduceArgs {
     /// The topic to write to
     #[arg(value_parser = topic::name)]
     topic: TopicName,
-    /// A file of lines; - or nothing is standard input
+    /// The input file; omit it or pass - for standard input
     file: Option<PathBuf>,
-    /// What lines are
+    /// The format of the input lines
     #[arg(long, value_enum, default_value = "text")]
     input: InputArg,
     #[command(flatten)]
     keying: KeyingArgs,
     #[command(flatten)]
     nulls: NullArgs,
-    /// A header for each record; may be given several times
+    /// Add this header to every record; repeatable
     #[arg(long = "header", short = 'H', value_name = "NAME:VALUE")]
     headers: Vec<Header>,
-    /// Send everything to this partition; -1 is the same as none
+    /// Send all records to this partition; -1 is the same as omitting the flag
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
     partition: Option<Choice>,
     /// Compress batches: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
     compression: Compression,
-    /// When a batch counts as sent
+    /// When a batch is acknowledged
     #[arg(long, value_enum, default_value = "quorum")]
     acks: AcksArg,
-    /// With --acks leader: send a batch again if its outcome is not known; its lines may be stored twice
+    /// With --acks leader, retry a batch whose outcome is unknown; its lines may be stored twice
     #[arg(long)]
     retry_unknown: bool,
     #[command(flatten)]
     batching: Batching,
 }
 
-/// Where keys come from.
+/// The flags that select the source of record keys.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct KeyingArgs {
-    /// This key for each record
+    /// Use this key for every record
     #[arg(long, short)]
     key: Option<String>,
-    /// The key is what stands in a line before the first SEPARATOR, the value what stands after it;
-    /// \t is a tab
+    /// Split each line at the first SEPARATOR into key and value; \t is a tab
     #[arg(long, value_name = "SEPARATOR", value_parser = separator)]
     key_separator: Option<String>,
-    /// The key is a field of the line, which is a JSON object; the value is the whole line. a.b is the
+    /// Parse each line as a JSON object and use this field as the key; the value is the whole line. a.b selects the
     /// field b of the object a
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
 }
 
-/// What stands for null.
+/// The flags that select which keys and values become null.
 #[derive(Debug, Args)]
 struct NullArgs {
-    /// An empty value is null: a tombstone, which deletes its key from a compacted topic
+    /// Send an empty value as null: a tombstone, which deletes its key from a compacted topic
     #[arg(long, short = 'Z')]
     tombstone: bool,
-    /// A key or value that is TEXT is null
+    /// Send a key or value that equals TEXT as null
     #[arg(long, value_name = "TEXT")]
     null_marker: Option<String>,
 }
 
-/// What lines are.
+/// The values of `--input`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum InputArg {
-    /// Values, perhaps with their keys
+    /// Each line is a value, optionally with a key
     Text,
     /// Records, as `ottla consume --format json` prints them
     Json,
@@ -132,28 +131,28 @@ enum InputArg {
 
 fn separator(text: &str) -> Result<String, String> {
     match escapes::unescaped(text)? {
-        empty if empty.is_empty() => Err("an empty separator separates nothing".to_owned()),
+        empty if empty.is_empty() => Err("the separator must not be empty".to_owned()),
         separator => Ok(separator),
     }
 }
 
-/// When a batch is sent.
+/// The flags that control when a batch is sent.
 #[derive(Debug, Args)]
 struct Batching {
-    /// A batch is sent when it has so many records
+    /// Send a batch when it has this many records
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     batch_records: u32,
-    /// … or so many bytes, before compression
+    /// Send a batch when it has this many bytes, before compression
     #[arg(long, value_name = "BYTES", default_value_t = 512 * 1024)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     batch_bytes: u32,
-    /// … or after this time
+    /// Send a batch this many milliseconds after its first record
     #[arg(long, value_name = "MS", default_value_t = 10)]
     linger_ms: u64,
 }
 
-/// Sends all lines, and tells how many there were.
+/// Sends all lines and prints a summary.
 pub(super) async fn run(
     args: ProduceArgs,
     client: &Client,
@@ -171,7 +170,7 @@ pub(super) async fn run(
     }
     let limits = Limits {
         records_max: args.batching.batch_records,
-        bytes_max: args.batching.batch_bytes.try_into().expect("a usize has 32 bits at least"),
+        bytes_max: args.batching.batch_bytes.try_into().expect("a u32 fits in a usize"),
         linger: Duration::from_millis(args.batching.linger_ms),
     };
     let start = fixed.unwrap_or_else(|| rand::random_range(0..count));
@@ -199,7 +198,7 @@ pub(super) async fn run(
     result
 }
 
-/// What lines are, with the flags that say more of text.
+/// Combines `--input` with the key and null flags, which apply only to text input.
 fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, Failure> {
     let keying = match (keying.key, keying.key_separator, keying.key_field) {
         (Some(key), ..) => Keying::Fixed(key.into_bytes()),
@@ -214,13 +213,13 @@ fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, 
         InputArg::Json => {
             let message = "with --input json each line has its own key and value";
             Err(Failure::new(Exit::Usage, message).hint(
-                "leave --key, --key-separator, --key-field, --tombstone and --null-marker away",
+                "omit --key, --key-separator, --key-field, --tombstone and --null-marker",
             ))
         }
     }
 }
 
-/// A run from the first line to the last acknowledgement.
+/// The state of one `ottla produce` run.
 struct Producing {
     lines: Lines,
     input: Input,
@@ -229,24 +228,24 @@ struct Producing {
     tally: Tally,
 }
 
-/// Why no more lines are read.
+/// The reason why reading stopped.
 enum Stop {
     End,
     Interrupted,
-    /// A line, or the file, cannot be read; all before it is sent.
+    /// A line or the input itself could not be read. All earlier lines are still sent.
     Unreadable(Failure),
-    /// A batch was not appended, or nobody knows.
+    /// A batch was not appended, or its outcome is unknown.
     Failed(Failure),
 }
 
 impl Producing {
-    /// Reads until the end, then waits for what is under way; both end early at a failure.
+    /// Reads until the input ends or a failure occurs, then waits for the batches in flight.
     async fn run(mut self) -> (Tally, Result<Exit, Failure>) {
         let mut stop = self.read().await;
         if matches!(stop, Stop::Failed(_)) {
             self.tally.unsent(self.gather.open_records());
         } else {
-            // What was read before Ctrl-C is still sent: those lines have left their source.
+            // Send the lines that were read before Ctrl-C too, because they have been consumed from their source.
             for closed in self.gather.close_all() {
                 self.lanes.submit(closed).await;
             }
@@ -264,7 +263,7 @@ impl Producing {
                     }
                     None => break,
                 },
-                // The first Ctrl-C ended the reading, if that had not ended before; this one is meant.
+                // Ctrl-C after reading has stopped abandons the batches in flight.
                 () = &mut interrupted => {
                     stop = Stop::Interrupted;
                     break;
@@ -309,7 +308,7 @@ impl Producing {
         }
     }
 
-    /// Takes all lines that were read so far; at the end also the one without a line end.
+    /// Processes all buffered lines. At the end of the input, this includes a final line without a line ending.
     async fn take(&mut self, more: bool) -> Result<(), Failure> {
         let now = clock::now_ms();
         let opened = Instant::now();
@@ -328,7 +327,7 @@ impl Producing {
             let record = lines::text(number, line).and_then(|line| self.input.record(line));
             let Some(record) = record.map_err(|why| {
                 Failure::new(Exit::Failed, format!("line {number} {why}"))
-                    .hint("all lines before it were sent, none after it")
+                    .hint("all earlier lines were sent, and no later ones")
             })?
             else {
                 continue;
@@ -344,11 +343,11 @@ impl Producing {
 }
 
 impl Stop {
-    /// Each partition may fail in its own way, and all of it is told.
+    /// Adds a failure to the stop reason. Partitions can fail independently, and every failure is reported.
     fn and_failed(self, failure: Failure) -> Self {
         match self {
             Self::End | Self::Interrupted => Self::Failed(failure),
-            // That all lines before it were sent is not true any more.
+            // Drop the hint that all earlier lines were sent, which is no longer true.
             Self::Unreadable(first) => Self::Failed(Failure { hint: None, ..first }.and(failure)),
             Self::Failed(first) => Self::Failed(first.and(failure)),
         }

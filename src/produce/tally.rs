@@ -1,4 +1,4 @@
-//! How far a run is, and what it came to.
+//! The progress display and final summary of `ottla produce`.
 
 use super::lane::Report;
 use crate::failure::Failure;
@@ -9,19 +9,19 @@ use serde::Serialize;
 use std::io::{self, IsTerminal};
 use tokio::time::Instant;
 
-/// What was acknowledged so far.
+/// The counters of a produce run.
 pub(super) struct Tally {
     records: u64,
     bytes: u64,
     batches: u64,
     unsent: u64,
-    /// Whether lines that were sent as values are records.
+    /// Whether the input looks like JSON records but is being sent as plain values.
     are_records: bool,
     begun: Instant,
     bar: ProgressBar,
 }
 
-/// The end of it, for programs.
+/// The final summary in the JSON output.
 #[derive(Serialize)]
 struct Summary {
     records: u64,
@@ -33,13 +33,13 @@ struct Summary {
 }
 
 impl Tally {
-    /// Nothing yet. People see how far a file is, or how many lines came from a pipe.
+    /// Creates zeroed counters, with a progress bar for a file or a record count for a pipe.
     pub(super) fn new(file_bytes: Option<u64>, output: &Output) -> Self {
         let bar = match file_bytes {
             Some(bytes) if output.shows_progress() => {
                 let style = "{bar:40} {percent:>3}%  {bytes}/{total_bytes}  {bytes_per_sec}  {msg}";
                 ProgressBar::new(bytes)
-                    .with_style(ProgressStyle::with_template(style).expect("a fixed template"))
+                    .with_style(ProgressStyle::with_template(style).expect("the template is valid"))
             }
             None if !io::stdin().is_terminal() => output.spinner("reading"),
             Some(_) | None => ProgressBar::hidden(),
@@ -48,12 +48,12 @@ impl Tally {
         Self { records, bytes, batches, unsent, are_records, begun: Instant::now(), bar }
     }
 
-    /// So many bytes of the file were read.
+    /// Advances the progress bar to `position` bytes of the input.
     pub(super) fn read(&self, position: u64) {
         self.bar.set_position(position);
     }
 
-    /// Counts what became of a batch; gives back a failure.
+    /// Counts the outcome of a batch, or returns its failure.
     pub(super) fn take(&mut self, report: Report) -> Result<(), Failure> {
         match report {
             Report::Appended { records, bytes } => self.appended(records, bytes),
@@ -70,23 +70,23 @@ impl Tally {
         self.bar.set_message(format!("{} records", Count(self.records)));
     }
 
-    /// Records were read, but not sent since something before them failed.
+    /// Counts records that were read but not sent because of an earlier failure.
     pub(super) fn unsent(&mut self, records: u64) {
         self.unsent += records;
     }
 
-    /// The lines look like records, and are sent as values.
+    /// Records that the input looks like JSON records but is being sent as plain values.
     pub(super) fn lines_are_records(&mut self) {
         self.are_records = true;
     }
 
-    /// Tells what it came to.
+    /// Prints the final summary.
     pub(super) fn tell(&self, output: &mut Output) -> io::Result<()> {
         self.bar.finish_and_clear();
         if self.are_records {
             output.note(
-                "note: the lines look like what `ottla consume --format json` prints, and were sent as plain \
-                 values; --input json sends the records that they are",
+                "note: the input looks like the output of `ottla consume --format json`, but was sent as plain \
+                 values; pass --input json to send it as records",
             );
         }
         let elapsed = self.begun.elapsed();

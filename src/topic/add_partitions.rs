@@ -12,7 +12,7 @@ pub(crate) struct AddPartitionsArgs {
     /// The topic to add partitions to
     #[arg(value_parser = super::name)]
     name: TopicName,
-    /// How many partitions it shall have then; keys go to other partitions afterwards
+    /// The new total number of partitions; this changes which partition a key maps to
     #[arg(long, short, alias = "count", value_name = "N")]
     partitions: u32,
 }

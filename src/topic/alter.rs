@@ -19,7 +19,7 @@ pub(crate) struct AlterArgs {
     /// The topic to change
     #[arg(value_parser = super::name)]
     name: TopicName,
-    /// Give a setting a value; may be given several times
+    /// Set a topic setting; repeatable
     #[arg(
         long,
         short = 'c',
@@ -28,13 +28,13 @@ pub(crate) struct AlterArgs {
         group = "changes"
     )]
     set: Vec<Setting>,
-    /// Return a setting to its default; may be given several times
+    /// Reset a topic setting to its default; repeatable
     #[arg(long, value_name = "NAME", group = "changes")]
     delete: Vec<String>,
-    /// Give each partition so many replicas: 1, 3 or 5
+    /// Change the number of replicas per partition: 1, 3 or 5
     #[arg(long, value_name = "N", group = "changes")]
     replication_factor: Option<u32>,
-    /// Wait until the replicas are there, however long that takes
+    /// Wait for the replica moves to complete, with no time limit
     #[arg(long, short, requires = "replication_factor")]
     wait: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct AlterArgs {
     sure: Sure,
 }
 
-/// Makes all changes at once, and shows the settings changed.
+/// Changes the replication factor if requested, then applies all setting changes together and prints them.
 pub(super) async fn run(
     args: AlterArgs,
     client: &Client,
@@ -59,7 +59,7 @@ pub(super) async fn run(
         }
     }
     if plan.dry_run && (replication_factor.is_none() || !changes.is_empty()) {
-        let message = "--dry-run shows what --replication-factor would move, and nothing else";
+        let message = "--dry-run requires --replication-factor, and cannot be combined with --set or --delete";
         return Err(Failure::new(Exit::Usage, message));
     }
     if let Some(factor) = replication_factor {
@@ -92,7 +92,7 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// Gives each partition so many replicas; the topic as it is then.
+/// Changes the replication factor, optionally waits for the moves, and returns the topic's current description.
 async fn replicate(
     name: &TopicName,
     (factor, wait): (u32, bool),
@@ -109,7 +109,8 @@ async fn replicate(
     Ok(client.describe(name).await?)
 }
 
-/// How many replicas a topic has, and is to have: they come and go after the answer.
+/// Describes the requested and the current replication factor. They can differ, because replicas are added and removed
+/// asynchronously.
 fn replicas(topic: &TopicView, wanted: u32) -> String {
     let (name, wanted_of_each) = (&topic.name, counted(wanted, "replica"));
     if topic.replication_factor == wanted {
@@ -117,7 +118,7 @@ fn replicas(topic: &TopicView, wanted: u32) -> String {
     }
     let now = topic.replication_factor;
     format!(
-        "{name} gets {wanted_of_each} of each partition, and has {now} now; `partition moves` shows what moves"
+        "{name} will have {wanted_of_each} of each partition, and has {now} now; `partition moves` shows the progress"
     )
 }
 
@@ -136,6 +137,6 @@ mod tests {
         };
         assert_eq!(replicas(&topic(1), 1), "t has 1 replica of each partition");
         let told = replicas(&topic(3), 1);
-        assert!(told.starts_with("t gets 1 replica of each partition, and has 3 now"), "{told}");
+        assert!(told.starts_with("t will have 1 replica of each partition, and has 3 now"), "{told}");
     }
 }

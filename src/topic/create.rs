@@ -17,16 +17,16 @@ pub(crate) struct CreateArgs {
     /// The topic's name: a-z, A-Z, 0-9, '.', '_' and '-'
     #[arg(value_parser = super::name)]
     name: TopicName,
-    /// How many partitions, 1 to 1000 [default: 1, or what new-topic-partitions says]
+    /// Number of partitions, 1 to 1000; defaults to the new-topic-partitions setting, which is 1 unless changed
     #[arg(long, short, value_name = "N")]
     partitions: Option<u32>,
-    /// How many replicas of each partition: 1, 3 or 5 [default: 3, or what the cluster has]
+    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three brokers
     #[arg(long, short, value_name = "N")]
     replication_factor: Option<u32>,
-    /// Give a setting a value; may be given several times
+    /// Set a topic setting; repeatable
     #[arg(long, short = 'c', visible_alias = "config", value_name = "NAME=VALUE")]
     set: Vec<Setting>,
-    /// Succeed also if the topic exists; says where it is not as wanted, and leaves it so
+    /// Succeed if the topic already exists; differences are reported but not changed
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -35,12 +35,12 @@ pub(crate) struct CreateArgs {
 struct Outcome {
     created: bool,
     topic: TopicSummary,
-    /// Where a topic that was there is not as wanted.
+    /// The differences between an existing topic and the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     differences: Vec<String>,
 }
 
-/// Creates it; it can be produced to once this returns.
+/// Creates the topic, and waits until all of its partitions have leaders.
 pub(super) async fn run(
     args: CreateArgs,
     client: &Client,
@@ -49,7 +49,7 @@ pub(super) async fn run(
     let CreateArgs { name, partitions, replication_factor, set, if_not_exists } = args;
     let config: BTreeMap<String, String> =
         set.into_iter().map(|setting| (setting.name, setting.value)).collect();
-    // What is not said of a topic that exists is no difference.
+    // Options that were omitted do not count as differences from an existing topic.
     let new = NewTopic { partitions, replication_factor, config };
     let created = match output
         .waiting("creating the topic", client.create(&name, &new))
@@ -58,7 +58,7 @@ pub(super) async fn run(
     {
         Ok((true, topic)) => Outcome { created: true, topic, differences: Vec::new() },
         Ok((false, _)) if !if_not_exists => {
-            return Err(exists(format!("topic {name} exists already")));
+            return Err(exists(format!("topic {name} already exists")));
         }
         Err(failure) if failure.exit == Exit::Conflict && !if_not_exists => {
             return Err(exists(failure.message));
@@ -68,10 +68,10 @@ pub(super) async fn run(
     };
     if !created.differences.is_empty() {
         let differences = created.differences.join(", ");
-        output.note(format!("topic {name} is not as wanted, and stays as it is: {differences}"));
+        output.note(format!("topic {name} differs from the request and was not changed: {differences}"));
     }
     output.done(&created, |Outcome { created, topic, .. }| {
-        let done = if *created { "created" } else { "exists already:" };
+        let done = if *created { "created" } else { "already exists:" };
         let TopicSummary { name, partitions, replication_factor, .. } = topic;
         format!("{done} topic {name}: partitions {partitions}, replicas {replication_factor}")
     })?;
@@ -83,10 +83,10 @@ pub(super) async fn run(
 }
 
 fn exists(message: String) -> Failure {
-    Failure::new(Exit::Conflict, message).hint("--if-not-exists takes it as it is")
+    Failure::new(Exit::Conflict, message).hint("pass --if-not-exists to accept the existing topic")
 }
 
-/// A topic that was there before, beside what was said of it.
+/// Compares an existing topic with the requested one.
 fn there(topic: &TopicView, said: &NewTopic) -> Outcome {
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let numbers = [

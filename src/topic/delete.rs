@@ -12,12 +12,12 @@ pub(crate) struct DeleteArgs {
     /// The topics to delete
     #[arg(required = true, value_parser = super::name)]
     names: Vec<TopicName>,
-    /// Do not ask; without a terminal nothing is asked
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
 }
 
-/// Deletes one after the other; the first that fails ends it.
+/// Deletes the topics in order, and stops at the first failure.
 pub(super) async fn run(
     args: DeleteArgs,
     client: &Client,

@@ -17,7 +17,7 @@ pub(crate) struct DescribeArgs {
     name: TopicName,
 }
 
-/// Shows all of a topic.
+/// Prints the summary, partitions and settings of a topic.
 pub(super) async fn run(
     args: DescribeArgs,
     client: &Client,
@@ -38,7 +38,7 @@ fn told(topic: &TopicView) -> String {
     let records = match unknown {
         0 => records,
         all if all == topic.partitions.len() => "unknown: no partition has a leader".to_owned(),
-        some => format!("{records}, and unknown of {}", counted(some, "partition")),
+        some => format!("{records}, plus an unknown number in {}", counted(some, "partition")),
     };
     format!(
         "topic       {}\nid          {}\npartitions  {}\nreplicas    {}\nrecords     {}\n\
@@ -81,7 +81,7 @@ fn settings(topic: &TopicView) -> String {
         let source = if setting.is_default { "default" } else { "topic" };
         table.row([setting.name.clone(), setting.value.clone(), source.to_owned()]);
     }
-    format!("{}\n\n`ottla config explain SETTING` says what one does.", table.lines())
+    format!("{}\n\n`ottla config explain SETTING` describes a setting.", table.lines())
 }
 
 fn ids(nodes: &[u64]) -> String {

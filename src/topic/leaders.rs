@@ -1,4 +1,4 @@
-//! Waits for the leaders of new partitions: nothing can be produced to a partition before it has one.
+//! Waits for new partitions to elect leaders, because a partition accepts no records until it has one.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -7,10 +7,10 @@ use protocol::TopicName;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
-/// Between two looks.
+/// The polling interval while waiting for leaders.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Returns once every partition of the topic has a leader; says how many have when the client's patience ends.
+/// Waits until every partition of the topic has a leader. On timeout, the error reports how many have one.
 pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<Exit, Failure> {
     let deadline = Instant::now() + client.timeout();
     let mut looks = interval(LOOK_EVERY);
@@ -24,9 +24,9 @@ pub(super) async fn await_leaders(client: &Client, name: &TopicName) -> Result<E
         }
         if Instant::now() >= deadline {
             let message =
-                format!("topic {name} is there, but {led} of {all} partitions have a leader");
+                format!("topic {name} exists, but only {led} of {all} partitions have a leader");
             let failure = Failure::new(Exit::Unavailable, message);
-            return Err(failure.hint("`ottla cluster health` says why"));
+            return Err(failure.hint("run `ottla cluster health` for details"));
         }
     }
 }

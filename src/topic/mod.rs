@@ -1,4 +1,4 @@
-//! `ottla topic`: one file per verb, one `match` over them. Also exports the names and limits of topics.
+//! `ottla topic`: manages topics, with one module per subcommand. Also re-exports the types and limits for topic names.
 
 mod add_partitions;
 mod alter;
@@ -20,7 +20,7 @@ use client::{Client, Error};
 use protocol::api::TopicView;
 use server::config::nearest;
 
-/// What to do with topics.
+/// The subcommands of `ottla topic`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
     /// Create a topic
@@ -35,13 +35,13 @@ pub(super) enum TopicCommand {
     /// Delete topics and all their records
     #[command(visible_alias = "rm")]
     Delete(delete::DeleteArgs),
-    /// Give a topic more partitions
+    /// Increase the number of partitions of a topic
     AddPartitions(add_partitions::AddPartitionsArgs),
     /// Remove the records of a partition before an offset
     Trim(trim::TrimArgs),
 }
 
-/// Runs one of them.
+/// Runs an `ottla topic` subcommand.
 pub(super) async fn run(
     command: TopicCommand,
     client: &Client,
@@ -58,12 +58,12 @@ pub(super) async fn run(
     }
 }
 
-/// A topic's name on the command line.
+/// Parses a topic name argument.
 pub(super) fn name(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.message)
 }
 
-/// All of a topic; says which one may have been meant if it is not there, and how to make it.
+/// Describes a topic. If it does not exist, the hint suggests a similar name and the command that creates it.
 pub(super) async fn found(client: &Client, name: &TopicName) -> Result<TopicView, Failure> {
     match client.describe(name).await {
         Ok(topic) => Ok(topic),
@@ -71,13 +71,14 @@ pub(super) async fn found(client: &Client, name: &TopicName) -> Result<TopicView
     }
 }
 
-/// The failure of a call about a topic, with the topic that may have been meant if there is none of that name.
+/// Converts the error of a topic request into a failure. If the topic does not exist, the hint suggests a similar name
+/// and the command that creates it.
 async fn unless_unknown(client: &Client, name: &TopicName, error: Error) -> Failure {
     let failure = Failure::from(error);
     if failure.exit != Exit::NotFound {
         return failure;
     }
-    // Without the list there is the other half of the hint.
+    // If the topics cannot be listed, the hint still shows how to create the topic.
     let topics = client.topics().await.unwrap_or_default();
     let names = topics.iter().map(|topic| topic.name.as_str());
     let create = format!("create it with `ottla topic create {name}`");

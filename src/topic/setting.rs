@@ -1,4 +1,4 @@
-//! `name=value` on the command line.
+//! Parses the `name=value` argument of `--set`.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use std::str::FromStr;
 pub(super) struct Setting {
     /// The name of the setting.
     pub(super) name: String,
-    /// Its value, which may be empty and may hold `=`.
+    /// The value of the setting, which may be empty and may contain `=`.
     pub(super) value: String,
 }
 

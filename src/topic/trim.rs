@@ -11,9 +11,9 @@ use protocol::{PartitionId, TopicName};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ottla topic trim orders -p 0 --before 1000     offset 1000 is the first that is kept
-  ottla topic trim orders -p 0 --before -100     the last 100 are kept
-  ottla topic trim orders -p 0 --before @-7d     what came in the last 7 days is kept")]
+  ottla topic trim orders -p 0 --before 1000     keep offset 1000 and later
+  ottla topic trim orders -p 0 --before -100     keep the last 100 records
+  ottla topic trim orders -p 0 --before @-7d     keep the records of the last 7 days")]
 pub(crate) struct TrimArgs {
     /// The topic to trim
     #[arg(value_parser = super::name)]
@@ -22,16 +22,16 @@ pub(crate) struct TrimArgs {
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::partition, allow_negative_numbers = true)]
     partition: u32,
-    /// The first record to keep: latest (none), N (this offset), -N (the last N),
-    /// @TIME (a date, RFC 3339, ms since 1970, or -1h)
+    /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or @TIME (a date, RFC
+    /// 3339, ms since 1970, or -1h)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     before: Position,
-    /// Do not ask; without a terminal nothing is asked
+    /// Skip the confirmation prompt, which appears only on a terminal
     #[arg(long, short)]
     yes: bool,
 }
 
-/// Moves the log start up.
+/// Advances the log start offset of the partition.
 pub(super) async fn run(
     args: TrimArgs,
     client: &Client,

@@ -1,24 +1,24 @@
-//! The records of the tour: every word of a book, and the comparison of what came back with the book.
+//! The data of the tour: one record per word of a book, and the check that the records read back match the book.
 
 use client::consumer::Record;
 use std::collections::BTreeMap;
 
 /// Lewis Carroll, *Alice's Adventures in Wonderland*, from its first chapter to its last.
 const TEXT: &str = include_str!("../../examples/data/wonderland.txt");
-/// What each chapter begins with.
+/// The prefix of each chapter heading.
 const CHAPTER: &str = "CHAPTER ";
 
-/// One word of the book: a record.
+/// One word of the book, which becomes one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Word {
     /// The record's key: the number of its chapter, as the book writes it.
     pub(super) chapter: &'static str,
-    /// The record's value: the word and the blanks behind it.
+    /// The record's value: the word and its trailing whitespace.
     pub(super) text: &'static str,
 }
 
-/// All words, as if each chapter was written by somebody else at the same time: the first word of each
-/// chapter, then the second one of each, and so on.
+/// Returns all words with the chapters interleaved, as if each chapter had its own concurrent writer: the first word of
+/// every chapter, then the second, and so on.
 pub(super) fn words() -> Vec<Word> {
     let mut chapters: Vec<_> = chapters().map(|(chapter, text)| (chapter, split(text))).collect();
     let mut all = Vec::new();
@@ -33,12 +33,12 @@ pub(super) fn words() -> Vec<Word> {
     }
 }
 
-/// How many chapters there are.
+/// Returns the number of chapters.
 pub(super) fn chapter_count() -> usize {
     chapters().count()
 }
 
-/// The number and the text of each chapter.
+/// Returns the number and the text of each chapter.
 fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
     let starts = TEXT.match_indices(CHAPTER).map(|(at, _)| at);
     let ends = starts.clone().skip(1).chain([TEXT.len()]);
@@ -48,7 +48,7 @@ fn chapters() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// The words of a text, each with the blanks behind it: together they are the text.
+/// Splits a text into words that keep their trailing whitespace, so that concatenating them restores the text.
 fn split(mut text: &'static str) -> impl Iterator<Item = &'static str> {
     std::iter::from_fn(move || {
         let word = text.find(char::is_whitespace).unwrap_or(text.len());
@@ -60,14 +60,14 @@ fn split(mut text: &'static str) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// Puts the book together again from records, and says how it differs from what was written.
+/// Reassembles the book from the records, and returns the first difference from what was written as an error.
 pub(super) fn compare(written: &[Word], read: &[Record]) -> Result<(), String> {
     let mut ends: BTreeMap<u32, u64> = BTreeMap::new();
     for record in read {
         let (partition, offset) = (record.partition().0, record.offset);
         let end = ends.entry(partition).or_default();
         if offset != *end {
-            return Err(format!("partition {partition}: offset {offset} came where {end} is next"));
+            return Err(format!("partition {partition}: got offset {offset}, expected {end}"));
         }
         *end += 1;
     }
@@ -78,7 +78,7 @@ pub(super) fn compare(written: &[Word], read: &[Record]) -> Result<(), String> {
         let same = words.iter().zip(came).take_while(|(a, b)| a == b).count();
         if same < words.len() || same < came.len() {
             return Err(format!(
-                "chapter {chapter}: {} words were written, {} came back; word {} is {:?}, not {:?}",
+                "chapter {chapter}: {} words were written, {} were read; word {} is {:?}, not {:?}",
                 words.len(),
                 came.len(),
                 same + 1,
@@ -111,7 +111,7 @@ mod tests {
     use protocol::{PartitionId, TopicName, TopicPartition};
     use std::sync::Arc;
 
-    /// What a cluster that does right gives back, all in one partition.
+    /// Returns the records that a correct cluster would return, all in one partition.
     fn read_back(words: &[Word]) -> Vec<Record> {
         let at = TopicPartition::new(TopicName::new("t").unwrap(), PartitionId(0));
         let at = Arc::new(at);
@@ -161,7 +161,7 @@ mod tests {
         gap[7].offset = 8;
         assert_eq!(
             compare(&words, &gap).unwrap_err(),
-            "partition 0: offset 8 came where 7 is next"
+            "partition 0: got offset 8, expected 7"
         );
     }
 }

@@ -1,12 +1,12 @@
-//! `ottla tour`: what Ottla does, shown and checked on this machine in one command.
+//! `ottla tour`: a self-checking demonstration of replication and failover on this machine. The command:
 //!
-//! 1. starts three nodes, each a process of this same program;
-//! 2. creates a topic that all three keep;
-//! 3. writes a book, a record a word, and kills a leader with `kill -9` half-way;
-//! 4. reads everything back from the nodes that are left, and compares.
+//! 1. starts three nodes as child processes;
+//! 2. creates a topic that is replicated to all three;
+//! 3. writes a book, one record per word, and kills a leader with `kill -9` half-way;
+//! 4. reads everything back from the surviving nodes, and compares it with the book.
 //!
-//! No step fails because the machine is slow: each waits for a condition, says what it waits for, and gives
-//! up only after [`STEP_PATIENCE`]. Processes and data are removed however it ends.
+//! A slow machine does not fail the tour: each step waits for a condition, reports what it is waiting for, and times
+//! out only after [`STEP_PATIENCE`]. The processes and their data are removed whether the tour succeeds or fails.
 
 mod book;
 
@@ -29,14 +29,14 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
-/// A step that takes longer has failed, however slow the machine is.
+/// The timeout of each step, long enough for a very slow machine.
 const STEP_PATIENCE: Duration = Duration::from_mins(15);
-/// How often a step that takes long says what it waits for.
+/// The interval between progress messages of a slow step.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 const TOPIC: &str = "wonderland";
 const PARTITIONS: u32 = 6;
 
-/// What the tour came to; only a tour on which everything held has a result.
+/// The result of a tour. Only a successful tour has one.
 #[derive(Debug, Serialize)]
 struct Held {
     holds: bool,
@@ -44,7 +44,7 @@ struct Held {
     keys: usize,
     partitions: u32,
     killed: Killed,
-    /// From the kill until everything was acknowledged, the second half of the book included.
+    /// The time from the kill until all records were acknowledged, including the second half of the book.
     seconds_from_kill_to_end: f64,
 }
 
@@ -57,16 +57,16 @@ struct Killed {
     led: Vec<u32>,
 }
 
-/// Shows everything, and removes it again.
+/// Runs the tour and cleans up afterwards.
 pub(super) async fn run(output: &mut Output) -> Result<Exit, Failure> {
     let mut stop = Stop::listen()?;
     output.note(
-        "Three nodes on this machine, a book written to them, and a kill -9 half-way.\n\
-         Nothing of it stays behind.\n",
+        "This tour starts three local nodes, writes a book to them, and kills one node half-way.\n\
+         It leaves no processes or data behind.\n",
     );
-    output.note("1. Start three nodes, each a process of its own");
+    output.note("1. Start three nodes as separate processes");
     let starting = Nodes::start(NodesWanted::open(None), STEP_PATIENCE);
-    let started = step("the nodes find each other", output, starting);
+    let started = step("the nodes form a cluster", output, starting);
     let (nodes, client) = stop.unless(started).await?;
     let shown = stop.unless(Box::pin(show(&nodes, &client, output))).await;
     nodes.stop().await;
@@ -81,26 +81,26 @@ async fn show(nodes: &Nodes, client: &Client, output: &Output) -> Result<Held, F
     for (id, http, pid) in nodes.running() {
         output.note(format!("     node {id}: http://{http}, process {pid}"));
     }
-    let topic = TopicName::new(TOPIC).expect("a plain word");
+    let topic = TopicName::new(TOPIC).expect("the topic name is valid");
 
     output
-        .note(format!("2. Create a topic of {PARTITIONS} partitions; each node has a copy of all"));
-    step("the topic is there", output, create(client, &topic)).await?;
+        .note(format!("2. Create a topic with {PARTITIONS} partitions, replicated to every node"));
+    step("the topic is created", output, create(client, &topic)).await?;
 
     let words = book::words();
     output.note(format!(
-        "3. Write \"Alice's Adventures in Wonderland\": {} words, a record each; {} writers, each with a \
-         chapter as its key",
+        "3. Write \"Alice's Adventures in Wonderland\": {} words, one record each, keyed by chapter, with \
+         the {} chapters interleaved",
         Count(count(words.len())),
         book::chapter_count(),
     ));
     let (killed, seconds_from_kill_to_end) = write(&words, nodes, client, &topic, output).await?;
 
-    output.note("4. Read everything back from the two nodes that are left, and compare");
+    output.note("4. Read everything back from the two surviving nodes, and compare");
     let left: Vec<String> = nodes.addresses_but(killed.node);
     let read = step("everything is read", output, read(left, client, &topic)).await?;
     book::compare(&words, &read)
-        .map_err(|why| Failure::new(Exit::Failed, format!("it does NOT hold: {why}")))?;
+        .map_err(|why| Failure::new(Exit::Failed, format!("verification failed: {why}")))?;
     Ok(Held {
         holds: true,
         records: read.len(),
@@ -111,7 +111,7 @@ async fn show(nodes: &Nodes, client: &Client, output: &Output) -> Result<Held, F
     })
 }
 
-/// Does a step. While it takes long, says what it waits for.
+/// Runs a step with a timeout, and periodically reports what it is waiting for.
 async fn step<T>(
     what: &str,
     output: &Output,
@@ -127,14 +127,14 @@ async fn step<T>(
         }
         let seconds = begun.elapsed().as_secs();
         if begun.elapsed() >= STEP_PATIENCE {
-            let message = format!("waited {seconds} s until {what}, in vain");
+            let message = format!("timed out after {seconds} s waiting until {what}");
             return Err(Failure::new(Exit::Unavailable, message));
         }
         output.note(format!("     waiting until {what} ({seconds} s)"));
     }
 }
 
-/// Creates the topic; asks again while that may help, since creating it twice is creating it once.
+/// Creates the topic. Retries transient errors, which is safe because creation is idempotent.
 async fn create(client: &Client, topic: &TopicName) -> Result<(), Failure> {
     let new = NewTopic {
         partitions: Some(PARTITIONS),
@@ -150,11 +150,11 @@ async fn create(client: &Client, topic: &TopicName) -> Result<(), Failure> {
     }
 }
 
-/// Between two attempts.
+/// The delay between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Writes all words. After the first half the node that leads most partitions is killed, with records
-/// under way. Gives who that was, and the seconds from then until everything was acknowledged.
+/// Writes all words. After the first half, kills the node that leads the most partitions while records are in flight.
+/// Returns that node and the seconds from the kill until all records were acknowledged.
 async fn write(
     words: &[Word],
     nodes: &Nodes,
@@ -173,7 +173,7 @@ async fn write(
     nodes.signal(killed.node, Signal::KILL);
     let begun = Instant::now();
     output.note(format!(
-        "     {} are acknowledged; kill -9 of node {}, which leads partitions {}",
+        "     {} records acknowledged; sent kill -9 to node {}, which leads partitions {}",
         Count(count(first.len())),
         killed.node,
         listed(&killed.led),
@@ -185,14 +185,14 @@ async fn write(
     step("the second half is acknowledged", output, sent).await?;
     let seconds = begun.elapsed().as_secs_f64();
     output.note(format!(
-        "     all {} are acknowledged, {seconds:.2} s after the kill",
+        "     all {} records acknowledged, {seconds:.2} s after the kill",
         Count(count(words.len()))
     ));
     producer.close().await.map_err(Failure::from)?;
     Ok((killed, seconds))
 }
 
-/// Hands records over; they are sent in the background.
+/// Queues the words with the producer, which sends them in the background.
 async fn send(producer: &Producer, words: &[Word]) -> Result<Vec<Delivery>, Failure> {
     let mut deliveries = Vec::with_capacity(words.len());
     for word in words {
@@ -209,7 +209,7 @@ async fn acknowledged(deliveries: Vec<Delivery>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The node that leads most partitions.
+/// Returns the node that leads the most partitions.
 async fn busiest(nodes: &Nodes, client: &Client, topic: &TopicName) -> Result<Killed, Failure> {
     loop {
         let mut led: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
@@ -226,7 +226,7 @@ async fn busiest(nodes: &Nodes, client: &Client, topic: &TopicName) -> Result<Ki
     }
 }
 
-/// All records of the topic, in the order of each partition.
+/// Reads all records of the topic, in offset order within each partition.
 async fn read(
     servers: Vec<String>,
     client: &Client,
@@ -249,25 +249,25 @@ async fn read(
 impl Held {
     fn shown(&self) -> String {
         format!(
-            "It holds: {} records written, the same {} read back. Nothing lost, nothing twice, every \
-             chapter in its order.",
+            "Verified: {} records written, the same {} read back. No record was lost or duplicated, and \
+             every chapter is in order.",
             Count(count(self.records)),
             Count(count(self.records)),
         )
     }
 }
 
-/// Commands to copy.
+/// Returns the commands to suggest after the tour.
 fn what_next() -> String {
     let ottla = program::name();
-    // Another demo may run here.
+    // Another demo may already be using the default ports.
     let demo =
         if Plan::is_free(Path::new(demo::DATA)) { "demo" } else { "demo --any-port --data demo-2" };
     format!(
         "\n\
          What to try next:\n  \
-         {ottla} {demo}      a cluster that stays; it shows what to type in a second terminal\n  \
-         {ottla} --help    all commands"
+         {ottla} {demo}      start a long-running cluster and print example commands\n  \
+         {ottla} --help    list all commands"
     )
 }
 
@@ -276,5 +276,5 @@ fn listed(partitions: &[u32]) -> String {
 }
 
 fn count(length: usize) -> u64 {
-    u64::try_from(length).expect("a usize has 64 bits at most")
+    u64::try_from(length).expect("a usize fits in a u64")
 }
