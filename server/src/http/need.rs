@@ -1,5 +1,5 @@
-//! The permission that each route requires of its caller. A route without a row is closed. `docs/security.md` has this
-//! table.
+//! The permission that each route requires of its caller. A route without a row is rejected. `docs/security.md` repeats
+//! this table.
 
 use super::pages::CONSOLE;
 use crate::error::{Error, ErrorKind};
@@ -9,31 +9,32 @@ use crate::security::Operation::{
 use crate::security::quota::Measured;
 use axum::http::{Method, Uri};
 
-/// What a caller has to be allowed.
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
-    /// Nothing: not even who he is.
+    /// No permission and no authentication.
     Nothing,
-    /// To have logged in. What he may not see is left out, and what the body names is looked at there.
+    /// Authentication only. The handler omits resources that the user may not see, and authorizes those named in the
+    /// body.
     Login,
-    /// To do this to the topic of the path.
+    /// This operation on the topic in the path.
     Topic(Operation),
-    /// To alter the topic of the path, for each piece of a copy: too often to write down who does it.
+    /// `Alter` on the topic in the path, for each request of a copy. These requests are too frequent to audit.
     Copy,
-    /// To make the topic of the path.
+    /// Permission to create the topic in the path.
     NewTopic,
-    /// To do this to the consumer group of the path.
+    /// This operation on the consumer group in the path.
     Group(Operation),
-    /// To do this to the cluster.
+    /// This operation on the cluster.
     Cluster(Operation),
-    /// To write to some topic.
+    /// `Write` on at least one topic.
     Producer,
-    /// To alter some topic.
+    /// `Alter` on at least one topic.
     Copier,
 }
 
 impl Need {
-    /// What of a request counts in its caller's quota.
+    /// Returns the byte-rate quota that the request is charged to, if any.
     pub(super) fn measured(self, method: &Method) -> Option<Measured> {
         match self {
             Self::Topic(Write) | Self::Copy => Some(Measured::Produced),
@@ -51,14 +52,14 @@ impl Need {
         }
     }
 
-    /// Whether the request only shows how the cluster is.
+    /// Returns whether the request only reads the state of the cluster.
     pub(super) fn is_diagnosis(self, method: &Method) -> bool {
         method == Method::GET && matches!(self, Self::Login | Self::Cluster(Describe))
     }
 
-    /// Whether it is written down who does this.
+    /// Returns whether the request is recorded in the audit log.
     pub(super) fn is_audited(self, method: &Method) -> bool {
-        // That makes the topic which its body names.
+        // Such a request can create the topic named in its body.
         (self == Self::Login && method == Method::POST)
             || matches!(
                 self,
@@ -70,15 +71,15 @@ impl Need {
     }
 }
 
-/// The answer to a method that a path does not have.
+/// Returns the error for a method that a path does not support.
 pub(super) fn not_taken(path: &Uri, method: &Method) -> Error {
-    let message = format!("{} does not take {method}", path.path());
+    let message = format!("{} does not support {method}", path.path());
     Error::new(ErrorKind::MethodNotAllowed, message)
 }
 
-/// What a method of a route needs; `None` if nobody has said.
+/// Returns the permission that a method and route require, or `None` if the table has no row for them.
 pub(super) fn of(method: &Method, route: &str) -> Option<Need> {
-    // What a GET needs is enough for asking with HEAD or OPTIONS.
+    // HEAD and OPTIONS require the same permission as GET.
     let method = match method.as_str() {
         "HEAD" | "OPTIONS" => "GET",
         method => method,
@@ -93,7 +94,8 @@ pub(super) fn of(method: &Method, route: &str) -> Option<Need> {
     row.map(|(.., need)| *need)
 }
 
-/// Methods, a route or how it begins, and what that needs; the first that fits counts.
+/// The permission table: methods, a route or a prefix ending in `*`, and the permission. The first matching row
+/// applies.
 const ROWS: &[(&str, &str, Need)] = &[
     ("GET POST", "/", Need::Nothing),
     ("GET", "/livez", Need::Nothing),
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
     use std::fmt::Write as _;
 
-    /// The table as the documentation has it.
+    /// Renders the table as it appears in the documentation.
     fn table() -> String {
         let mut text = "| requests | need |\n|---|---|\n".to_owned();
         for (methods, route, need) in ROWS {

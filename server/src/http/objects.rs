@@ -1,6 +1,6 @@
-//! Strict JSON deserialization of structs. Derived readers take an array for a struct, its elements for the
-//! fields in their order: `[null, "v"]` would be a record, and `{"records": [["k", "v"]]}` two of them. Here a
-//! struct is read from an object and from nothing else, at any depth.
+//! Strict JSON deserialization of structs. A derived `Deserialize` also accepts an array for a struct, and assigns its
+//! elements to the fields in order: `[null, "v"]` would be a record, and `{"records": [["k", "v"]]}` a list of records.
+//! This module accepts only an object for a struct, at any depth.
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess,
@@ -9,10 +9,10 @@ use serde::de::{
 use std::fmt;
 use std::marker::PhantomData;
 
-/// What texts of JSON that are kept as they are call themselves; it is read by the parser alone.
+/// The type name prefix that `serde_json` uses for raw JSON values. These are passed to the parser unwrapped.
 const KEPT_AS_IT_IS: &str = "$serde_json::private::";
 
-/// Reads a whole document.
+/// Deserializes a complete JSON document, accepting only objects for structs.
 pub fn from_slice<'de, T: Deserialize<'de>>(text: &'de [u8]) -> serde_json::Result<T> {
     let mut json = serde_json::Deserializer::from_slice(text);
     let value = T::deserialize(Objects(&mut json))?;
@@ -20,7 +20,7 @@ pub fn from_slice<'de, T: Deserialize<'de>>(text: &'de [u8]) -> serde_json::Resu
     Ok(value)
 }
 
-/// A reader, or a seed, a visitor or an access of one.
+/// A wrapper that applies the strict rule to a serde deserializer, seed, visitor or accessor.
 pub(super) struct Objects<T>(pub(super) T);
 
 macro_rules! forward {
@@ -84,7 +84,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Objects<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A caller knows nothing of our structs.
+        // Rust struct names mean nothing to a client.
         let expected: &dyn Expected = &self.0;
         let expected = expected.to_string();
         f.write_str(if expected.starts_with("struct ") { "an object" } else { &expected })
@@ -168,7 +168,7 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Objects<T> {
     }
 }
 
-/// A list of at most so many elements: reading ends at the first one that is too many.
+/// Deserializes a list of at most `MOST` elements, and fails at the first element beyond that.
 pub(super) fn at_most<'de, const MOST: usize, T, D>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
@@ -198,7 +198,7 @@ where
     deserializer.deserialize_seq(Few::<MOST, T>(PhantomData))
 }
 
-/// A setting's value: a string, or the number or truth value that it says.
+/// A setting's value as text. It deserializes from a JSON string, number or boolean.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Scalar(pub(super) String);
 
@@ -211,7 +211,7 @@ impl<'de> Deserialize<'de> for Scalar {
             other @ (serde_json::Value::Null
             | serde_json::Value::Array(_)
             | serde_json::Value::Object(_)) => Err(D::Error::custom(format_args!(
-                "a setting's value is a string, a number, true or false, not {other}"
+                "a setting's value must be a string, a number, true or false, not {other}"
             ))),
         }
     }

@@ -1,25 +1,25 @@
-//! The words for a place in a log: `42`, `earliest`, `latest`, `-10`, `@2026-11-21T08:00:00Z`, `@1790000000000`.
+//! The syntax of a position in a log: `42`, `earliest`, `latest`, `-10`, `@2026-11-21T08:00:00Z`, `@1790000000000`.
 
 use crate::broker::FetchFrom;
 use crate::error::{Error, ErrorKind};
 use protocol::timestamp;
 
-/// Reads a place in a log.
+/// Parses a position in a log.
 ///
-/// | text | where |
+/// | text | position |
 /// |---|---|
 /// | `N` | at offset N |
 /// | `earliest` (`beginning`) | at the log start |
 /// | `latest` (`end`) | after the last record |
 /// | `-N` | N records before the end |
-/// | `@MS`, `@RFC3339` | at the first record of that time or a later one |
+/// | `@MS`, `@RFC3339` | at the first record with this timestamp or a later one |
 pub(super) fn read(text: &str) -> Result<FetchFrom, Error> {
     let refuse = |why: &str| {
         Error::new(
             ErrorKind::InvalidRequest,
             format!(
-                "offset {text:?}: {why}; a number, earliest, latest, -N (the last N), @RFC3339 or \
-                 @milliseconds is taken"
+                "offset {text:?}: {why}; expected a number, earliest, latest, -N (the last N), @RFC3339 or \
+                @milliseconds"
             ),
         )
     };

@@ -1,4 +1,4 @@
-//! The API's description: what the handlers say of themselves, and the errors that any of them can give.
+//! The OpenAPI description: the handlers' own annotations, plus the errors that any operation can return.
 
 use super::response::ErrorBody;
 use crate::error::ErrorKind;
@@ -11,9 +11,9 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
 #[openapi(
     info(
         title = "Ottla",
-        description = "A replicated, partitioned event log. Three dialects over one broker: the native \
-                       one (/v1), REST Proxy v2 (/topics, /consumers, /brokers) and the part of v3 worth having \
-                       (/v3). Any node answers any request.",
+        description = "A replicated, partitioned event log. The broker serves three HTTP APIs: the native \
+        API (/v1), REST Proxy v2 (/topics, /consumers, /brokers) and a subset of REST Proxy v3 \
+        (/v3). Any node can serve any request.",
     ),
     components(schemas(ErrorBody<'static>)),
     tags(
@@ -21,22 +21,21 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
         (name = "topics", description = "Topics and their settings"),
         (name = "groups", description = "Consumer groups: members, their records, offsets and lag"),
         (name = "cluster", description = "Brokers and health"),
-        (name = "security", description = "Users, access rules and quotas"),
-        (name = "copies", description = "What backups, restores and mirrors use"),
-        (name = "v2", description = "As the Confluent REST Proxy v2 has it"),
-        (name = "v3", description = "As the Confluent REST Proxy v3 has it"),
-        (name = "health", description = "For tools"),
+        (name = "security", description = "Users, ACLs and quotas"),
+        (name = "copies", description = "Operations used by backups, restores and mirrors"),
+        (name = "v2", description = "Compatible with the Confluent REST Proxy v2"),
+        (name = "v3", description = "Compatible with the Confluent REST Proxy v3"),
+        (name = "health", description = "Health probes, metrics and this API description"),
     )
 )]
 struct Base;
 
-/// What stands before any route is added.
+/// Returns the description without any routes.
 pub(super) fn base() -> OpenApi {
     Base::openapi()
 }
 
-/// Gives every operation a name of its own, and the errors of the table that it does not describe
-/// itself.
+/// Gives every operation a unique id, and adds the standard error responses that it does not already describe.
 pub(super) fn finished(mut api: OpenApi) -> OpenApi {
     let mut rows: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for kind in ErrorKind::ALL {
@@ -62,7 +61,7 @@ pub(super) fn finished(mut api: OpenApi) -> OpenApi {
     api
 }
 
-/// `get_v1_topics_topic_records` of `GET /v1/topics/{topic}/records`.
+/// Returns an operation id, such as `get_v1_topics_topic_records` for `GET /v1/topics/{topic}/records`.
 fn name(method: &str, path: &str) -> String {
     let words = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     std::iter::once(method).chain(words).collect::<Vec<_>>().join("_")

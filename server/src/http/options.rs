@@ -8,31 +8,31 @@ use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use storage::MemoryPart;
 
-/// Registers metrics of another part of the node.
+/// A callback that registers the metrics of another component of the node.
 pub(super) type RegisterMetrics = Box<dyn FnOnce(&mut Registry) + Send>;
 
-/// Tells the memory that another part of the node takes.
+/// A callback that reports the memory usage of another component of the node.
 pub(super) type TellMemory = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
 
-/// What `/metrics` shows of another part of the node.
+/// The metrics that another component of the node contributes to `/metrics`.
 pub struct OtherMetrics {
-    /// Registers its metrics.
+    /// Registers the component's metrics.
     pub metrics: RegisterMetrics,
-    /// Reports the memory that this part uses.
+    /// Reports the component's memory usage.
     pub memory: TellMemory,
 }
 
-/// How HTTP is served.
+/// The options of the HTTP server.
 #[derive(Default)]
 pub struct HttpOptions {
-    /// What callers may use.
+    /// The resource limits for clients.
     pub limits: Limits,
-    /// The names that it is reached by, and whose pages may use it.
+    /// The accepted host names and the allowed web origins.
     pub access: Access,
-    /// Its pages for a browser.
+    /// The web console.
     pub console: Console,
-    /// What `/metrics` shows of another part of the node.
+    /// The metrics that another component of the node contributes to `/metrics`.
     pub other_metrics: Option<OtherMetrics>,
-    /// What the node shows its callers, if their connections are encrypted.
+    /// The TLS configuration, if client connections are encrypted.
     pub tls: Option<Arc<Tls>>,
 }

@@ -1,14 +1,14 @@
-//! How the caller reached us: the scheme, the host and the path of the URL it used, also through proxies
-//! that say so. Answers that hold links are written with it.
+//! The base URL that the client used: its scheme, host and path prefix, including those reported by reverse proxies.
+//! Links in responses are built from it.
 //!
-//! | said by | where |
+//! | source | headers |
 //! |---|---|
 //! | RFC 7239 | `Forwarded: host=h;proto=https`, the first element |
 //! | most proxies | `X-Forwarded-Host`, `-Proto`, `-Port`, and `-Prefix` or `-Path`, the first of a list |
-//! | nobody | `Host`, the scheme of the connection, no prefix |
+//! | no proxy | `Host`, the scheme of the connection, no prefix |
 //!
-//! Anybody can send these headers: they decide about the links in the caller's own answer and about nothing
-//! else. What is not a host, a scheme, a port or a plain path is as if it were not there.
+//! Any client can send these headers, so they affect only the handling of that client's own request. A value that is
+//! not a valid host, scheme, port or plain path is ignored.
 
 use super::access;
 use super::connected::Connected;
@@ -18,10 +18,10 @@ use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri, header};
 
-/// How long a prefix of a path may be.
+/// The maximum length of a path prefix, in bytes.
 const PREFIX_BYTES_MAX: usize = 256;
 
-/// `http://host:port/prefix`, as the caller sees us; no slash at the end.
+/// The base URL as the client sees it, `http://host:port/prefix`, without a trailing slash.
 pub(super) struct Origin(pub(super) String);
 
 impl Origin {
@@ -45,26 +45,27 @@ impl Origin {
         Self(format!("{scheme}://{host}{prefix}"))
     }
 
-    /// The hosts (with their ports) that the caller may know us by.
+    /// Returns the hosts, with their ports, under which the client may know this node.
     pub(super) fn places(uri: &Uri, headers: &HeaderMap) -> impl Iterator<Item = String> {
         let said = first(headers, "x-forwarded-host").and_then(host);
         [own_host(uri, headers), said, forwarded(headers).0].into_iter().flatten()
     }
 }
 
-/// The host of the request's target, or of its `Host`.
+/// Returns the host of the request target, or else of the `Host` header.
 fn own_host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     let field = || headers.get(header::HOST)?.to_str().ok().and_then(host);
     uri.authority().map(ToString::to_string).or_else(field)
 }
 
-/// The first of a header's list: of several proxies it is the one that the caller spoke to.
+/// Returns the first element of a header's list. With several proxies, it comes from the one that the client connected
+/// to.
 fn first<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let value = headers.get(name)?.to_str().ok()?;
     Some(value.split(',').next()?.trim())
 }
 
-/// Host and scheme of the first element of `Forwarded`.
+/// Returns the host and scheme of the first element of `Forwarded`.
 fn forwarded(headers: &HeaderMap) -> (Option<String>, Option<&'static str>) {
     let Some(element) = first(headers, header::FORWARDED.as_str()) else { return (None, None) };
     let (mut said_host, mut said_scheme) = (None, None);
@@ -104,7 +105,7 @@ fn is_usual(scheme: &str, port: u16) -> bool {
     matches!((scheme, port), ("http", 80) | ("https", 443))
 }
 
-/// A path of plain segments, without the slash at its end.
+/// Returns the path without its trailing slash, if it consists only of plain segments.
 fn prefix(text: &str) -> Option<&str> {
     let path = text.trim_end_matches('/');
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/%".contains(&byte);

@@ -1,15 +1,15 @@
-//! Cross-origin requests from browsers: which are admitted, and which pages may read the answers (CORS).
+//! Cross-origin requests from browsers: which are accepted, and which origins may read the responses (CORS).
 //!
-//! | the request | changes nothing | changes something |
+//! | request | read-only | with side effects |
 //! |---|---|---|
-//! | no browser's: none of the three headers | goes on | goes on |
-//! | `Sec-Fetch-Site: same-origin` or `none` | goes on | goes on |
-//! | any other `Sec-Fetch-Site`, or without it an `Origin` that is not this node's | goes on, unread | 403 |
-//! | neither, and a `Referer` of elsewhere | goes on, unread | 403 |
-//! | an `Origin` that `--cors-origin` names | goes on | goes on |
+//! | not from a browser: none of the three headers | accepted | accepted |
+//! | `Sec-Fetch-Site: same-origin` or `none` | accepted | accepted |
+//! | any other `Sec-Fetch-Site`, or without it a foreign `Origin` | accepted, but unreadable by the page | 403 |
+//! | neither header, and a foreign `Referer` | accepted, but unreadable by the page | 403 |
+//! | an `Origin` listed in `--cors-origin` | accepted | accepted |
 //!
-//! What changes something is every method but GET, HEAD and OPTIONS, and the GETs that move a consumer.
-//! Browsers send `Sec-Fetch-Site` to https and to localhost only; elsewhere the other two stand in for it.
+//! Every method except GET, HEAD and OPTIONS has side effects, as do the GETs that advance a consumer. Browsers send
+//! `Sec-Fetch-Site` only over HTTPS and to localhost. Elsewhere the check falls back to `Origin` and `Referer`.
 
 use super::access::Access;
 use super::origin::Origin;
@@ -24,47 +24,47 @@ const ASKS_PRIVATE: HeaderName = HeaderName::from_static("access-control-request
 const ALLOW_PRIVATE: HeaderName = HeaderName::from_static("access-control-allow-private-network");
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
-/// GETs that change something: they join a group, commit, and move positions.
+/// The GET routes with side effects: they join a group, commit offsets or advance positions.
 pub(super) const GETS_WITH_EFFECTS: &[&str] = &[
     "/consumers/{group}/instances/{instance}/records",
     "/v1/groups/{group}/members/{member}/records",
     "/v1/groups/{group}/records",
 ];
 
-/// Where the files of the console are.
+/// The path prefix of the console's files.
 pub(super) const CONSOLE: &str = "/console/";
-/// What a page of an allowed origin may send.
+/// The methods that an allowed origin may use.
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE");
-/// How long a browser may remember that it may, in seconds.
+/// How long a browser may cache a preflight response, in seconds.
 const REMEMBERED: HeaderValue = HeaderValue::from_static("600");
 const VARY_ON_PREFLIGHT: HeaderValue = HeaderValue::from_static(
     "origin, access-control-request-method, access-control-request-headers, \
      access-control-request-private-network",
 );
-/// No script but the console's own, no frame around it, no talk with other hosts.
+/// The console's content security policy: only its own scripts, no framing, and no connections to other hosts.
 const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
 
-/// What of a request its treatment as a page's depends on.
+/// The properties of a request that determine its CORS and browser security handling.
 pub(super) struct Page {
     origin: Sharing,
     is_console: bool,
 }
 
-/// What `--cors-origin` says to a request.
+/// The result of matching a request's origin against `--cors-origin`.
 enum Sharing {
-    /// Nothing: it names no origin.
+    /// No origins are configured.
     Off,
-    /// It does not name this one, or there is none.
+    /// The request's origin is not listed, or the request has none.
     Others,
-    /// It names this one.
+    /// The request's origin is listed.
     Allowed(HeaderValue),
 }
 
 impl Page {
-    /// Looks at a request.
+    /// Classifies a request.
     pub(super) fn of(access: &Access, request: &Request) -> Self {
         let origin = request.headers().get(header::ORIGIN);
         let allowed = origin.filter(|origin| {
@@ -79,7 +79,7 @@ impl Page {
         Self { origin, is_console: path == "/" || path.starts_with(CONSOLE) }
     }
 
-    /// Refuses what a page of another origin must not do.
+    /// Rejects a request with side effects from an origin that is not allowed.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
         if matches!(self.origin, Sharing::Allowed(_)) || !has_effects(request.method(), route) {
@@ -89,15 +89,15 @@ impl Page {
             None => Ok(()),
             Some(from) => {
                 let message = format!(
-                    "{from}: a page of another origin changes something only if --cors-origin \
-                     names that origin"
+                    "{from}: a cross-origin request with side effects is allowed only if --cors-origin \
+                    lists its origin"
                 );
                 Err(Error::new(ErrorKind::ForeignOrigin, message))
             }
         }
     }
 
-    /// The answer to a browser that asks what a page may do, if the request asks that.
+    /// Returns the response to a CORS preflight request, or `None` if the request is not one or CORS is off.
     pub(super) fn preflight(&self, request: &Request) -> Option<Result<Response, Error>> {
         let headers = request.headers();
         if matches!(self.origin, Sharing::Off)
@@ -108,7 +108,7 @@ impl Page {
         }
         if matches!(self.origin, Sharing::Others) {
             let origin = headers.get(header::ORIGIN);
-            let message = format!("Origin {}: not one that --cors-origin names", shown(origin));
+            let message = format!("Origin {}: not listed in --cors-origin", shown(origin));
             return Some(Err(Error::new(ErrorKind::ForeignOrigin, message)));
         }
         let mut response = Response::new(Body::empty());
@@ -117,7 +117,7 @@ impl Page {
         to.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
         to.insert(header::ACCESS_CONTROL_MAX_AGE, REMEMBERED);
         to.insert(header::VARY, VARY_ON_PREFLIGHT);
-        // The origin is trusted: it may send any header, as a program may.
+        // A trusted origin may send any header, like a client that is not a browser.
         if let Some(names) = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
             to.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
         }
@@ -127,7 +127,7 @@ impl Page {
         Some(Ok(response))
     }
 
-    /// Says to the browser what the page may do with the answer.
+    /// Adds the CORS and browser security headers to a response.
     pub(super) fn mark(self, to: &mut HeaderMap) {
         to.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         to.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
@@ -149,7 +149,7 @@ impl Page {
     }
 }
 
-/// Whether a request can change something.
+/// Returns whether a request can have side effects.
 pub(super) fn has_effects(method: &Method, route: Option<&str>) -> bool {
     match *method {
         Method::OPTIONS => false,
@@ -158,7 +158,7 @@ pub(super) fn has_effects(method: &Method, route: Option<&str>) -> bool {
     }
 }
 
-/// What tells that a request comes from a page of another origin.
+/// Returns the header and value that identify a request as cross-origin, if any.
 fn foreign(request: &Request) -> Option<String> {
     let headers = request.headers();
     if let Some(site) = headers.get(SEC_FETCH_SITE) {
@@ -182,7 +182,7 @@ fn foreign(request: &Request) -> Option<String> {
 fn shown(value: Option<&HeaderValue>) -> String {
     match value {
         Some(value) => format!("{:?}", String::from_utf8_lossy(value.as_bytes())),
-        None => "of nobody".to_owned(),
+        None => "(none)".to_owned(),
     }
 }
 

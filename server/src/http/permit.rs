@@ -38,7 +38,7 @@ const THROTTLE_MAX: Duration = Duration::from_secs(1);
 
 /// An admitted request.
 pub(super) struct Permit {
-    /// The request as the audit log names it, if there is an audit log.
+    /// The description of the request for the audit log, if auditing is enabled.
     action: Option<String>,
     /// Counts the bytes of the response.
     meter: Option<Meter>,
@@ -76,10 +76,10 @@ pub(super) async fn admit(
     }
     let connected = parts.extensions.get::<Connected>().cloned();
     let connected = connected.ok_or_else(|| {
-        Error::new(ErrorKind::Internal, "nobody knows where this request comes from")
+        Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
     let action = |parts: &Parts| format!("{} {}", parts.method, parts.uri.path());
-    // Rules that may be out of date still let an operator see what is wrong with the cluster.
+    // Diagnostic requests are allowed with possibly stale ACLs, so that an operator can inspect a failing cluster.
     let current = access.check_current();
     if !need.is_diagnosis(&parts.method) {
         current.clone()?;
@@ -122,13 +122,14 @@ pub(super) async fn admit(
     Ok((Request::from_parts(parts, body), Some(permit)))
 }
 
-/// How long a caller waits who has had too much; if that is long, the error says when to come again.
+/// Returns how long to throttle a user who exceeded a quota, or an error with a retry delay if that exceeds
+/// `THROTTLE_MAX`.
 fn throttle(meter: &Meter) -> Result<Duration, Error> {
     let owed = meter.owed();
     if owed <= THROTTLE_MAX {
         return Ok(owed);
     }
-    let message = format!("this user has had more than the {} of his quota", meter.limit());
+    let message = format!("the user exceeded the quota of {}", meter.limit());
     Err(Error::new(ErrorKind::Busy, message).with_retry_after(owed))
 }
 

@@ -1,16 +1,16 @@
 //! `POST /v1/topics/{topic}/records` and `POST /v1/topics/{topic}/partitions/{partition}/records`.
 //!
-//! | `acks` | answered once the records are | status |
+//! | `acks` | the response is sent once the records are | status |
 //! |---|---|---|
 //! | `quorum` (`all`, `-1`) | committed | 200 |
 //! | `leader` (`1`) | in the leader's log | 200 |
-//! | `none` (`0`) | handed over | 202 |
+//! | `none` (`0`) | submitted for appending | 202 |
 //!
-//! Headers may identify the producer (see `idempotence`). Then a repeated request is appended once, and is answered
-//! like the first, with `Duplicate: true`.
+//! Headers may identify the producer (see `idempotence`). A repeated request is then appended only once, and gets the
+//! same response as the first, with `Duplicate: true`.
 //!
-//! All appended: 200. All failed alike: that error. Some of each: 207 and an error per record. A request
-//! that cannot be read whole appends nothing.
+//! The status is 200 if all records were appended, the error's status if all failed with the same error, and otherwise
+//! 207 with a result per record. A request that cannot be parsed completely appends nothing.
 
 use super::redirect;
 use crate::broker::{AppendResult, AppendTerms, RecordResult};
@@ -38,10 +38,10 @@ use utoipa::IntoParams;
 const DUPLICATE: HeaderName = HeaderName::from_static("duplicate");
 const DURABILITY: HeaderName = HeaderName::from_static("durability");
 
-/// What is taken where the partition is open.
+/// The content types accepted on a topic's URL.
 const OF_TOPIC: &[Media] =
     &[Media::Json, Media::Ndjson, Media::Octets, Media::V2Json, Media::V2Binary, Media::V2Text];
-/// What is taken where the partition is given.
+/// The content types accepted on a partition's URL.
 const OF_PARTITION: &[Media] = &[
     Media::Json,
     Media::Ndjson,
@@ -52,38 +52,38 @@ const OF_PARTITION: &[Media] = &[
     Media::Batches,
 ];
 
-/// How records are to be appended.
+/// The query parameters of a produce request.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(in crate::http) struct ProduceParams {
-    /// When to answer: `quorum` (default), `leader` or `none`.
+    /// The acknowledgement to wait for: `quorum` (default), `leader` or `none`.
     #[param(pattern = "^(quorum|all|-1|leader|1|none|0)$", example = "quorum")]
     pub(in crate::http) acks: Option<String>,
-    /// How long the request may take, at most 120000; 30000 if missing.
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     pub(in crate::http) timeout_ms: Option<u64>,
-    /// How the batches are compressed: `none` (default), `gzip`, `snappy`, `lz4` or `zstd`.
+    /// The compression codec of the stored batches: `none` (default), `gzip`, `snappy`, `lz4` or `zstd`.
     #[param(pattern = "^(none|gzip|snappy|lz4|zstd)$", example = "zstd")]
     pub(in crate::http) compression: Option<String>,
-    /// The partition, where the path does not name it.
+    /// The target partition, if the path does not specify one.
     pub(in crate::http) partition: Option<u32>,
 }
 
 /// Appends records to a topic.
 ///
-/// Each goes to the partition that it (or `?partition=`) names, else to the one of its key (murmur2, as
-/// Kafka's own clients do). Records with neither stay together: all those of a request go to one partition,
-/// those of the next request to the next one. Small requests at the same time share a partition, up to 16 KiB.
+/// A record goes to the partition that it or `?partition=` specifies. Otherwise its key is hashed with murmur2, as in
+/// Kafka's own clients. Records with neither stay together: those of one request go to one partition, and those of the
+/// next request to the next partition. Concurrent small requests share a partition, up to 16 KiB.
 ///
-/// With an `Idempotency-Key` a request that is sent again appends nothing again: it is answered with the
-/// offsets of the first time and `Duplicate: true`. Its records without a key go to the partition of that
-/// key. It takes one batch a partition; a key is remembered until 8192 others came to the partition.
+/// With an `Idempotency-Key`, a retried request appends nothing. The response has the original offsets and `Duplicate:
+/// true`. Records without a key go to a partition derived from the idempotency key. The request is limited to one batch
+/// per partition. A partition remembers an idempotency key until it has received 8192 newer ones.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/records", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
-        ("Idempotency-Key" = Option<String>, Header, description = "Names the request, 1 to 256 bytes"),
+        ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes"),
         ProduceParams
     ),
     request_body(description = "Records, or one record as raw bytes", content(
@@ -95,10 +95,10 @@ pub(in crate::http) struct ProduceParams {
         (Vec<u8> = "application/octet-stream"),
     )),
     responses(
-        (status = 200, description = "All records are appended", body = Offsets),
-        (status = 202, description = "All records were handed over (acks=none)", body = Offsets),
-        (status = 207, description = "Some records are appended, some are not", body = Offsets),
-        (status = 307, description = "The leader is elsewhere (with Prefer: redirect)"),
+        (status = 200, description = "All records were appended", body = Offsets),
+        (status = 202, description = "All records were accepted without waiting for the append (acks=none)", body = Offsets),
+        (status = 207, description = "Some records were appended and others failed", body = Offsets),
+        (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
     )
 )]
 pub(super) async fn to_topic(
@@ -113,25 +113,28 @@ pub(super) async fn to_topic(
 
 /// Appends records to a partition.
 ///
-/// With `If-Match: "N"` only if N is the offset of its last record ("-1": if it never had one).
+/// With `If-Match: "N"`, the records are appended only if N is the offset of the partition's last record ("-1" if it
+/// has never had one).
 ///
-/// With `Producer-Id` and `Producer-Seq` the records are those of an idempotent producer, which numbers its
-/// records in each partition from 0: the last five batches may be sent again and are answered as the
-/// first time, with `Duplicate: true`; a gap is refused (409, `Producer-Expected-Seq` says what is due),
-/// and so is an epoch below the newest (403, `Producer-Epoch`). A higher epoch begins at 0. Several
-/// requests may be on their way; they are appended in their order. After an unknown outcome the same
-/// request can be sent again until it is known. `Idempotency-Key` does the same for a single request.
-/// Both take one batch, and `acks=quorum`. Batches may have their producer in their own headers.
+/// `Producer-Id` and `Producer-Seq` identify an idempotent producer, which numbers its records in each partition from 0.
+/// Any of its last five batches may be retried, and gets the original response with `Duplicate: true`. A sequence
+/// gap is rejected with 409, and `Producer-Expected-Seq` gives the expected number. An epoch below the latest is
+/// rejected with 403, and `Producer-Epoch` gives the latest. A higher epoch restarts the sequence at 0.
+///
+/// Several requests may be in flight; they are appended in sequence order. If the outcome of a request is unknown,
+/// retry it until the outcome is known. `Idempotency-Key` gives the same guarantee for a single request. Both
+/// mechanisms require `acks=quorum` and are limited to one batch. Pre-built record batches may instead carry the
+/// producer in their batch headers.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
         ("If-Match" = Option<String>, Header, description = "The last record's offset, quoted"),
-        ("Producer-Id" = Option<String>, Header, description = "An id from POST /v1/producers, or a name of 1 to 128 bytes that is no number"),
-        ("Producer-Epoch" = Option<u16>, Header, description = "0 if missing, at most 32767"),
-        ("Producer-Seq" = Option<u32>, Header, description = "The number of the first record, at most 2147483647, after which comes 0"),
-        ("Idempotency-Key" = Option<String>, Header, description = "Names the request, 1 to 256 bytes; not with Producer-Id"),
+        ("Producer-Id" = Option<String>, Header, description = "An id from POST /v1/producers, or a non-numeric name of 1 to 128 bytes"),
+        ("Producer-Epoch" = Option<u16>, Header, description = "The producer epoch, at most 32767; defaults to 0"),
+        ("Producer-Seq" = Option<u32>, Header, description = "The sequence number of the first record; wraps to 0 after 2147483647"),
+        ("Idempotency-Key" = Option<String>, Header, description = "Identifies the request for deduplication; 1 to 256 bytes; cannot be combined with Producer-Id"),
         ProduceParams
     ),
     request_body(description = "Records, one record as raw bytes, or record batches", content(
@@ -144,10 +147,10 @@ pub(super) async fn to_topic(
         (Vec<u8> = "application/vnd.kafka.recordbatch.v2"),
     )),
     responses(
-        (status = 200, description = "All records are appended", body = Offsets),
-        (status = 202, description = "All records were handed over (acks=none)", body = Offsets),
-        (status = 207, description = "Some records are appended, some are not", body = Offsets),
-        (status = 307, description = "The leader is elsewhere (with Prefer: redirect)"),
+        (status = 200, description = "All records were appended", body = Offsets),
+        (status = 202, description = "All records were accepted without waiting for the append (acks=none)", body = Offsets),
+        (status = 207, description = "Some records were appended and others failed", body = Offsets),
+        (status = 307, description = "Another node is the leader (only with Prefer: redirect)"),
     )
 )]
 pub(super) async fn to_partition(
@@ -164,7 +167,7 @@ pub(super) async fn to_partition(
     produce(&state, to, &asks, request).await
 }
 
-/// Where a request's records go, and the types they may come as.
+/// The destination of a request's records, and the content types accepted for it.
 struct To {
     topic: TopicName,
     partition: Option<PartitionId>,
@@ -203,7 +206,7 @@ async fn produce(
     answer(state, &sent, acks, &counts)
 }
 
-/// `counts`: of ready-made batches, how many records each has.
+/// Builds the produce response. For pre-built batches, `counts` holds the number of records in each batch.
 fn answer(
     state: &HttpState,
     sent: &AppendResult,
@@ -223,7 +226,7 @@ fn answer(
     };
     let headers = response.headers_mut();
     if let Some(durability) = sent.durability() {
-        let name = serde_json::to_string(&durability).expect("a name");
+        let name = serde_json::to_string(&durability).expect("a durability serializes to its name");
         if let Ok(value) = HeaderValue::from_str(name.trim_matches('"')) {
             headers.insert(DURABILITY, value);
         }
@@ -253,13 +256,13 @@ fn offsets(sent: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut {
             Ok(Some(offset)) => write!(put, "{{\"partition\":{partition},\"offset\":{offset}"),
             Ok(None) => write!(put, "{{\"partition\":{partition},\"offset\":null"),
             Err(error) => {
-                serde_json::to_writer(put, &RecordError::of(partition, error)).expect("plain data");
+                serde_json::to_writer(put, &RecordError::of(partition, error)).expect("a record error serializes to JSON");
                 continue;
             }
         };
-        written.expect("a buffer takes all bytes");
+        written.expect("writing to a buffer cannot fail");
         if let Some(count) = count {
-            write!((&mut to).writer(), ",\"records\":{count}").expect("a buffer takes all bytes");
+            write!((&mut to).writer(), ",\"records\":{count}").expect("writing to a buffer cannot fail");
         }
         if duplicate {
             to.put_slice(b",\"duplicate\":true");
@@ -276,7 +279,7 @@ fn read_acks(text: Option<&str>) -> Result<Acks, Error> {
         Some("leader" | "1") => Ok(Acks::Leader),
         Some("none" | "0") => Ok(Acks::None),
         Some(other) => {
-            let message = format!("acks {other:?}: one of quorum, leader, none is taken");
+            let message = format!("acks {other:?}: expected quorum, leader or none");
             Err(Error::new(ErrorKind::InvalidRequest, message))
         }
     }
@@ -290,7 +293,7 @@ fn compression(wishes: &ProduceParams) -> Result<Compression, Error> {
     })
 }
 
-/// `If-Match: "41"` is an append only if the next record gets offset 42.
+/// Parses `If-Match` into the expected end offset. `If-Match: "41"` appends only if the next record gets offset 42.
 fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
     let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = value.to_str().unwrap_or("").trim();
@@ -304,7 +307,7 @@ fn expected_end(headers: &HeaderMap) -> Result<Option<Offset>, Error> {
         .map(|end| Some(Offset::new(end)))
         .ok_or_else(|| {
             let message = format!(
-                "If-Match {text:?}: the last record's offset in quotes is taken (\"-1\" if there is none)"
+                "If-Match {text:?}: expected the last record's offset in quotes (\"-1\" if there is none)"
             );
             Error::new(ErrorKind::InvalidRequest, message)
         })

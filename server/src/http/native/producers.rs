@@ -13,18 +13,18 @@ use utoipa::ToSchema;
 /// An idempotent producer.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Producer {
-    /// Its id: no other has it or had it.
+    /// The producer id. Ids are never reused.
     #[schema(example = 7000, minimum = 0)]
     producer_id: i64,
-    /// Where its epochs begin.
+    /// The initial producer epoch.
     #[schema(example = 0)]
     epoch: i16,
 }
 
-/// Gives an id to an idempotent producer.
+/// Allocates an id for an idempotent producer.
 ///
-/// For the header `Producer-Id`, or for the batches that a client makes itself. A producer that has a name
-/// needs none.
+/// Use the id in the `Producer-Id` header, or in record batches that the client builds itself. A producer that
+/// identifies itself by name does not need an id.
 #[utoipa::path(
     post, path = "/v1/producers", tag = "records",
     params(TimeParams),

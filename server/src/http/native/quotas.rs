@@ -1,4 +1,4 @@
-//! `/v1/quotas`: how much callers may do in a second, and how often an address may connect.
+//! `/v1/quotas`: per-second limits on clients, and limits on the connection rate of an address.
 
 use super::topic::TimeParams;
 use crate::error::Error;
@@ -11,7 +11,7 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The limits of somebody; without any he has those that are for more than him.
+/// A quota and the entity that it applies to. An entity without limits of its own falls back to a more general quota.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub(super) struct OwnedQuota {
@@ -24,7 +24,7 @@ pub(super) struct OwnedQuota {
 /// The quotas that are set in the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Quotas {
-    /// The limits, by whose they are.
+    /// The quotas, ordered by entity.
     quotas: Vec<OwnedQuota>,
 }
 
@@ -40,12 +40,12 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Quotas> {
     Json(Quotas { quotas: table.quotas().map(row).collect() })
 }
 
-/// Sets the quota of somebody, or removes it where no limit is said.
+/// Sets the quota of an entity, or removes it if no limit is given.
 #[utoipa::path(
     put, path = "/v1/quotas", tag = "security",
     params(TimeParams),
     request_body = OwnedQuota,
-    responses((status = 200, description = "The quotas that there are now", body = Quotas))
+    responses((status = 200, description = "All quotas after the change", body = Quotas))
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,

@@ -1,4 +1,4 @@
-//! `POST /v1/cluster/recovery`: partitions that lost their majority for good.
+//! `POST /v1/cluster/recovery`: recovery of partitions that have permanently lost their quorum.
 
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
@@ -14,25 +14,26 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// Brokers that never come back.
+/// A recovery request, which lists the permanently lost brokers.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Losses {
     /// The ids of the lost brokers.
     #[serde(default)]
     lost: Vec<u64>,
-    /// The identity of the cluster, which confirms it. Without it the answer says what would happen, and nothing does.
+    /// The cluster id, as confirmation. If omitted, the request is a dry run that only reports the plan.
     #[serde(default)]
     cluster_id: Option<Uuid>,
 }
 
-/// Has partitions go on that lost their majority for good.
+/// Recovers partitions that have permanently lost their quorum.
 ///
-/// Of each such partition the replica that has most goes on alone, and others join it. Records that only the lost brokers
-/// had are lost. The lost brokers are removed, so that they cannot come back and elect each other. 409 if one of them answers.
+/// Each affected partition continues from its most up-to-date surviving replica, and other replicas then join it.
+/// Records that existed only on the lost brokers are lost. The lost brokers are removed from the cluster, so that they
+/// cannot return and elect a leader among themselves. Fails with 409 if any of them responds.
 #[utoipa::path(
     post, path = "/v1/cluster/recovery", tag = "cluster", params(TimeParams), request_body = Losses,
-    responses((status = 200, description = "What goes on, or would", body = RecoveryView))
+    responses((status = 200, description = "The partitions that were recovered, or would be in a dry run", body = RecoveryView))
 )]
 pub(super) async fn recover(
     State(state): State<HttpState>,

@@ -1,4 +1,4 @@
-//! `Prefer: redirect`: the caller would rather be sent to the leader than be served from here.
+//! `Prefer: redirect`: the client asks to be redirected to the partition's leader instead of being served by this node.
 
 use crate::broker::Freshness;
 use crate::error::Error;
@@ -13,7 +13,7 @@ use protocol::{PartitionId, TopicName};
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 
-/// The redirect to the partition's leader, if the caller prefers one and the leader is elsewhere.
+/// Returns a redirect to the partition's leader if the client prefers one and another node is the leader.
 pub(super) async fn wanted(
     state: &HttpState,
     Parts { headers, uri, extensions, .. }: &Parts,

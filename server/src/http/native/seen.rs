@@ -1,9 +1,9 @@
-//! `Last-Event-ID`: what a reader of a stream has seen.
+//! `Last-Event-ID`: the position up to which a client has received a stream.
 //!
 //! ```text
-//!   0:12                  partition 0 up to and with offset 12
-//!   0:12,1:-1             and nothing of partition 1 yet, which began empty
-//!   orders/0:12,users/3:7 of several topics, in the stream of a group
+//!   0:12                  partition 0 up to and including offset 12
+//!   0:12,1:-1             also partition 1, which started empty and has delivered nothing yet
+//!   orders/0:12,users/3:7 several topics, in a group stream
 //! ```
 
 use crate::error::{Error, ErrorKind};
@@ -14,14 +14,14 @@ use std::fmt;
 use std::ops::Bound;
 use std::str::FromStr;
 
-/// Where an `EventSource` says it when it comes back.
+/// The header in which an `EventSource` sends its position when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// By partition, the offset after the last one seen: where a stream goes on.
+/// A stream position: the next offset to deliver in each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Seen<P>(pub(super) BTreeMap<P, u64>);
 
-/// A partition in an id of several topics: `orders/0`.
+/// A topic and partition in a multi-topic event id, such as `orders/0`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Spot(pub(super) TopicPartition);
 
@@ -32,15 +32,15 @@ impl<P> Default for Seen<P> {
 }
 
 impl<P: Ord + fmt::Display + FromStr> Seen<P> {
-    /// What a request says of it. The header wins: who comes back says it there, and asks for the URL it
-    /// began with.
+    /// Parses the position that a request resumes from. The header takes precedence over the query, because a
+    /// reconnecting client sends the header with its original URL.
     pub(super) fn of(headers: &HeaderMap, query: Option<&str>) -> Result<Option<Self>, Error> {
         said(headers, query).map(Self::read).transpose()
     }
 
     fn read(text: &str) -> Result<Self, Error> {
         let refuse = |why: &str| {
-            let message = format!("Last-Event-ID {text:?}: {why}; the id of an event is taken");
+            let message = format!("Last-Event-ID {text:?}: {why}; expected the id of an event");
             Error::new(ErrorKind::InvalidRequest, message)
         };
         let mut seen = BTreeMap::new();
@@ -50,19 +50,19 @@ impl<P: Ord + fmt::Display + FromStr> Seen<P> {
                 .and_then(|(partition, last)| Some((partition.parse().ok()?, after(last)?)))
                 .ok_or_else(|| refuse("not partition:offset"))?;
             if seen.insert(partition, next).is_some() {
-                return Err(refuse("names a partition again"));
+                return Err(refuse("repeats a partition"));
             }
         }
         Ok(Self(seen))
     }
 
-    /// The ids of what one partition gives next, the others staying where they are: what stands before
-    /// the partition's own offset, and what after it.
+    /// Returns the text before and after the offset of `partition` in an event id. Together they form the ids of that
+    /// partition's next records, with all other partitions unchanged.
     pub(super) fn around(&self, partition: &P) -> (String, String) {
         let pair = |(each, next): (&P, &u64)| format!("{each}:{}", Last(*next));
         let before = self.0.range((Bound::Unbounded, Bound::Excluded(partition))).map(pair);
         let before: Vec<String> = before.chain([format!("{partition}:")]).collect();
-        // An empty first one gives the comma in front.
+        // The empty first element produces the leading comma.
         let after = self.0.range((Bound::Excluded(partition), Bound::Unbounded)).map(pair);
         let after: Vec<String> = std::iter::once(String::new()).chain(after).collect();
         (before.join(","), after.join(","))
@@ -98,7 +98,7 @@ impl FromStr for Spot {
     }
 }
 
-/// The last offset before one, as ids have it: -1 before the first.
+/// Formats a next offset as the preceding offset, as event ids require. Offset 0 becomes -1.
 struct Last(u64);
 
 impl fmt::Display for Last {
@@ -110,13 +110,13 @@ impl fmt::Display for Last {
     }
 }
 
-/// The id that a request names: in the header, else in the query.
+/// Returns the event id from the header, or else from the query.
 fn said<'a>(headers: &'a HeaderMap, query: Option<&'a str>) -> Option<&'a str> {
     let header = headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok());
     header.filter(|id| !id.is_empty()).or(query).filter(|id| !id.is_empty())
 }
 
-/// The offset after the one named.
+/// Parses the last seen offset and returns the offset after it.
 fn after(last: &str) -> Option<u64> {
     if last == "-1" {
         return Some(0);

@@ -1,34 +1,34 @@
-//! How a stream goes: a failure that may pass (a leader is being elected) is waited for, any other, or
-//! one that lasts, ends it.
+//! The retry policy of streams. A transient failure, such as a leader election, is retried. Any other failure, or one
+//! that persists, ends the stream.
 
 use crate::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A failure that may pass is waited for this long.
+/// How long a transient failure is retried.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// Between two attempts meanwhile.
+/// The delay between retries.
 const BREATH: Duration = Duration::from_millis(200);
 
-/// How a stream goes.
+/// The retry state of a stream.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) enum StreamRetry {
-    /// The stream works.
+    /// The stream is healthy.
     #[default]
     Well,
-    /// Not, since then.
+    /// The stream has been failing since this time.
     Failing(Instant),
-    /// The last word was said.
+    /// The stream has sent its final chunk.
     Ended,
 }
 
 impl StreamRetry {
-    /// Whether the last word was said.
+    /// Returns whether the stream has ended.
     pub(super) const fn is_ended(self) -> bool {
         matches!(self, Self::Ended)
     }
 
-    /// Waits a little, if the failure may pass; else it is the end.
+    /// Waits briefly and returns true if `error` should be retried. Otherwise ends the stream and returns false.
     pub(super) async fn bears(&mut self, error: &Error) -> bool {
         *self = self.after(error, Instant::now());
         if self.is_ended() {
@@ -38,7 +38,7 @@ impl StreamRetry {
         true
     }
 
-    /// How it goes once this went wrong.
+    /// Returns the state after `error` occurs at `now`.
     fn after(self, error: &Error, now: Instant) -> Self {
         let since = match self {
             Self::Failing(since) => since,
@@ -66,7 +66,7 @@ mod tests {
             assert!(!retry.is_ended(), "after {seconds} s");
         }
         assert!(retry.after(&error, began + PATIENCE).is_ended());
-        // What was well meanwhile may fail as long again.
+        // A stream that has recovered gets the full retry period again.
         assert!(!StreamRetry::Well.after(&error, began + PATIENCE).is_ended());
     }
 

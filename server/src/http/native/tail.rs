@@ -1,4 +1,4 @@
-//! `HEAD /v1/topics/{topic}/partitions/{partition}`: the ends of a partition, without a body.
+//! `HEAD /v1/topics/{topic}/partitions/{partition}`: a partition's start and end offsets, in response headers.
 
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
@@ -11,20 +11,20 @@ use axum::response::Response;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-/// How fresh it is to be.
+/// The query parameters of a request for a partition's offsets.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TailParams {
-    /// `leader` (default) or `linearizable`.
+    /// Read consistency: `leader` (default) or `linearizable`.
     #[param(pattern = "^(leader|linearizable)$", example = "leader")]
     read: Option<String>,
 }
 
-/// The ends of a partition.
+/// Returns a partition's log start offset and high watermark.
 ///
-/// `ETag` is the last record's offset in quotes ("-1" if there never was one): as `If-Match` of a
-/// produce request it appends only if nothing came in between.
+/// `ETag` is the last record's offset in quotes ("-1" if there has never been one). Send it as `If-Match` in a produce
+/// request to append only if no other record has been appended since.
 #[utoipa::path(
     head, path = "/v1/topics/{topic}/partitions/{partition}", tag = "records",
     params(
@@ -35,7 +35,7 @@ pub(super) struct TailParams {
     responses((status = 200, description = "The partition exists", headers(
         ("High-Watermark" = u64, description = "The offset after the last committed record"),
         ("Log-Start-Offset" = u64, description = "The first offset that can be read"),
-        ("Leader-Epoch" = u64, description = "The leader's term"),
+        ("Leader-Epoch" = u64, description = "The leader epoch (Raft term)"),
         ("ETag" = String, description = "The last record's offset, quoted"),
     )))
 )]
@@ -48,7 +48,7 @@ pub(super) async fn tail(
         None | Some("leader") => Freshness::Leader,
         Some("linearizable") => Freshness::Linearizable,
         Some(other) => {
-            let message = format!("read {other:?}: leader or linearizable is taken");
+            let message = format!("read {other:?}: expected leader or linearizable");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };

@@ -17,31 +17,32 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
-/// A topic to make.
+/// A request to create a topic.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct TopicToMake {
-    /// 1 to 1000; 1 if missing.
+    /// The number of partitions, from 1 to 1000. Defaults to 1.
     #[schema(minimum = 1, maximum = 1000, example = 6)]
     partitions: Option<u32>,
-    /// 1, 3 or 5, at most one a broker; 3, or what the cluster has, if missing.
+    /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3, or fewer on a
+    /// smaller cluster.
     #[schema(minimum = 1, maximum = 5, example = 1)]
     replication_factor: Option<u32>,
-    /// Settings that are not the default; a value is a string, or the number or truth value that it says.
+    /// Settings that override the defaults. A value may be a string, a number or a boolean.
     #[schema(value_type = BTreeMap<String, String>)]
     config: BTreeMap<String, Scalar>,
-    /// Checks the request and changes nothing.
+    /// Validate the request without creating the topic.
     validate_only: bool,
 }
 
-/// What to change of a topic.
+/// A request to change a topic.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct TopicChange {
-    /// How many partitions it is to have: more than now.
+    /// The new number of partitions, which must be greater than the current number.
     #[schema(minimum = 1, maximum = 1000)]
     partitions: Option<u32>,
-    /// How many replicas each partition is to have: 1, 3 or 5. `GET /v1/moves` says how far that is.
+    /// The new number of replicas per partition: 1, 3 or 5. `GET /v1/moves` reports the progress of the change.
     #[schema(minimum = 1, maximum = 5)]
     replication_factor: Option<u32>,
     /// Settings to change; `null` resets one to its default.
@@ -49,12 +50,12 @@ pub(super) struct TopicChange {
     config: BTreeMap<String, Option<Scalar>>,
 }
 
-/// How long it may take.
+/// The timeout parameter of a request.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(in crate::http) struct TimeParams {
-    /// How long the request may take, at most 120000; 30000 if missing.
+    /// Request timeout in milliseconds, at most 120000. Defaults to 30000.
     #[param(minimum = 0, maximum = 120_000)]
     pub(in crate::http) timeout_ms: Option<u64>,
 }
@@ -75,16 +76,16 @@ pub(super) async fn describe(
     who.topic(&state, &topic).await.map(Json)
 }
 
-/// Makes a topic.
+/// Creates a topic.
 ///
-/// The same again is no error: 200 says that it exists with exactly these settings.
+/// The request is idempotent: it returns 200 if the topic already exists with exactly these settings.
 #[utoipa::path(
     put, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = TopicToMake,
     responses(
-        (status = 201, description = "It is new", body = TopicSummary),
-        (status = 200, description = "It existed, with exactly these settings; or it could be made (validate_only)", body = TopicSummary),
+        (status = 201, description = "The topic was created", body = TopicSummary),
+        (status = 200, description = "The topic already exists with exactly these settings, or the request is valid (validate_only)", body = TopicSummary),
     )
 )]
 pub(super) async fn create(
@@ -106,12 +107,12 @@ pub(super) async fn create(
     })
 }
 
-/// Changes a topic: its settings, to more partitions, or to more or fewer replicas of each.
+/// Changes a topic's settings, partition count or replication factor.
 #[utoipa::path(
     patch, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
     request_body = TopicChange,
-    responses((status = 200, description = "It is changed", body = TopicSummary))
+    responses((status = 200, description = "The topic was changed", body = TopicSummary))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
@@ -139,7 +140,7 @@ pub(super) async fn alter(
     }
 }
 
-/// Changes of settings, as text.
+/// Converts the values of setting changes to strings.
 pub(super) fn plain(changes: BTreeMap<String, Option<Scalar>>) -> BTreeMap<String, Option<String>> {
     let text = |value: Option<Scalar>| value.map(|Scalar(text)| text);
     changes.into_iter().map(|(name, value)| (name, text(value))).collect()
@@ -149,7 +150,7 @@ pub(super) fn plain(changes: BTreeMap<String, Option<Scalar>>) -> BTreeMap<Strin
 #[utoipa::path(
     delete, path = "/v1/topics/{topic}", tag = "topics",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"), TimeParams),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The topic was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 /// All topics of the cluster.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Topics {
-    /// The topics, by name.
+    /// The topics, ordered by name.
     topics: Vec<TopicSummary>,
 }
 

@@ -11,7 +11,7 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How far to trim.
+/// A request to trim a partition.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Trim {
@@ -19,7 +19,7 @@ pub(super) struct Trim {
     offset: u64,
 }
 
-/// The ends of a partition.
+/// The start and end offsets of a partition.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Ends {
     /// The first offset that can be read.
@@ -29,13 +29,13 @@ pub(super) struct Ends {
 }
 
 impl Ends {
-    /// As the leader of the partition told them.
+    /// Converts the offsets that the partition's leader reported.
     pub(super) fn of(ends: LogEnds) -> Self {
         Self { log_start_offset: ends.log_start, high_watermark: ends.high_watermark }
     }
 }
 
-/// Moves the log start of a partition: what is before it can no longer be read.
+/// Advances a partition's log start offset, which makes earlier records unreadable.
 #[utoipa::path(
     post, path = "/v1/topics/{topic}/partitions/{partition}/trim", tag = "records",
     params(
@@ -44,7 +44,7 @@ impl Ends {
         TimeParams
     ),
     request_body = Trim,
-    responses((status = 200, description = "The ends as they are now", body = Ends))
+    responses((status = 200, description = "The partition's start and end offsets after the trim", body = Ends))
 )]
 pub(super) async fn trim(
     State(state): State<HttpState>,

@@ -1,4 +1,4 @@
-//! `/v1/users` and `/v1/acls`: who can log in, and what is allowed to whom.
+//! `/v1/users` and `/v1/acls`: management of users, tokens and ACLs.
 
 use super::topic::TimeParams;
 use crate::broker::hashed;
@@ -24,61 +24,61 @@ use utoipa::{IntoParams, ToSchema};
 /// The users of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Users {
-    /// The users, by name.
+    /// The users, ordered by name.
     users: Vec<UserView>,
 }
 
-/// What a user is to be; what is not said stays.
+/// A request to create or update a user. Omitted fields are left unchanged.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct UserWanted {
-    /// His new password, 1 to 1024 bytes. It is not kept, only what it is recognised by.
+    /// The new password, 1 to 1024 bytes. Only verifiers derived from it are stored.
     password: Option<String>,
-    /// Whether he may do everything.
+    /// Whether the user is an administrator, who has every permission.
     admin: Option<bool>,
-    /// All his roles: access rules can be about `Role:NAME`.
+    /// The complete set of the user's roles. ACLs refer to a role as `Role:NAME`.
     roles: Option<BTreeSet<String>>,
     /// Leaves the user without a password, for clients that authenticate by a certificate or a token.
     no_password: bool,
 }
 
-/// A token to make.
+/// A request to create a token.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TokenWanted {
-    /// What it is called among those of the user.
+    /// The token's name, which identifies it among the user's tokens.
     #[schema(example = "nightly-import")]
     name: String,
-    /// Seconds for which it counts; for good if missing.
+    /// The token's lifetime in seconds. If omitted, the token does not expire.
     #[serde(default)]
     expires_in_seconds: Option<u32>,
 }
 
-/// A token that was made.
+/// A newly created token.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct TokenMade {
-    /// The token: nobody can read it again.
+    /// The token's secret value. It cannot be retrieved again.
     token: String,
 }
 
-/// A list of access rules.
+/// A list of ACLs.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Rules {
-    /// The rules, in order.
+    /// The ACLs, in sorted order.
     rules: Vec<Rule>,
 }
 
-/// Rules that come and go.
+/// A request to add and remove ACLs.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RulesWanted {
-    /// Those that there are to be.
+    /// The ACLs to add.
     add: Vec<Rule>,
-    /// Those that there are to be no more.
+    /// The ACLs to remove.
     remove: Vec<Rule>,
 }
 
-/// What somebody would do.
+/// The query parameters of a permission check.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -86,32 +86,33 @@ pub(super) struct CheckParams {
     /// The name of the user.
     #[param(example = "alice")]
     user: String,
-    /// What he would do.
+    /// The operation to check.
     #[param(inline)]
     operation: Operation,
     /// The kind of resource that the operation is on.
     #[param(inline)]
     resource: ResourceKind,
-    /// The name of that.
+    /// The name of the resource.
     #[param(example = "orders")]
     name: String,
-    /// Where he would call from; `127.0.0.1` if missing.
+    /// The client address to check for. Defaults to `127.0.0.1`.
     #[param(value_type = Option<String>)]
     host: Option<IpAddr>,
 }
 
-/// Whether it is allowed, and by what.
+/// The result of a permission check.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Checked {
-    /// Whether he may.
+    /// Whether the operation is allowed.
     allowed: bool,
-    /// `administrator`, who may do everything; `rules`; or `default`: no rule speaks of it, so it is denied.
+    /// The reason for the decision: `administrator` (the user has every permission), `rules` (the listed ACLs), or
+    /// `default` (no ACL matches, so the operation is denied).
     by: &'static str,
-    /// The rules that say so.
+    /// The ACLs that determine the decision.
     rules: Vec<Rule>,
 }
 
-/// The longest name of a token.
+/// The maximum length of a token's name, in bytes.
 const TOKEN_NAME_BYTES_MAX: usize = 255;
 
 fn user(named: &Named) -> Result<UserName, Error> {
@@ -129,11 +130,11 @@ pub(super) fn check_token_name(name: &str) -> Result<(), Error> {
     if (1..=TOKEN_NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    let message = format!("the name of a token has 1 to {TOKEN_NAME_BYTES_MAX} bytes");
+    let message = format!("the name of a token must have 1 to {TOKEN_NAME_BYTES_MAX} bytes");
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
-/// Lists the users. Passwords are never told.
+/// Lists the users. Passwords are never returned.
 #[utoipa::path(
     get, path = "/v1/users", tag = "security",
     responses((status = 200, description = "The users", body = Users))
@@ -154,12 +155,12 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Users> {
     Json(Users { users: table.users().map(view).collect() })
 }
 
-/// Makes a user, or gives him another password.
+/// Creates a user, or updates a user's password, roles or administrator status.
 #[utoipa::path(
     put, path = "/v1/users/{user}", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeParams),
+    params(("user" = String, Path, description = "The user name"), TimeParams),
     request_body = UserWanted,
-    responses((status = 204, description = "He is as wanted"))
+    responses((status = 204, description = "The user was created or updated"))
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
@@ -171,7 +172,7 @@ pub(super) async fn set(
     let (name, access) = (user(&named)?, state.broker.access());
     let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     match (&wanted.password, wanted.no_password) {
-        (Some(_), true) => return refuse("password and no_password exclude each other".into()),
+        (Some(_), true) => return refuse("password and no_password are mutually exclusive".into()),
         // A name that is sent with a password has stricter rules.
         (Some(_), false) => drop(UserName::new(name.as_str())?),
         (None, true) => drop(UserName::referenced(name.as_str())?),
@@ -191,10 +192,10 @@ pub(super) async fn set(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Makes a token for a user: a password for a program, with a name and, if wished, an end.
+/// Creates a token for a user: a named credential for an application, with an optional expiry.
 #[utoipa::path(
     post, path = "/v1/users/{user}/tokens", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeParams),
+    params(("user" = String, Path, description = "The user name"), TimeParams),
     request_body = TokenWanted,
     responses((status = 201, description = "The token; it is never shown again", body = TokenMade))
 )]
@@ -215,15 +216,15 @@ pub(super) async fn make_token(
     Ok((StatusCode::CREATED, Json(TokenMade { token })))
 }
 
-/// Removes a token of a user. What goes on by it ends.
+/// Revokes a user's token, and ends the requests and streams that use it.
 #[utoipa::path(
     delete, path = "/v1/users/{user}/tokens/{token}", tag = "security",
     params(
-        ("user" = String, Path, description = "His name"),
-        ("token" = String, Path, description = "What the token is called"),
+        ("user" = String, Path, description = "The user name"),
+        ("token" = String, Path, description = "The name of the token"),
         TimeParams
     ),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The token was revoked"))
 )]
 pub(super) async fn remove_token(
     State(state): State<HttpState>,
@@ -244,8 +245,8 @@ fn token_view((_, token): (&TokenHash, &Token)) -> TokenView {
 /// Deletes a user with its tokens, ACLs and quotas, and revokes its certificates. The last administrator cannot be deleted.
 #[utoipa::path(
     delete, path = "/v1/users/{user}", tag = "security",
-    params(("user" = String, Path, description = "His name"), TimeParams),
-    responses((status = 204, description = "He is gone"))
+    params(("user" = String, Path, description = "The user name"), TimeParams),
+    responses((status = 204, description = "The user was deleted"))
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
@@ -257,21 +258,21 @@ pub(super) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Lists the access rules.
+/// Lists the ACLs.
 #[utoipa::path(
     get, path = "/v1/acls", tag = "security",
-    responses((status = 200, description = "The rules", body = Rules))
+    responses((status = 200, description = "All ACLs", body = Rules))
 )]
 pub(super) async fn rules(State(state): State<HttpState>) -> Json<Rules> {
     Json(Rules { rules: state.broker.access().table().rules().cloned().collect() })
 }
 
-/// Adds access rules and removes others, all at once.
+/// Adds and removes ACLs atomically.
 #[utoipa::path(
     post, path = "/v1/acls", tag = "security",
     params(TimeParams),
     request_body = RulesWanted,
-    responses((status = 200, description = "The rules that there are now", body = Rules))
+    responses((status = 200, description = "All ACLs after the change", body = Rules))
 )]
 pub(super) async fn change_rules(
     State(state): State<HttpState>,
@@ -284,7 +285,7 @@ pub(super) async fn change_rules(
     Ok(rules(State(state)).await)
 }
 
-/// Says whether a user may do something, and which rules decide that.
+/// Checks whether a user may perform an operation, and returns the ACLs that decide it.
 #[utoipa::path(
     get, path = "/v1/acls/check", tag = "security",
     params(CheckParams),
@@ -317,7 +318,7 @@ pub(super) async fn check(
         rights.may(operation, resource, &name)
     };
     let rules = table.rules().filter(decides).cloned();
-    // A denial counts more than whatever allows it.
+    // A deny ACL takes precedence over any allow ACL.
     let mut rules: Vec<Rule> = rules.filter(|rule| rule.allows() == allowed).collect();
     let by = match (rights.is_admin(), rules.is_empty()) {
         (true, _) => {

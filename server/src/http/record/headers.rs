@@ -1,6 +1,6 @@
-//! A record's headers as JSON: `[{"name": "a", "value": "b"}]`, in order and with duplicates, or
-//! `{"a": "b"}` for short. A value that is not text has `"encoding": "base64"`. Karapace and the Strimzi bridge
-//! write `[{"key": "a", "value": "Yg=="}]`, always in base64; that is taken as well.
+//! A record's headers as JSON: either `[{"name": "a", "value": "b"}]`, which preserves order and duplicates, or the
+//! short form `{"a": "b"}`. A binary value has `"encoding": "base64"`. The form that Karapace and the Strimzi bridge
+//! use, `[{"key": "a", "value": "Yg=="}]` with values always in base64, is also accepted.
 
 use super::BASE64;
 use base64::Engine;
@@ -8,44 +8,44 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use std::borrow::Cow;
 use std::fmt;
 
-/// Headers of one record: each takes more room than its bytes while it is read.
+/// The maximum number of headers in one record. During parsing, each header uses more memory than its encoded size.
 pub(in crate::http) const HEADERS_MAX: usize = 10_000;
 
-/// How a string stands for bytes, where its form does not say it.
+/// An explicit encoding of bytes as a JSON string, which overrides the default of the record format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Encoding {
-    /// As its UTF-8 text.
+    /// The bytes are the string's UTF-8 text.
     Utf8,
-    /// As what it decodes to.
+    /// The bytes are the base64-decoded string.
     Base64,
 }
 
-/// Headers in order.
+/// The ordered headers of a record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::http) struct Headers<'a>(Vec<(Cow<'a, str>, Value<'a>)>);
 
-/// Borrowed from the request where it can be.
+/// A header value, borrowed from the request where possible.
 type Value<'a> = Option<Cow<'a, [u8]>>;
 
 impl<'a> Headers<'a> {
-    /// An empty list of headers.
+    /// Creates an empty list of headers.
     pub(in crate::http) const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Adds a header after the others.
+    /// Appends a header to the list.
     pub(in crate::http) fn push(&mut self, name: Cow<'a, str>, value: Value<'a>) {
         self.0.push((name, value));
     }
 
-    /// Names and values.
+    /// Returns an iterator over the names and values.
     pub(in crate::http) fn iter(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> + Clone + '_ {
         self.0.iter().map(|(name, value)| (name.as_ref(), value.as_deref()))
     }
 }
 
-/// Borrowed where the JSON has no escapes.
+/// A JSON string, borrowed from the input if it has no escapes.
 #[derive(serde::Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
@@ -89,7 +89,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
                 (Some(Text(name)), None) => (name, Encoding::Utf8),
                 (None, Some(Text(key))) => (key, Encoding::Base64),
                 (None, None) | (Some(_), Some(_)) => {
-                    return Err(A::Error::custom("a header has either `name` or `key`"));
+                    return Err(A::Error::custom("a header must have either `name` or `key`"));
                 }
             };
             let value = match (value, encoding.unwrap_or(usual)) {
@@ -121,7 +121,7 @@ fn check_count<E: Error>(headers: &Headers<'_>) -> Result<(), E> {
     if headers.0.len() < HEADERS_MAX {
         return Ok(());
     }
-    Err(E::custom(format_args!("more than {HEADERS_MAX} headers of one record")))
+    Err(E::custom(format_args!("more than {HEADERS_MAX} headers in one record")))
 }
 
 fn bytes(text: Cow<'_, str>) -> Cow<'_, [u8]> {

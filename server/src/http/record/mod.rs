@@ -1,16 +1,17 @@
-//! Records as JSON, in and out. Neither way builds a tree: a record goes from the body's bytes into its
-//! batch, and from its batch into the answer's bytes.
+//! Conversion between records and JSON. Neither direction builds an intermediate tree: a record is copied from the
+//! request body straight into its batch, and from its batch straight into the response.
 //!
-//! | form | a key or value, in | out |
+//! | format | key or value in a request | in a response |
 //! |---|---|---|
-//! | native | a string is its UTF-8 text; other JSON is its own text | a string |
-//! | v2 json | any JSON is its own text (a string with its quotes) | the JSON it is; a string if it is none |
+//! | native | a string is stored as UTF-8; other JSON is stored as its source text | a string |
+//! | v2 json | any JSON is stored as its source text (a string with its quotes) | the stored JSON, or a string if it is not JSON |
 //! | v2 binary | a base64 string | a base64 string |
-//! | v2 text | a string is its UTF-8 text | a string |
+//! | v2 text | a string is stored as UTF-8 | a string |
 //!
-//! `null` is null everywhere. JSON that is stored as its own text has one spelling ([`protocol::canonical`]). Where a string
-//! stands for other bytes than its form says, `key_encoding` and `value_encoding` tell for which, in and out:
-//! `utf8` for its text, `base64` for what it decodes to. So what was read can be sent again, and is the same.
+//! `null` means null in every format. JSON stored as source text is normalized first ([`protocol::canonical`]). In both
+//! directions, `key_encoding` and `value_encoding` override the format's default encoding of a string: `utf8` for its
+//! text, `base64` for its decoded bytes. A fetched record can therefore be produced again without any change to its
+//! bytes.
 
 use super::media::Media;
 
@@ -23,10 +24,10 @@ pub(super) use headers::{HEADERS_MAX, Headers};
 pub(super) use read::{Incoming, Reader, json_bytes};
 pub(super) use write::{native, native_of, v2};
 
-/// How keys and values stand in JSON.
+/// The JSON representation of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// The native form.
+    /// The format of the native API.
     Native,
     /// `application/vnd.kafka.json.v2+json`.
     V2Json,
@@ -37,7 +38,7 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// The form of the records in a body of this type.
+    /// Returns the record format of a media type.
     pub(super) const fn of(media: Media) -> Self {
         match media {
             Media::V2Json => Self::V2Json,
@@ -53,7 +54,7 @@ impl Form {
     }
 }
 
-/// Standard base64; padding may be left out by the sender, and is always written.
+/// Standard base64. Padding is optional on input and always written on output.
 pub(super) const BASE64: base64::engine::GeneralPurpose = base64::engine::GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     base64::engine::GeneralPurposeConfig::new()

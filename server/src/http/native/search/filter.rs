@@ -8,49 +8,50 @@ use serde::Deserialize;
 use serde_json::Value;
 use utoipa::IntoParams;
 
-/// Which records are looked for: those that are all that is said.
+/// The query parameters of a search. A record matches if it meets all given conditions.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(in crate::http::native) struct SearchParams {
-    /// Bytes that the key or the value contains.
+    /// Match records whose key or value contains this text.
     #[param(example = "timeout")]
     pub(super) contains: Option<String>,
-    /// The whole key.
+    /// Match records with exactly this key.
     pub(super) key: Option<String>,
-    /// A header: `name=value`, or a name alone for any value.
+    /// Match records with this header: `name=value`, or only a name to match any value.
     #[param(example = "source=web")]
     pub(super) header: Option<String>,
-    /// A field of a value that is JSON: a JSON pointer (RFC 6901) and what is there, `/customer/id=17`.
+    /// Match a field of a JSON value, given as a JSON pointer (RFC 6901) and the expected value: `/customer/id=17`.
     #[param(example = "/customer/id=17")]
     pub(super) json: Option<String>,
-    /// The time of the record, or a later one: RFC 3339, or milliseconds since 1970.
+    /// Match records with this timestamp or a later one: RFC 3339, or milliseconds since the Unix epoch.
     pub(super) since: Option<String>,
-    /// Up to the first record of this time or a later one.
+    /// Stop before the first record with this timestamp or a later one.
     pub(super) until: Option<String>,
-    /// `partition:offset,…`: where it begins in the partitions that are to be searched; all from their beginning if missing.
+    /// The partitions to search and their start offsets, as `partition:offset,…`. By default, all partitions are
+    /// searched from the beginning.
     #[param(example = "0:earliest")]
     pub(super) offsets: Option<String>,
-    /// It ends after so many records; 500 if missing.
+    /// The number of matches after which the search ends. Defaults to 500.
     #[param(minimum = 1, maximum = 100_000)]
     pub(super) max_found: Option<u64>,
 }
 
-/// The same, ready to be compared with many records.
+/// The search conditions, parsed once so that they can be applied to many records.
 #[derive(Debug)]
 pub(super) struct RecordFilter {
     contains: Option<Finder<'static>>,
     key: Option<String>,
     header: Option<(String, Option<String>)>,
     json: Option<(String, String)>,
-    /// In milliseconds since 1970.
+    /// The start of the time range, in milliseconds since the Unix epoch.
     pub(super) since: Option<i64>,
-    /// In milliseconds since 1970.
+    /// The end of the time range, in milliseconds since the Unix epoch.
     pub(super) until: Option<i64>,
 }
 
 impl RecordFilter {
-    /// Reads what was asked for.
+    /// Parses the conditions from the query parameters.
     pub(super) fn new(asks: &SearchParams) -> Result<Self, Error> {
         let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
         let time = |name: &str, text: Option<&String>| {
@@ -78,7 +79,7 @@ impl RecordFilter {
         })
     }
 
-    /// Whether a record is like that. The cheap questions come first.
+    /// Returns whether a record matches. The cheapest conditions are checked first.
     pub(super) fn takes(&self, record: &RecordRef<'_>) -> bool {
         let has = |finder: &Finder<'_>, bytes: Option<&[u8]>| {
             bytes.is_some_and(|bytes| finder.find(bytes).is_some())
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
     use protocol::batch::{BatchBuilder, Compression};
 
-    /// Whether a record with the key `k`, this value, a header `source: web` and the time 1000 is taken.
+    /// Returns whether the filter matches a record with key `k`, this value, header `source: web` and timestamp 1000.
     fn takes(asks: &SearchParams, value: &str) -> bool {
         let filter = RecordFilter::new(asks).unwrap();
         let mut builder = BatchBuilder::new();

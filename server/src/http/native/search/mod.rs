@@ -1,8 +1,8 @@
-//! `GET /v1/topics/{topic}/search`: the node reads a topic and gives the records that are looked for.
+//! `GET /v1/topics/{topic}/search`: a server-side scan of a topic that returns the matching records.
 //!
-//! A search is a stream that ends. Each page that was read adds the records that were found in it, and a line that says how far
-//! it is; the search stops when the client stops reading. It rests as long as it worked, so that producers do not wait
-//! for it.
+//! The response is a finite stream. Each page that is read adds its matching records and a progress line. The search
+//! stops when the client stops reading. After each page it sleeps for as long as the page took, so that it does not
+//! delay producers.
 
 mod filter;
 
@@ -28,45 +28,45 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
-/// Bytes of batches that are read at a time.
+/// The bytes of batches fetched per page.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// Records after which a search ends, if nobody says.
+/// The default number of matches after which a search ends.
 const FOUND_DEFAULT: u64 = 500;
-/// Records that one search may ask for.
+/// The maximum number of matches that one search may request.
 const FOUND_MAX: u64 = 100_000;
 
-/// How far a search is.
+/// The progress of a search.
 #[derive(Debug, Default, Serialize, ToSchema)]
 struct Progress {
-    /// Records that were looked at.
+    /// The number of records scanned.
     scanned_records: u64,
-    /// Bytes of their batches, as they are stored.
+    /// The stored size of the scanned batches, in bytes.
     scanned_bytes: u64,
-    /// Records that were found.
+    /// The number of matching records.
     found: u64,
-    /// About how many records are left.
+    /// The approximate number of records left to scan.
     left_records: u64,
-    /// Where it goes on, as the parameter `offsets` takes it.
+    /// The position to resume from, in the syntax of the `offsets` parameter.
     offsets: String,
-    /// In the last line: why it ended. `all` was read, or as many were `found` as were asked for, or the node is
-    /// `shutting_down`.
+    /// Why the search ended; present only in the last line. `all` means that all records were scanned, `found` that
+    /// `max_found` was reached, and `shutting_down` that the node is shutting down.
     #[serde(skip_serializing_if = "Option::is_none")]
     end: Option<&'static str>,
 }
 
-/// A partition that is searched.
+/// The scan state of one partition.
 struct Lane {
     fetch: Fetch,
     next: u64,
-    /// What comes later is not looked at.
+    /// The offset at which the scan stops.
     end: u64,
 }
 
-/// A search that goes on.
+/// The state of a running search.
 struct Search {
     state: HttpState,
     filter: RecordFilter,
-    /// Whose turn it is first.
+    /// The partitions, in round-robin order.
     lanes: Vec<Lane>,
     found_max: u64,
     progress: Progress,
@@ -75,18 +75,18 @@ struct Search {
     _place: Place,
 }
 
-/// Looks for records.
+/// Searches a topic for records.
 ///
-/// The answer has a line for each record that was found, as a fetch gives it, and after each part of the topic a line that
-/// says how far the search is: `{"scanned_records", "scanned_bytes", "found", "left_records", "offsets"}`. The last line has
-/// an `end`. Records that come while it runs are not looked at.
+/// The response has one line per matching record, in the same format as a fetch. After each scanned page, a line
+/// reports the progress: `{"scanned_records", "scanned_bytes", "found", "left_records", "offsets"}`. The last line also
+/// has an `end` field. Records appended during the search are not scanned.
 #[utoipa::path(
     get, path = "/v1/topics/{topic}/search", tag = "records",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         SearchParams
     ),
-    responses((status = 200, description = "Records, and how far it is", body = String, content_type = "application/x-ndjson"))
+    responses((status = 200, description = "Matching records and progress lines", body = String, content_type = "application/x-ndjson"))
 )]
 pub(super) async fn search(
     State(state): State<HttpState>,
@@ -97,7 +97,7 @@ pub(super) async fn search(
     let filter = RecordFilter::new(&asks)?;
     let found_max = asks.max_found.unwrap_or(FOUND_DEFAULT);
     if found_max == 0 || found_max > FOUND_MAX {
-        let message = format!("max_found {found_max}: 1 to {FOUND_MAX} is taken");
+        let message = format!("max_found {found_max}: must be from 1 to {FOUND_MAX}");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let place = budget.follow()?;
@@ -143,7 +143,7 @@ impl Lane {
 }
 
 impl Search {
-    /// What was found in the next page, and how far that is; nothing after the last line.
+    /// Returns the matches in the next page and a progress line, or `None` after the last line.
     async fn step(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         if self.retry.is_ended() {
             return None;
@@ -152,7 +152,7 @@ impl Search {
         let Some(at) = self.lanes.iter().position(|lane| lane.next < lane.end) else {
             return Some(self.end("all"));
         };
-        let lane = self.lanes.get(at).expect("the place was just found");
+        let lane = self.lanes.get(at).expect("the index was just found");
         let fetch = Fetch { from: FetchFrom::Offset(lane.next), ..lane.fetch.clone() };
         let replicas = self.state.broker.replicas();
         let read = self.state.stopping.run_until_cancelled(replicas.fetch(fetch)).await;
@@ -163,7 +163,7 @@ impl Search {
                 chunk
             }
             Err(Error { kind: ErrorKind::OffsetOutOfRange, range: Some((start, _)), .. }) => {
-                // Records were trimmed before they were looked at.
+                // The records were trimmed before they were scanned.
                 if let Some(lane) = self.lanes.get_mut(at) {
                     lane.next = start.max(lane.next + 1);
                 }
@@ -179,7 +179,7 @@ impl Search {
         Some((Ok(chunk), self))
     }
 
-    /// The last line.
+    /// Ends the search and returns its last line.
     fn end(mut self, why: &'static str) -> (Result<Bytes, Infallible>, Self) {
         self.retry = StreamRetry::Ended;
         self.progress.end = Some(why);
@@ -189,7 +189,7 @@ impl Search {
     }
 
     fn look_at(&mut self, at: usize, fetched: &Fetched) -> Result<Bytes, Error> {
-        let lane = self.lanes.get_mut(at).expect("the caller has found it");
+        let lane = self.lanes.get_mut(at).expect("the caller passes a valid index");
         let bounds = Bounds {
             records_max: u64::MAX,
             page_bytes_max: self.state.limits.page_bytes_max,
@@ -197,7 +197,7 @@ impl Search {
         };
         let PartitionId(partition) = lane.fetch.partition;
         let mut found = self.progress.found;
-        // The first record that was not given since there are enough: the next search begins there.
+        // The first match beyond `max_found`. A follow-up search resumes there.
         let mut left_out = None;
         let mut scanned = 0;
         let mut to = Answer::new(&self.budget);
@@ -218,7 +218,7 @@ impl Search {
             native(to, partition, record);
             to.put_u8(b'\n');
         })?;
-        // Nothing is left where the log was trimmed meanwhile.
+        // No progress means that the log was trimmed in the meantime, so nothing is left to scan.
         lane.next =
             left_out.unwrap_or(if filled.next > lane.next { filled.next } else { lane.end });
         self.progress.found = found;
@@ -233,7 +233,7 @@ impl Search {
         Ok(to.finish())
     }
 
-    /// Writes how far it is.
+    /// Writes a progress line.
     fn tell(&mut self, to: &mut impl std::io::Write) {
         let mut places: Vec<(u32, u64)> =
             self.lanes.iter().map(|lane| (lane.fetch.partition.0, lane.next)).collect();
@@ -242,7 +242,7 @@ impl Search {
         self.progress.offsets = places.collect::<Vec<_>>().join(",");
         let left = self.lanes.iter().map(|lane| lane.end.saturating_sub(lane.next));
         self.progress.left_records = left.sum();
-        serde_json::to_writer(&mut *to, &self.progress).expect("a buffer takes all bytes");
-        to.write_all(b"\n").expect("a buffer takes all bytes");
+        serde_json::to_writer(&mut *to, &self.progress).expect("writing to a buffer cannot fail");
+        to.write_all(b"\n").expect("writing to a buffer cannot fail");
     }
 }
