@@ -1,36 +1,36 @@
-//! What a process has used, as the kernel counts it (proc(5)). Of a process that is gone: nothing.
+//! Resource usage of a process, as the kernel reports it (proc(5)). All values are zero for a process that has exited.
 
 use std::fs;
 use std::time::Duration;
 
-/// Ticks a second of the times in `/proc`: fixed by Linux's interface to programs.
+/// The clock ticks per second of the times in `/proc`, which the Linux ABI fixes.
 const USER_HZ: u64 = 100;
 
-/// User and system time so far.
+/// Returns the total user and system CPU time.
 pub fn cpu(id: u32) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-    // The name may hold anything; what follows its last parenthesis are numbers.
+    // The process name may contain any character, so parse the fields after its last parenthesis.
     let Some((_, numbers)) = stat.rsplit_once(')') else { return Duration::ZERO };
     let ticks: u64 = numbers.split_whitespace().skip(11).take(2).map(number).sum();
     Duration::from_millis(ticks * 1000 / USER_HZ)
 }
 
-/// Bytes that it caused to be written to disks so far.
+/// Returns the total bytes that the process has caused to be written to disk.
 pub fn written_bytes(id: u32) -> u64 {
     io(id, "write_bytes: ")
 }
 
-/// How often it called the kernel to read so far. What it received from sockets by `recv` is not counted there.
+/// Returns the number of read system calls, which excludes `recv` on sockets.
 pub fn reads(id: u32) -> u64 {
     io(id, "syscr: ")
 }
 
-/// How often it called the kernel to write so far. What it sent to sockets by `send` is not counted there.
+/// Returns the number of write system calls, which excludes `send` on sockets.
 pub fn writes(id: u32) -> u64 {
     io(id, "syscw: ")
 }
 
-/// How often its threads stopped to wait so far. Those of threads that have ended are not in it.
+/// Returns the number of voluntary context switches, excluding those of threads that have exited.
 pub fn waits(id: u32) -> u64 {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
     let statuses = threads.map(|at| fs::read_to_string(at.path().join("status")));
@@ -40,17 +40,17 @@ pub fn waits(id: u32) -> u64 {
     waits.sum()
 }
 
-/// Bytes of memory that it has now.
+/// Returns the current resident memory, in bytes.
 pub fn resident_bytes(id: u32) -> u64 {
     status(id, "VmRSS:")
 }
 
-/// The most bytes of memory that it ever had.
+/// Returns the peak resident memory, in bytes.
 pub fn resident_bytes_max(id: u32) -> u64 {
     status(id, "VmHWM:")
 }
 
-/// How many threads it has now.
+/// Returns the current number of threads.
 pub fn threads(id: u32) -> usize {
     fs::read_dir(format!("/proc/{id}/task")).map_or(0, Iterator::count)
 }
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn this_process_has_used_something() {
         let id = std::process::id();
-        // Not compared with one another: other tests of this process come and go between two looks.
+        // The values are not compared with each other, because concurrent tests change them between two reads.
         assert!(resident_bytes(id) > 0 && resident_bytes_max(id) > 0);
         assert!(threads(id) > 0 && reads(id) > 0 && writes(id) + waits(id) > 0);
         assert_eq!((cpu(u32::MAX), written_bytes(u32::MAX)), (Duration::ZERO, 0));

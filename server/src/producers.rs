@@ -1,13 +1,12 @@
-//! What a partition remembers of its idempotent producers, so that a batch that is sent again is never
-//! appended again.
+//! The per-partition state of idempotent producers, which ensures that a retried batch is not appended twice.
 //!
 //! ```text
-//!   id     ── which producer: allocated, named, or the one-shot producer behind an Idempotency-Key
-//!   table  ── what committed batches say: the replicated state, pure, bounded
-//!   ledger ── the table with what this leader has proposed and not yet committed; who may go next
+//!   id     ── producer ids: allocated, named, or one-shot for an Idempotency-Key
+//!   table  ── the bounded, replicated state derived from committed batches
+//!   ledger ── the table plus this leader's uncommitted proposals; decides which batch is proposed next
 //! ```
 //!
-//! The rules are Kafka's (`ProducerAppendInfo`, KIP-98, KIP-360), with one-shot producers beside them.
+//! The rules follow Kafka (`ProducerAppendInfo`, KIP-98, KIP-360), extended with one-shot producers.
 //! Sequence numbers count records, from 0, and wrap from `i32::MAX` to 0.
 
 mod id;

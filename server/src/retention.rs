@@ -1,36 +1,37 @@
-//! What of a partition is kept: a pure decision, made by its leader and carried out as a replicated trim.
+//! Retention by age and size. The partition leader decides with a pure function, and the decision takes effect as a
+//! replicated trim.
 //!
-//! Whole segments go, the oldest first, and nothing at or above the high watermark. From the log start
-//! on, by the first row that fits, until one is kept:
+//! Only whole segments are deleted, oldest first, and never a record at or above the high watermark. Starting at the
+//! log start offset, the first matching row applies to each segment, until a segment is kept:
 //!
-//! | segment | goes |
+//! | segment | action |
 //! |---|---|
-//! | ends at or below the log start, or is without records | it is passed over |
-//! | ends above the high watermark | no |
-//! | its newest record came longer ago than `retention.ms` | yes |
-//! | sealed, and without it `retention.bytes` are left | yes |
-//! | any other | no |
+//! | ends at or below the log start offset, or has no records | skip |
+//! | ends above the high watermark | keep |
+//! | its newest record was appended more than `retention.ms` ago | delete |
+//! | is sealed, and at least `retention.bytes` remain without it | delete |
+//! | any other | keep |
 //!
-//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`): `retention.bytes` is what is left at least,
-//! and age takes the active segment too, so that an idle topic does not keep its last records for ever.
-//! A trim of everything begins a segment (see [`storage::EntryKind::Trim`]), which frees the last one.
+//! These are Kafka's rules (`UnifiedLog.deleteOldSegments`). `retention.bytes` is the minimum that remains. The age
+//! limit also applies to the active segment, so that an idle topic does not keep its last records forever. Trimming the
+//! whole log starts a new segment (see [`storage::EntryKind::Trim`]), which allows the last one to be deleted.
 //!
-//! One thing differs: a record ages from when it was appended, not from what its producer's clock said. So what
-//! was imported with old timestamps is kept as long as anything else, and one record from the future keeps
-//! nothing for ever. Record timestamps count only for segments that were sealed without a recorded append time.
+//! Unlike in Kafka, a record's age is measured from its append time, not from the producer's timestamp. Records
+//! imported with old timestamps are therefore retained as long as any others, and a timestamp in the future cannot
+//! block deletion. Record timestamps are used only for segments that were sealed without a recorded append time.
 
 use storage::{Offset, SealedEnd, planted};
 
-/// The limits of a topic; `None` is no limit.
+/// The retention limits of a topic. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// How old records become, in milliseconds.
+    /// The age after which records are deleted, in milliseconds.
     pub ms: Option<u64>,
-    /// How many bytes of each partition stay at least.
+    /// The minimum number of bytes retained per partition.
     pub bytes: Option<u64>,
 }
 
-/// A partition's log as its leader sees it.
+/// The segments and offset range of a partition's log on its leader.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent<'a> {
     /// The ends of sealed segments, ascending.
@@ -44,9 +45,9 @@ pub struct Extent<'a> {
 }
 
 impl Retention {
-    /// Where the log should start, if that is beyond its start now.
+    /// Returns the new log start offset, or `None` if nothing is due for deletion.
     pub fn trim_to(&self, log: Extent<'_>, now_ms: i64) -> Option<Offset> {
-        // What ends below the log start is on its way out already.
+        // Segments that end below the log start offset are already being deleted.
         let left = |end: &&SealedEnd| end.marker.next_offset > log.log_start;
         let sealed = log.sealed.iter().filter(left);
         let active = log.active.as_ref().filter(left);
@@ -87,14 +88,14 @@ mod tests {
     const NOW: i64 = 10_000;
     const NONE: Retention = Retention { ms: None, bytes: None };
 
-    /// A segment up to an offset, with its newest timestamp; each has 100 bytes.
+    /// Returns a 100-byte segment with this end offset and maximum timestamp.
     fn segment((next_offset, max_timestamp): (u64, i64)) -> SealedEnd {
         let position = Position::new(Term::new(1), Index::new(next_offset));
         let marker = Marker { position, next_offset: Offset::new(next_offset) };
         SealedEnd { marker, max_timestamp, appended_ms: None, bytes: 100 }
     }
 
-    /// The decision on a log whose last segment is active; offsets from `start` to `high`.
+    /// Returns the trim offset for a log with offsets `start` to `high` whose last segment is active.
     fn trim(
         retention: Retention,
         segments: &[(u64, i64)],
@@ -124,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_segment_goes_when_its_newest_record_is_too_old() {
-        assert_eq!(trim(aged(9_000), &FOUR, (0, 40)), None, "exactly as old is not older");
+        assert_eq!(trim(aged(9_000), &FOUR, (0, 40)), None, "the age must exceed the limit");
         assert_eq!(trim(aged(8_999), &FOUR, (0, 40)), Some(10));
         assert_eq!(trim(aged(7_500), &FOUR, (0, 40)), Some(20));
     }
@@ -163,7 +164,7 @@ mod tests {
     fn nothing_beyond_the_high_watermark_goes() {
         assert_eq!(trim(aged(0), &FOUR, (0, 29)), Some(20));
         assert_eq!(trim(sized(0), &FOUR, (0, 9)), None);
-        assert_eq!(trim(aged(0), &FOUR, (0, 39)), Some(30), "nor an active one that reaches it");
+        assert_eq!(trim(aged(0), &FOUR, (0, 39)), Some(30), "the active segment is kept too");
     }
 
     #[test]
@@ -171,7 +172,7 @@ mod tests {
         assert_eq!(trim(sized(200), &FOUR, (20, 40)), None);
         assert_eq!(trim(sized(100), &FOUR, (20, 40)), Some(30));
         assert_eq!(trim(aged(0), &FOUR, (40, 40)), None);
-        assert_eq!(trim(sized(200), &FOUR, (15, 40)), Some(20), "one trimmed in part counts whole");
+        assert_eq!(trim(sized(200), &FOUR, (15, 40)), Some(20), "a partial segment counts in full");
     }
 
     #[test]

@@ -1,19 +1,19 @@
-//! The way of a batch into the partition's log.
+//! The append path of a partition.
 //!
-//! A batch without a producer goes straight to the log, past any lock of ours. One with a producer is claimed first, see
-//! [`crate::producers::Ledger`]; what it waits for meanwhile:
+//! A batch without a producer id goes straight to the log and takes no lock here. A batch with a producer id is claimed
+//! first (see [`crate::producers::Ledger`]), and may have to wait:
 //!
-//! | claim | waits for | and at the deadline | and when leadership is lost |
+//! | claim result | waits for | result on timeout | result if leadership is lost |
 //! |---|---|---|---|
-//! | twin: the same batch is on its way | its fate, which is ours | unknown | unknown |
-//! | after: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
-//! | early: the one before is missing | its coming, [`GAP_PATIENCE`] | refused | not appended |
+//! | `Twin`: the same batch is in flight | the outcome of that batch | unknown | unknown |
+//! | `After`: an earlier batch is not in the log yet | that batch to be appended | not appended | not appended |
+//! | `Early`: the preceding batch is missing | its arrival, for [`GAP_PATIENCE`] | rejected | not appended |
 //!
 //! The wait for a missing batch starts only when all earlier batches that have arrived are in the log. Time that the
 //! leader spends without a quorum therefore never turns a correct sequence into a gap.
 //!
-//! A refusal is definite, so it is given only by a replica that has confirmed that it leads: one that
-//! was deposed without knowing may lack what the new leader's log has.
+//! A rejection is definitive, so a replica returns one only after it has confirmed its leadership. A leader that was
+//! deposed without knowing it may lack entries that the new leader has.
 
 use super::Partition;
 use crate::producers::{Change, Claim, Claimed, Ledger, Patience, Refusal};
@@ -27,38 +27,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a batch waits for those before it. Requests of one producer come over several connections and
-/// may overtake each other; they are then this far apart, not more.
+/// How long a batch waits for missing earlier batches. A producer's requests can use several connections and overtake
+/// each other, but are not expected to arrive further apart than this.
 const GAP_PATIENCE: Duration = Duration::from_millis(250);
 
-/// A batch to append.
+/// A request to append one batch.
 #[derive(Debug, Clone)]
 pub struct BatchAppend {
     /// The batch to append.
     pub batch: RecordBatch,
-    /// When it is answered.
+    /// The acknowledgement level that the response waits for.
     pub acks: Acks,
-    /// Only if the next record would get this offset.
+    /// If set, the batch is appended only if its first record would get this offset.
     pub expected_end: Option<Offset>,
-    /// The topic's `max.message.bytes`, which also holds for a batch that is merged from small ones.
+    /// The topic's `max.message.bytes`, which also limits a batch that is merged from smaller ones.
     pub batch_bytes_max: usize,
-    /// When the outcome is unknown if there is none yet.
+    /// The time after which a pending append is reported with an unknown outcome.
     pub deadline: Instant,
 }
 
-/// What became of it.
+/// The result of an idempotent append.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Receipt {
-    /// As the log says.
+    /// The outcome of proposing the batch to the log.
     Outcome(Outcome),
-    /// Its producer had it appended before: it is committed.
+    /// The batch is a retry of one that is already committed.
     Duplicate {
-        /// The offset of its first record, from back then.
+        /// The offset that the first record was originally assigned.
         base_offset: Offset,
-        /// The term in which that was found.
+        /// The term in which the duplicate was detected.
         term: Term,
     },
-    /// Its producer's sequence does not allow it: not appended.
+    /// The batch was not appended because it conflicts with the producer's state.
     Refused(Refusal),
 }
 
@@ -69,7 +69,7 @@ impl From<NotAppended> for Receipt {
 }
 
 impl Partition {
-    /// Appends a batch without a producer; `observer` hears when the log has it.
+    /// Appends a batch that has no producer id. `observer` is notified when the batch is in the local log.
     pub async fn append(
         &self,
         append: BatchAppend,
@@ -88,8 +88,8 @@ impl Partition {
         }
     }
 
-    /// Appends a batch of an idempotent producer, at most once, and in its order; `producers` are those
-    /// of this partition's machine.
+    /// Appends a batch of an idempotent producer at most once and in sequence order. `producers` must be the producer
+    /// state of this partition's state machine.
     pub async fn append_once(
         &self,
         append: BatchAppend,
@@ -125,7 +125,8 @@ impl Partition {
                 Err(why) => return why.into(),
             };
             let claimed = producers.claim(term, &batch, patience);
-            // Once the twin is released, or committed, or its term over and ours exact, it is none.
+            // The batch stops being a twin once the other copy is released or committed, or once a new term has made
+            // the producer state exact.
             twin = match claimed {
                 Claimed::Twin(_) => true,
                 Claimed::Deposed => twin,
@@ -165,7 +166,7 @@ impl Partition {
             let _in_turn = stages::begin(Stage::Turn, Some(self.group.id()));
             tokio::select! {
                 () = change.heard() => {}
-                // Failing to hear of roles means that the group is closing: `leading` says so.
+                // A closed role channel means that the group is shutting down, which `leading` then reports.
                 _ = roles.changed() => {}
                 () = sleep_until(until) => {
                     patience = Patience::Over;
@@ -188,7 +189,7 @@ impl Partition {
         self.group.propose_sequence(batches, begin, deadline).await
     }
 
-    /// Makes sure that no other replica leads that may know more.
+    /// Confirms leadership, which rules out a newer leader with more recent producer state.
     async fn confirm(&self, deadline: Instant) -> Result<(), Receipt> {
         let Err(refused) = self.group.linearize(deadline).await else { return Ok(()) };
         Err(match refused {
@@ -229,17 +230,17 @@ fn proposal(append: BatchAppend) -> Proposal {
     }
 }
 
-/// The deadline passed in waiting.
+/// Returns the result for an append whose deadline passed while it was waiting.
 fn late(twin: bool) -> Receipt {
     if twin {
-        let why = "the deadline passed; the same batch came before and is not committed yet";
+        let why = "the deadline passed before an earlier copy of this batch was committed";
         return Receipt::Outcome(Outcome::Unknown(why.into()));
     }
     NotAppended::NotLeader { leader: None }.into()
 }
 
-/// This copy is not in the log, but another may be.
+/// Returns an unknown outcome: this copy of the batch is not in the log, but an earlier copy may be.
 fn lost_twin() -> Receipt {
-    let why = "leadership was lost before the same batch, which came before, was committed";
+    let why = "leadership was lost before an earlier copy of this batch was committed";
     Receipt::Outcome(Outcome::Unknown(why.into()))
 }

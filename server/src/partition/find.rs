@@ -1,4 +1,4 @@
-//! Looking for a place in the log: where an epoch ends, when the latest record was written, whether there is more.
+//! Log lookups: the end offset of a leader epoch, the maximum timestamp, and whether new records are available.
 
 use super::{Freshness, LogEnds, Partition, Refused};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
@@ -10,22 +10,24 @@ use std::io;
 use storage::planted;
 use tokio::time::Instant;
 
-/// The number of leader epochs in a partition's history. Older ones are left out.
+/// The maximum number of leader epochs in a partition's history. Older epochs are omitted.
 const EPOCHS_MAX: usize = 1000;
 
-/// Where the records of a leader epoch end.
+/// The end offset of a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The epoch asked for, or the newest before it that has records.
+    /// The requested epoch, or the latest earlier epoch that has records.
     pub epoch: u64,
-    /// The offset after its last record.
+    /// The offset after the last record of the epoch.
     pub end: u64,
 }
 
 impl Partition {
-    /// The ends of the log, if it has no record at that offset yet. Refused unless a majority follows this replica.
+    /// Returns the partition's offset range if `offset` equals the high watermark, and `None` otherwise. Fails unless a
+    /// quorum still follows this replica.
     ///
-    /// Consumers ask this of idle partitions all the time, so it does not keep a group from being quiescent.
+    /// Consumers poll idle partitions with this call constantly, so it does not prevent a group from becoming
+    /// quiescent.
     pub async fn has_nothing_at(
         &self,
         offset: u64,
@@ -41,7 +43,7 @@ impl Partition {
         Ok(is_at_end.then_some(ends))
     }
 
-    /// Waits until there are records beyond `end`, or until this replica does not lead any more.
+    /// Waits until the high watermark exceeds `end` or this replica is no longer the leader.
     pub async fn grows(self, end: u64) {
         let mut watermarks = self.group.watch_watermark();
         let mut roles = self.group.watch_role();
@@ -51,7 +53,7 @@ impl Partition {
             if is_more || self.leads().is_err() {
                 return;
             }
-            // An error says that the group closes: then it does not lead either.
+            // An error means that the group is shutting down, so this replica no longer leads.
             let changed = tokio::select! {
                 changed = watermarks.changed() => changed,
                 changed = roles.changed() => changed,
@@ -62,11 +64,11 @@ impl Partition {
         }
     }
 
-    /// The latest time of a record; `None` without records.
+    /// Returns the maximum record timestamp, or `None` if there are no records.
     pub async fn latest_time(&self) -> Result<Option<i64>, Refused> {
         self.leads()?;
         let (from, mut found) = self.latest_time_of_first_batch().await?;
-        // Of all times for which there is a record of then or later the last one.
+        // Binary search for the largest time at or after which a record exists.
         let (mut low, mut high) = (found.unwrap_or(0), i64::MAX);
         while low <= high {
             let middle = i64::midpoint(low, high);
@@ -131,8 +133,8 @@ impl Partition {
         Ok(read.await.map_err(|error| Refused::Broken(error.to_string()))??)
     }
 
-    /// Where the records of a leader epoch end (KIP-320); `None` of an epoch that is not known here. It is never below
-    /// what was read from this log.
+    /// Returns the end offset of a leader epoch (KIP-320), or `None` if the epoch is newer than the current one. The
+    /// result is never below an offset that a consumer has read in that epoch.
     pub async fn end_of_epoch(
         &self,
         epoch: u64,
@@ -146,7 +148,7 @@ impl Partition {
             let less = u64::from(planted!(EpochEndTooLow));
             return Ok(Some(EpochEnd { epoch, end: ends.high_watermark.saturating_sub(less) }));
         }
-        // Epochs only grow along the log: the first record of a later one is looked for.
+        // Epochs never decrease along the log, so binary search for the first record of a later epoch.
         let (mut low, mut high) = (ends.log_start, ends.high_watermark);
         let mut newest = None;
         while low < high {

@@ -1,4 +1,4 @@
-//! The state machine of a partition: what its replicas agree on beside the records themselves.
+//! The state machine of a partition, which holds the replicated state other than the records.
 
 use crate::compaction::{Compact, Compactions, Goal};
 use crate::producers::{Ledger, Stored, Table};
@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 
-/// A command in a partition's log. New ones go to the end: logs hold them by number.
+/// A command in a partition's log. Add new variants at the end, because logs store the variant index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The log is to be compacted.
+    /// Advances the compaction goal.
     Compact(Compact),
 }
 
-/// What a replica's machine keeps, for those who append to it; clones are the same.
+/// A handle to a replica's state machine data, for use by the append path. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Replicated {
-    /// Its idempotent producers.
+    /// The state of the partition's idempotent producers.
     pub producers: Arc<Ledger>,
-    /// What was decided of its compaction.
+    /// The partition's compaction decisions.
     pub compactions: Decided,
 }
 
-/// What was decided of a partition's compaction, as of the last entry applied; clones are the same.
+/// A partition's compaction decisions as of the last applied entry. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Decided {
     compactions: Arc<Mutex<Compactions>>,
@@ -34,7 +34,7 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// As it is now.
+    /// Returns a snapshot of the current decisions.
     pub fn now(&self) -> Compactions {
         self.lock().clone()
     }
@@ -54,12 +54,12 @@ impl Decided {
     }
 }
 
-/// The state machine of a partition: its producers and its high watermark.
+/// The state machine of a partition, which tracks producer state and compaction decisions.
 pub struct PartitionMachine {
     kept: Replicated,
 }
 
-/// Its state. Fields are added at the end.
+/// The serialized state of the state machine. Add new fields at the end.
 #[derive(Serialize, Deserialize)]
 struct Checkpoint {
     producers: Stored,
@@ -67,7 +67,7 @@ struct Checkpoint {
 }
 
 impl PartitionMachine {
-    /// A machine that keeps its state there; there is nothing in it yet.
+    /// Creates a state machine that stores its state in `kept`, which must be empty.
     pub fn new(kept: Replicated) -> Self {
         Self { kept }
     }
@@ -96,7 +96,7 @@ impl Machine for PartitionMachine {
 
     fn restore(&mut self, state: &[u8]) -> io::Result<()> {
         let (table, compactions) = if state.is_empty() {
-            // Taken before partitions had a state.
+            // The checkpoint predates partition state.
             (Table::default(), Compactions::default())
         } else {
             let Checkpoint { producers, compactions } = storage::codec::decode(state)?;

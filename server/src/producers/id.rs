@@ -1,54 +1,54 @@
 //! Producer ids. One number space with three disjoint kinds:
 //!
-//! | bits 62, 61 | kind | from |
+//! | bits 62, 61 | kind | source |
 //! |---|---|---|
 //! | 0 – | allocated | `POST /v1/producers`, unique in the cluster |
-//! | 1 0 | named | the hash of a name that its owner chose |
-//! | 1 1 | one-shot | the hash of an `Idempotency-Key`: one batch a partition, ever |
+//! | 1 0 | named | the hash of a name that the client chose |
+//! | 1 1 | one-shot | the hash of an `Idempotency-Key`, valid for a single batch per partition |
 
 use std::fmt;
 
-/// The longest name of a producer.
+/// The maximum length of a producer name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
-/// The longest `Idempotency-Key`.
+/// The maximum length of an `Idempotency-Key`, in bytes.
 pub const KEY_BYTES_MAX: usize = 256;
 
 const HASHED: i64 = 1 << 62;
 const ONE_SHOT: i64 = 1 << 61;
-/// What is left for a hash.
+/// The bits of an id that hold the hash.
 const HASH_MASK: i64 = ONE_SHOT - 1;
 
-/// A producer's id, as it stands in its batches: from 0.
+/// A non-negative producer id, as stored in batch headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(i64);
 
 impl ProducerId {
-    /// The id in a batch's header; `None` if that says that there is none.
+    /// Wraps the id from a batch header. Returns `None` for a negative id, which means that the batch has no producer.
     pub fn new(id: i64) -> Option<Self> {
         (id >= 0).then_some(Self(id))
     }
 
-    /// The id of a producer that chose its name.
+    /// Returns the id of a named producer.
     pub fn named(name: &[u8]) -> Self {
         Self(HASHED | hash(name))
     }
 
-    /// The id of the one-shot producer behind a key.
+    /// Returns the id of the one-shot producer for an `Idempotency-Key`.
     pub fn one_shot(key: &[u8]) -> Self {
         Self(HASHED | ONE_SHOT | hash(key))
     }
 
-    /// The id as a number.
+    /// Returns the id as a number.
     pub fn get(self) -> i64 {
         self.0
     }
 
-    /// Whether the cluster gave it, or may give it one day.
+    /// Returns whether the id is in the range that the cluster allocates.
     pub fn is_allocated(self) -> bool {
         self.0 & HASHED == 0
     }
 
-    /// Whether it stands for an `Idempotency-Key`.
+    /// Returns whether the id was derived from an `Idempotency-Key`.
     pub fn is_one_shot(self) -> bool {
         self.0 & (HASHED | ONE_SHOT) == HASHED | ONE_SHOT
     }
@@ -60,8 +60,8 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// FNV-1a of 128 bits, folded. It stands in logs: it must be the same on every node and in every
-/// version. Two of a million names share an id with a probability of 10⁻⁷.
+/// Returns the 128-bit FNV-1a hash of `name`, folded to 61 bits. The result is stored in logs, so it must be the same
+/// on every node and in every version. Among a million names, the probability of a collision is about 10⁻⁷.
 fn hash(name: &[u8]) -> i64 {
     let hash = fnv_1a(name);
     let folded = (hash ^ (hash >> 64)) & u128::from(HASH_MASK.cast_unsigned());

@@ -1,28 +1,29 @@
-//! The order of idempotent appends: the table of producers, and what this leader has proposed and not yet committed.
+//! Orders idempotent appends, using the producer table and the batches that this leader has proposed but not yet
+//! committed.
 //!
-//! A batch is *claimed* before it is proposed, *placed* when our log has it, *applied* when it is
-//! committed (then the table has it), or *released* if it certainly never enters the log.
+//! A batch is *claimed* before it is proposed, *placed* when it is in the local log, and *applied* when it is
+//! committed, which adds it to the table. It is *released* if it is certain never to enter the log.
 //!
 //! ```text
 //!   claim ──► claimed ──► placed ──► applied: in the table
-//!                │           └────── the term is over: dropped, the table of the next one knows
-//!                └─► released: the next one may come
+//!                │           └────── the term ends: dropped; the next leader's table is authoritative
+//!                └─► released: the next batch may be claimed
 //! ```
 //!
-//! Why there is never a second copy. A claim is given in a term that this replica leads, ready to serve:
-//! its own blank is applied, so whatever stands in its log from before the term is in the table. Whatever
-//! it adds in the term with a producer was claimed, and stays claimed until it is in the table or is
-//! known never to be in the log: openraft was done with it and our log was never given it. A proposer
-//! that was dropped or whose deadline passed changes nothing of this, since the claim does not hang on
-//! the proposer but on the proposal ([`raft::ProposalObserver`]). And the proposal says its term: when another
-//! leader wrote between the claim and the append, openraft refuses it.
+//! A batch is never appended twice. Claims are granted only in a term in which this replica is the leader and ready to
+//! serve. Its blank entry has then been applied, so the table covers all log entries from earlier terms. Every producer
+//! batch that it appends in the term was claimed first. The batch stays claimed until it is in the table or is known
+//! never to enter the log, which is the case when openraft has finished with the proposal without passing it to the
+//! local log. Dropping the proposer or exceeding its deadline has no effect on this, because the proposal owns the
+//! claim ([`raft::ProposalObserver`]). The proposal also carries its term, so openraft rejects it if another leader
+//! wrote between the claim and the append.
 //!
-//! Why there is never a hole, nor another order. The next batch is claimed only once the one before it
-//! is placed, so it is given to the log after it, in the same term; a leader never cuts its own log in its
-//! own term, and whoever commits an entry commits all before it. One that openraft could still refuse (for
-//! a stale lease) is not placed, and its successors wait.
+//! Batches are never skipped or reordered. A batch is claimed only after its predecessor is placed, so it follows the
+//! predecessor in the log, in the same term. A leader never truncates its log during its own term, and committing an
+//! entry commits all earlier entries. A batch that openraft could still reject (because of a stale lease) is not yet
+//! placed, so its successors wait.
 //!
-//! No lock is held over an await, and none is taken for a batch without a producer.
+//! No lock is held across an await, and batches without a producer id take no lock.
 
 use super::table::{Known, Remembered, Stored, Table, Verdict};
 use super::{ProducerId, Refusal};
@@ -41,7 +42,7 @@ use tokio::time::Instant;
 /// default request timeout of Kafka clients (30 s) and stays well below their delivery timeout (120 s).
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The producers of a partition, shared by its state machine and by who appends to it.
+/// The producer state of a partition, shared between its state machine and the append path.
 #[derive(Default)]
 pub struct Ledger {
     inner: Mutex<Inner>,
@@ -50,21 +51,21 @@ pub struct Ledger {
 #[derive(Default)]
 struct Inner {
     table: Table,
-    /// The newest term that is known, and in which `pending` was claimed.
+    /// The latest known term. All of `pending` was claimed in this term.
     term: Term,
     /// When `term` replaced an earlier term in which producers wrote.
     leader_changed: Option<Instant>,
     pending: BTreeMap<ProducerId, Pending>,
-    /// The number of the next claim.
+    /// The number of claims so far, used to give each claim a unique number.
     claims: u64,
 }
 
-/// What is on its way of one producer, and who waits for it.
+/// The in-flight batches of one producer, and the appends that wait for them.
 #[derive(Default)]
 struct Pending {
-    /// In the order of the log; all but the last are placed.
+    /// The claimed batches in log order. All except the last are placed.
     in_flight: VecDeque<InFlight>,
-    /// Woken, all at once, by being dropped.
+    /// The waiting appends, which are all woken by dropping these senders.
     waiting: Vec<oneshot::Sender<()>>,
 }
 
@@ -74,36 +75,37 @@ struct InFlight {
     placed: bool,
 }
 
-/// What came of a try to claim.
+/// The result of an attempt to claim a batch.
 pub enum Claimed {
-    /// To be proposed now, with this observer.
+    /// The claim was granted. Propose the batch now, with this observer.
     Mine(Arc<Claim>),
-    /// Committed before, at this offset.
+    /// The batch was already committed at this offset.
     Duplicate(Offset),
-    /// The same batch is on its way: its fate is ours.
+    /// An identical batch is in flight, and its outcome applies to this one.
     Twin(Change),
     /// An earlier batch of the producer is not in the log yet.
     After(Change),
-    /// What should come before it is missing; perhaps it comes yet. It is what it is refused for if not;
-    /// a producer that nothing is known of may begin anywhere.
+    /// The preceding batch is missing but may still arrive. If it does not, this batch is rejected, unless the producer
+    /// is unknown: an unknown producer may start at any sequence number.
     Early(Change),
-    /// Never to be appended, as things stand.
+    /// The batch conflicts with the current producer state and must not be appended.
     Refused(Refusal),
-    /// The term is over.
+    /// The term has ended.
     Deposed,
 }
 
-/// Whether a batch that comes too early waits.
+/// Whether a batch that arrives out of order may still wait for its predecessors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// It may still wait for those before it.
+    /// The batch may still wait.
     Left,
-    /// It has waited.
+    /// The batch must be decided without further waiting.
     Over,
 }
 
 impl Ledger {
-    /// Tries to claim the place of a batch, in a term that this replica leads, ready to serve.
+    /// Tries to claim the next position in the producer's sequence for `batch`. This replica must be the leader in
+    /// `term` and ready to serve.
     pub fn claim(self: &Arc<Self>, term: Term, batch: &Sequenced, patience: Patience) -> Claimed {
         let Some(id) = ProducerId::new(batch.producer_id) else { return Claimed::Deposed };
         let mut inner = self.lock();
@@ -171,7 +173,7 @@ impl Ledger {
             && inner.leader_changed.is_some_and(|at| at.elapsed() < FIRST_BATCH_TIMEOUT)
     }
 
-    /// A batch was committed.
+    /// Records that a batch was committed at `base_offset`.
     pub fn applied(&self, at: Position, batch: &Sequenced, base_offset: Offset) {
         let mut inner = self.lock();
         if at.term > inner.term {
@@ -183,22 +185,22 @@ impl Ledger {
         }
     }
 
-    /// The memory that the table takes.
+    /// Returns the memory usage of the table.
     pub fn remembered(&self) -> Remembered {
         self.lock().table.remembered()
     }
 
-    /// The producers that have a sequence.
+    /// Returns the known producers, excluding one-shot producers.
     pub fn known(&self) -> Vec<Known> {
         self.lock().table.known()
     }
 
-    /// The table as it is stored.
+    /// Returns the table in its checkpoint format.
     pub fn stored(&self) -> Stored {
         self.lock().table.stored()
     }
 
-    /// Replaces the table; what was on its way is of no term that this replica leads.
+    /// Replaces the table and drops all in-flight batches, which belong to a term that this replica no longer leads.
     pub fn restore(&self, table: Table) {
         let mut inner = self.lock();
         inner.table = table;
@@ -217,7 +219,7 @@ impl Ledger {
         self.lock().change(id, |pending| pending.in_flight.retain(|one| one.claim != claim));
     }
 
-    /// Forgets who no longer waits.
+    /// Removes the waiters of a producer that have been dropped.
     fn tidy(&self, id: ProducerId) {
         let mut inner = self.lock();
         let Some(pending) = inner.pending.get_mut(&id) else { return };
@@ -233,7 +235,7 @@ impl Ledger {
 }
 
 impl Inner {
-    /// A term begins: what was proposed in one before is in the log by now, or never will be.
+    /// Starts a new term. Proposals from earlier terms are either in the log by now or never will be.
     fn begin(&mut self, term: Term) {
         self.leader_changed = (self.term != Term::default()).then(Instant::now);
         self.term = term;
@@ -249,7 +251,7 @@ impl Inner {
         Change { ledger: Arc::clone(ledger), id, heard }
     }
 
-    /// Changes what is on its way of a producer, and wakes who waits for that.
+    /// Updates the in-flight batches of a producer and wakes its waiters.
     fn change(&mut self, id: ProducerId, change: impl FnOnce(&mut Pending)) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         change(pending);
@@ -260,7 +262,7 @@ impl Inner {
     }
 }
 
-/// The place of a batch among its producer's, from the claim to the end of its proposal.
+/// A batch's position in its producer's sequence, held from the claim until the proposal ends.
 pub struct Claim {
     ledger: Arc<Ledger>,
     id: ProducerId,
@@ -280,15 +282,15 @@ impl ProposalObserver for Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // Handed, it stays claimed until it is applied, or until the term is over: that our log was given
-        // it and openraft is done with it does not say that nobody commits it.
+        // A batch that was submitted to the log stays claimed until it is applied or the term ends. It can still be
+        // committed after openraft has finished with the proposal.
         if !*self.handed.get_mut() {
             self.ledger.released(self.id, self.number);
         }
     }
 }
 
-/// Comes when something of the producer changed: claim again.
+/// A notification that the producer's state has changed, after which the caller should claim again.
 pub struct Change {
     ledger: Arc<Ledger>,
     id: ProducerId,
@@ -296,9 +298,9 @@ pub struct Change {
 }
 
 impl Change {
-    /// Waits for it.
+    /// Waits for the change.
     pub async fn heard(&mut self) {
-        // Whoever tells of a change does so by dropping the other end.
+        // A change is signalled by dropping the sender.
         drop((&mut self.heard).await);
     }
 }

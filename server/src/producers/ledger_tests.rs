@@ -1,4 +1,4 @@
-//! Claims: what waits for what, and what every ending of a proposal leaves behind.
+//! Tests of claims: which batches wait, and the state left by each outcome of a proposal.
 
 use super::*;
 use futures::FutureExt;
@@ -69,7 +69,7 @@ fn the_next_batch_goes_once_the_one_before_it_is_placed() {
     let first = mine(&ledger, T1, 0);
     let mut waits = change(claim(&ledger, T1, 1));
     first.submitted();
-    assert!(!is_woken(&mut waits), "handed is not placed");
+    assert!(!is_woken(&mut waits), "a submitted batch is not placed yet");
     first.placed(AT);
     assert!(is_woken(&mut waits));
     let second = mine(&ledger, T1, 1);
@@ -85,7 +85,7 @@ fn a_batch_on_its_way_is_not_claimed_again_until_its_fate_is_known() {
     assert_eq!(name(&claim(&ledger, T1, 0)), "twin");
     place(&first);
     let mut waits = change(claim(&ledger, T1, 0));
-    // Its proposer is gone, openraft is done: but our log has it.
+    // The proposer is gone and openraft has finished, but the batch is in the local log.
     drop(first);
     assert!(!is_woken(&mut waits));
     assert_eq!(name(&claim(&ledger, T1, 0)), "twin");
@@ -123,7 +123,7 @@ fn a_new_term_drops_what_was_on_its_way_and_wakes_who_waited() {
     let again = mine(&ledger, T2, 0);
     assert!(is_woken(&mut twin));
     assert_eq!(name(&claim(&ledger, T1, 0)), "deposed");
-    // The end of the old one is not the end of the new one.
+    // Dropping the old claim does not release the new one.
     drop(first);
     assert_eq!(name(&claim(&ledger, T2, 0)), "twin");
     drop(again);
@@ -143,17 +143,17 @@ fn a_committed_batch_of_another_leader_ends_our_term() {
 fn what_comes_too_early_waits_while_it_has_patience() {
     let ledger: Arc<Ledger> = Arc::default();
     let early = |number| ledger.claim(T1, &batch(number), Patience::Left);
-    // Of an unknown producer anything may be the first; but perhaps the first is still coming.
+    // An unknown producer may start at any sequence number, but its first batch may still arrive.
     let mut second = change(early(1));
     let first = mine(&ledger, T1, 0);
-    assert!(!is_woken(&mut second), "it hears of places");
+    assert!(!is_woken(&mut second), "a claim alone wakes no waiter");
     place(&first);
     assert!(is_woken(&mut second));
     let mut third = change(early(2));
     place(&mine(&ledger, T1, 1));
     assert!(is_woken(&mut third));
     let gap = ledger.claim(T1, &batch(3), Patience::Over);
-    assert_eq!(name(&gap), "refused: sequence 2 of this producer is due");
+    assert_eq!(name(&gap), "refused: expected sequence 2 from this producer");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_gap_is_not_rejected_while_an_earlier_batch_waits_for_the_log() {
     assert_eq!(name(&claim(&ledger, T1, 1)), "after");
     assert_eq!(name(&claim(&ledger, T1, 2)), "after");
     place(&first);
-    assert_eq!(name(&claim(&ledger, T1, 2)), "refused: sequence 1 of this producer is due");
+    assert_eq!(name(&claim(&ledger, T1, 2)), "refused: expected sequence 1 from this producer");
 }
 
 #[tokio::test(start_paused = true)]

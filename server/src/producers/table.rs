@@ -1,17 +1,17 @@
-//! The producers of a partition, as its committed batches say.
+//! The producer state of a partition, derived from its committed batches.
 //!
-//! | known of the producer | the batch | it is |
+//! | producer state | incoming batch | verdict |
 //! |---|---|---|
-//! | nothing | any | next |
-//! | an epoch | of a lower epoch | fenced |
-//! | an epoch | of a higher epoch, from sequence 0 | next |
-//! | an epoch | of a higher epoch, from elsewhere | a gap, 0 is due |
-//! | the same epoch | one of the last [`REMEMBERED`] | a duplicate |
-//! | the same epoch | begins after the last | next |
-//! | the same epoch | begins further on | a gap |
-//! | the same epoch | begins further back | stale: taken long ago, or cut another way |
-//! | one-shot: its batch | as many records | a duplicate |
-//! | one-shot: its batch | another number of records | another request under the same key |
+//! | unknown producer | any | append |
+//! | known epoch | lower epoch | fenced |
+//! | known epoch | higher epoch, sequence 0 | append |
+//! | known epoch | higher epoch, another sequence | gap; sequence 0 is expected |
+//! | same epoch | one of the last [`REMEMBERED`] batches | duplicate |
+//! | same epoch | starts at the expected sequence | append |
+//! | same epoch | starts after the expected sequence | gap |
+//! | same epoch | starts before the expected sequence | stale: appended long ago, or batched differently |
+//! | one-shot, already appended | same record count | duplicate |
+//! | one-shot, already appended | different record count | a different request with the same key |
 //!
 //! Invariants:
 //! - The table holds the [`PRODUCERS_KEPT`] producers and the [`KEYS_MAX`] keys that wrote last. This part is the same on all
@@ -32,7 +32,7 @@ use storage::Offset;
 use storage::planted;
 use tokio::time::Instant;
 
-/// Batches that are remembered of a producer: as many as Kafka's producer has in flight.
+/// The number of batches retained per producer, which equals the maximum that a Kafka producer has in flight.
 pub const REMEMBERED: usize = 5;
 /// The number of most recent producers that never expire.
 const PRODUCERS_KEPT: usize = 2048;
@@ -40,50 +40,50 @@ const PRODUCERS_KEPT: usize = 2048;
 const PRODUCERS_MAX: usize = 16_384;
 /// The idle time after which a producer expires: the default of Kafka's `producer.id.expiration.ms`.
 const PRODUCER_EXPIRATION: Duration = Duration::from_hours(24);
-/// `Idempotency-Key`s that are remembered; about 25 bytes each in a checkpoint.
+/// The maximum number of `Idempotency-Key` values retained. Each takes about 25 bytes in a checkpoint.
 const KEYS_MAX: usize = 8192;
 
-/// What a producer takes in memory, with five batches. An estimate.
+/// The estimated memory per producer with five batches, in bytes.
 const PRODUCER_BYTES: usize = 304;
-/// What an `Idempotency-Key` takes in memory. An estimate.
+/// The estimated memory per `Idempotency-Key`, in bytes.
 const KEY_BYTES: usize = 88;
 
-/// The memory that what is remembered takes.
+/// The estimated memory usage of a producer table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Remembered {
-    /// Bytes that the producers take.
+    /// The bytes used by producers.
     pub producers_bytes: usize,
-    /// Bytes that the values of `Idempotency-Key` take.
+    /// The bytes used by `Idempotency-Key` values.
     pub keys_bytes: usize,
 }
 
 impl Remembered {
-    /// The most that one partition remembers.
+    /// The maximum memory usage of one partition's table.
     pub const MAX: Self =
         Self { producers_bytes: PRODUCERS_MAX * PRODUCER_BYTES, keys_bytes: KEYS_MAX * KEY_BYTES };
 }
 
-/// Why a batch is not appended.
+/// The reason why an idempotent batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// A later epoch of the producer has written.
+    /// The producer has already written with a higher epoch.
     Fenced {
-        /// The epoch that the batch has.
+        /// The producer's current epoch.
         epoch: i16,
     },
-    /// The batches before it are missing.
+    /// Earlier batches of the producer are missing.
     Gap {
-        /// The sequence number that is due.
+        /// The expected sequence number.
         due: i32,
     },
-    /// It lies before the batches that are remembered, or across their bounds.
+    /// The batch is older than the retained batches, or does not match their boundaries.
     Stale {
-        /// The sequence number that is due.
+        /// The expected sequence number.
         due: i32,
     },
-    /// The key belongs to a request with another number of records.
+    /// The `Idempotency-Key` was already used for a request with a different number of records.
     OtherRequest {
-        /// How many records the batch has.
+        /// The number of records in the original request.
         records: u32,
     },
 }
@@ -91,31 +91,31 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Fenced { epoch } => write!(f, "epoch {epoch} of this producer has written"),
-            Self::Gap { due } => write!(f, "sequence {due} of this producer is due"),
+            Self::Fenced { epoch } => write!(f, "this producer has already written with epoch {epoch}"),
+            Self::Gap { due } => write!(f, "expected sequence {due} from this producer"),
             Self::Stale { due } => write!(
                 f,
-                "it is none of the last {REMEMBERED} batches of this producer, whose sequence {due} is due"
+                "the batch matches none of this producer's last {REMEMBERED} batches; expected sequence {due}"
             ),
             Self::OtherRequest { records } => {
-                write!(f, "the Idempotency-Key belongs to a request of {records} records here")
+                write!(f, "the Idempotency-Key was already used for {records} records in this partition")
             }
         }
     }
 }
 
-/// What a batch is to what is known of its producer.
+/// The classification of a batch against its producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// To be appended.
+    /// The batch is next in sequence and may be appended.
     Next,
-    /// Appended already, at this offset.
+    /// The batch was already appended at this offset.
     Duplicate(Offset),
-    /// Not to be appended.
+    /// The batch must be rejected.
     Refused(Refusal),
 }
 
-/// A batch that is in the log.
+/// The sequence range and base offset of a committed batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Kept {
     first: i32,
@@ -123,23 +123,23 @@ struct Kept {
     base_offset: Offset,
 }
 
-/// What is known of a producer.
+/// The state of one producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Row {
     epoch: i16,
-    /// At least one, the newest last.
+    /// The most recent batches, oldest first. There is at least one.
     recent: VecDeque<Kept>,
     touched: u64,
 }
 
-/// An idempotent producer, as it is shown.
+/// The public description of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Known {
     /// The id of the idempotent producer.
     pub id: ProducerId,
     /// The current epoch of the producer.
     pub epoch: i16,
-    /// The sequence number of its last record.
+    /// The sequence number of the producer's last record.
     pub last_sequence: i32,
 }
 
@@ -151,18 +151,18 @@ struct Shot {
     touched: u64,
 }
 
-/// Of each kind, who was applied last goes last.
+/// The capacity of the table for producers and for keys. The least recently written entries are evicted first.
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
     producers_max: usize,
     keys_max: usize,
 }
 
-/// What is known of the producers of a partition.
+/// The state of the idempotent producers of a partition.
 #[derive(Debug, Clone)]
 pub struct Table {
     bounds: Bounds,
-    /// Grows with every batch; says who was applied before whom.
+    /// A logical clock that increases with every batch and orders the entries by their last write.
     clock: u64,
     rows: BTreeMap<ProducerId, Row>,
     shots: BTreeMap<ProducerId, Shot>,
@@ -171,7 +171,7 @@ pub struct Table {
     shots_by_age: BTreeMap<u64, ProducerId>,
 }
 
-/// The table as it is stored; the oldest first.
+/// The checkpoint format of the table, with the oldest entries first.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     producers: Vec<(i64, i16, Vec<Kept>)>,
@@ -185,7 +185,7 @@ impl Default for Table {
 }
 
 impl Table {
-    /// An empty table of other bounds.
+    /// Creates an empty table with these capacities.
     pub(super) fn bounded(producers_max: usize, keys_max: usize) -> Self {
         Self {
             bounds: Bounds { producers_max, keys_max },
@@ -197,8 +197,8 @@ impl Table {
         }
     }
 
-    /// What a batch is: the table above. `before` is the newest batch of the same producer that is on
-    /// its way: it counts as if it were in the log already.
+    /// Classifies a batch according to the table in the module documentation. `before` is the producer's latest
+    /// in-flight batch, which is treated as if it were already in the log.
     pub(super) fn judge(&self, batch: &Sequenced, before: Option<&Sequenced>) -> Verdict {
         let Some(id) = ProducerId::new(batch.producer_id) else { return Verdict::Next };
         if id.is_one_shot() {
@@ -254,7 +254,7 @@ impl Table {
         }
     }
 
-    /// The memory that it takes.
+    /// Returns the estimated memory usage of the table.
     pub(super) fn remembered(&self) -> Remembered {
         Remembered {
             producers_bytes: self.rows.len() * PRODUCER_BYTES,
@@ -262,7 +262,7 @@ impl Table {
         }
     }
 
-    /// The producers that have a sequence.
+    /// Returns the known producers, excluding one-shot producers.
     pub(super) fn known(&self) -> Vec<Known> {
         let known = |(id, row): (&ProducerId, &Row)| {
             let last_sequence = row.recent.back()?.last;
@@ -271,12 +271,12 @@ impl Table {
         self.rows.iter().filter_map(known).collect()
     }
 
-    /// Whether anything is known of the producer.
+    /// Returns whether the table has state for the producer.
     pub(super) fn knows(&self, id: ProducerId) -> bool {
         self.rows.contains_key(&id) || self.shots.contains_key(&id)
     }
 
-    /// Folds a committed batch in. Total: also what no leader of ours would have proposed.
+    /// Applies a committed batch. Accepts any batch, including one that a correct leader would not have proposed.
     pub fn apply(&mut self, batch: &Sequenced, base_offset: Offset) {
         let Some(id) = ProducerId::new(batch.producer_id) else { return };
         self.clock += 1;
@@ -305,7 +305,7 @@ impl Table {
         self.put_row(id, row);
     }
 
-    /// The table as it is stored.
+    /// Returns the table in its checkpoint format.
     pub fn stored(&self) -> Stored {
         let rows = self.rows_by_age.values().filter_map(|(id, _)| Some((id, self.rows.get(id)?)));
         let shots = self.shots_by_age.values().filter_map(|id| Some((id, self.shots.get(id)?)));
@@ -317,13 +317,13 @@ impl Table {
         }
     }
 
-    /// The table that was stored.
+    /// Restores a table from its checkpoint format.
     pub fn restored(stored: Stored) -> io::Result<Self> {
         let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         let known = |id: i64, one_shot: bool| {
             ProducerId::new(id)
                 .filter(|id| id.is_one_shot() == one_shot)
-                .ok_or_else(|| invalid(format!("a producer's id {id} where none can be")))
+                .ok_or_else(|| invalid(format!("invalid producer id {id} in the checkpoint")))
         };
         let mut table = Self::default();
         for (id, epoch, recent) in stored.producers {
@@ -371,7 +371,7 @@ impl Table {
     }
 }
 
-/// The sequence number after this one.
+/// Returns the next sequence number, wrapping from `i32::MAX` to 0.
 fn after(sequence: i32) -> i32 {
     sequence.checked_add(1).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! The table's rows, one test each, and the table against a model that forgets nothing but what it must.
+//! One test for each rule of the producer table, and a comparison with a model that keeps the full history.
 
 use super::*;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn batch(producer_id: i64, epoch: i16, first: i32, records: i32) -> Sequenced {
     Sequenced { producer_id, epoch, first, last }
 }
 
-/// A table after batches of three records each, at offsets 0, 10, 20, …
+/// Returns a table with these batches applied at offsets 0, 10, 20, …
 fn table(batches: &[Sequenced]) -> Table {
     let mut table = Table::default();
     for (batch, at) in batches.iter().zip(0..) {
@@ -191,14 +191,14 @@ fn a_full_table_is_a_small_checkpoint() {
     assert_eq!(Table::restored(table.stored()).unwrap().stored(), table.stored());
 }
 
-/// Everything that ever was, told plainly.
+/// A naive reference model that keeps every batch.
 #[derive(Default)]
 struct Model {
     log: Vec<(Sequenced, u64)>,
 }
 
 impl Model {
-    /// The producers of a kind that are still known: the last that were applied.
+    /// Returns the `most` most recently written producers of one kind, which are those still retained.
     fn known(&self, one_shot: bool, most: usize) -> Vec<i64> {
         let mut known = Vec::new();
         for (batch, _) in self.log.iter().rev() {
@@ -215,7 +215,7 @@ impl Model {
         if !self.known(one_shot, most).contains(&batch.producer_id) {
             return Verdict::Next;
         }
-        // Since it was last unknown: who comes back after it was forgotten is new.
+        // Collect the batches since the producer's last eviction, because an evicted producer counts as new.
         let mut own = Vec::new();
         for (end, (logged, offset)) in self.log.iter().enumerate() {
             if logged.producer_id == batch.producer_id {
@@ -257,16 +257,16 @@ impl Model {
     }
 }
 
-/// What a producer does next.
+/// An action in the property test.
 #[derive(Debug, Clone)]
 enum Step {
-    /// The next batch, of so many records.
+    /// A producer sends its next batch, with this many records.
     Next(u8, u8),
-    /// One of its last batches again.
+    /// A producer retries one of its recent batches.
     Again(u8, u8),
-    /// A new epoch.
+    /// A producer starts a new epoch.
     Bump(u8),
-    /// Any batch at all.
+    /// A producer sends an arbitrary batch.
     Any(u8, i16, i32, u8),
     /// The table is stored and restored.
     Restore,
@@ -284,7 +284,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Two of three producers are one of a few that count, every third is a key.
+/// Returns the id of test producer `number`. Every third one is a one-shot producer.
 fn id(number: u8) -> i64 {
     if number.is_multiple_of(3) { ProducerId::one_shot(&[number]).get() } else { i64::from(number) }
 }
@@ -302,7 +302,7 @@ proptest! {
             };
             let wanted = match step {
                 Step::Next(p, records) => {
-                    // The first one begins near the end of the numbers.
+                    // The first batch starts just before the sequence numbers wrap.
                     let (epoch, first) =
                         last_of(p).map_or((0, i32::MAX - 5), |last| (last.epoch, last.next()));
                     batch(id(p), epoch, first, i32::from(records))

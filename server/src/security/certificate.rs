@@ -1,8 +1,8 @@
-//! Certificates of a cluster's nodes and users: made by its own authority, and read whoever made them.
+//! Node and user certificates: issuing them with the cluster's own CA, and parsing those of any CA.
 //!
-//! A certificate names its owner in a URI: `ottla://CLUSTER/node/1` or `ottla://CLUSTER/user/alice`. So the nodes of
-//! another cluster are told apart although the same authority may have made their certificates, and a user cannot stand in
-//! for a node.
+//! A certificate identifies its holder with a URI: `ottla://CLUSTER/node/1` or `ottla://CLUSTER/user/alice`. This
+//! distinguishes the nodes of different clusters even if they share a CA, and prevents a user from impersonating a
+//! node.
 
 use super::user::UserName;
 use jiff::tz::TimeZone;
@@ -25,39 +25,39 @@ use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-/// How such URIs begin.
+/// The scheme of holder URIs.
 const SCHEME: &str = "ottla://";
 /// The prefix of the URI in which a user's certificate states when it was issued, in milliseconds since the Unix epoch.
 /// `notBefore` cannot serve, because it is backdated for clocks that are behind.
 const ISSUED: &str = "ottla://issued/";
-/// The kind of all keys. To sign with it takes 21 µs; with the next larger one, P-384, 520 µs, which each handshake pays.
+/// The algorithm of all keys. Every handshake needs a signature, which takes 21 µs with P-256 and 520 µs with P-384.
 static KEYS: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
-/// How long an authority is trusted.
+/// The validity period of a CA certificate, in years.
 const AUTHORITY_YEARS: i32 = 10;
-/// How long the certificate of a node or of a user is valid.
+/// The validity period of a node or user certificate, in years.
 const HOLDER_YEARS: i32 = 1;
-/// The names under which each node is reached from its own machine.
+/// The loopback names that every node certificate includes.
 const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Whose a certificate is.
+/// The identity that a certificate was issued to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// A node of this cluster.
+    /// A node of the given cluster.
     Node(Uuid, NodeId),
-    /// A user of this cluster.
+    /// A user of the given cluster.
     User(Uuid, UserName),
-    /// Somebody whom another authority calls so.
+    /// The common name of a certificate without a holder URI, such as one from an external CA.
     Other(String),
 }
 
-/// What a certificate says.
+/// The parsed contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certified {
-    /// Whose it is.
+    /// The identity that the certificate was issued to.
     pub holder: Holder,
-    /// The last second of its validity, from 1970 on.
+    /// The last second of the validity period, in seconds since the Unix epoch.
     pub expires: i64,
-    /// Its subject, the most special part first: `CN=a,OU=b` (RFC 4514).
+    /// The subject, with the most specific part first: `CN=a,OU=b` (RFC 4514).
     pub subject: String,
 }
 
@@ -83,7 +83,7 @@ impl Holder {
     }
 }
 
-/// Reads a certificate.
+/// Parses a DER-encoded certificate.
 pub fn read(der: &[u8]) -> Result<Certified, String> {
     let (_, certificate) =
         parse_x509_certificate(der).map_err(|error| format!("certificate: {error}"))?;
@@ -127,13 +127,13 @@ fn subject(name: &X509Name<'_>) -> String {
     parts.into_iter().rev().collect::<Vec<_>>().join(",")
 }
 
-/// The certificate of a PEM file.
+/// Returns the DER contents of the first block in a PEM file.
 fn der_of(pem: &str) -> Result<Vec<u8>, String> {
     let (_, pem) = parse_x509_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
     Ok(pem.contents)
 }
 
-/// A day from today on, as year, month and day.
+/// Returns the UTC date `after` from today, as year, month and day.
 fn day(after: Span) -> (i32, u8, u8) {
     let day = Timestamp::now().to_zoned(TimeZone::UTC).date().saturating_add(after);
     (day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs())
@@ -142,9 +142,9 @@ fn day(after: Span) -> (i32, u8, u8) {
 /// A certificate and its key, both in PEM.
 #[derive(Clone)]
 pub struct Issued {
-    /// The certificate, which anybody may see.
+    /// The certificate, which is public.
     pub certificate: String,
-    /// The key, which only its holder may have.
+    /// The private key, which only the holder may have.
     pub key: String,
 }
 
@@ -154,14 +154,14 @@ impl fmt::Debug for Issued {
     }
 }
 
-/// What makes the certificates of a cluster.
+/// The certificate authority (CA) of a cluster.
 pub struct Authority {
     cluster: Uuid,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new one for a cluster, with its own certificate.
+    /// Creates a CA for a cluster, and returns it with its self-signed certificate and key.
     pub fn make(cluster: Uuid) -> Result<(Self, Issued), rcgen::Error> {
         let mut params = params(&format!("{cluster}"), AUTHORITY_YEARS);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -172,28 +172,28 @@ impl Authority {
         Ok((Self { cluster, issuer: Issuer::new(params, key) }, issued))
     }
 
-    /// The one that was made before.
+    /// Loads an existing CA from its certificate and key.
     pub fn read(files: &Issued) -> Result<Self, String> {
-        let wrong = |error: rcgen::Error| format!("the authority's files: {error}");
+        let wrong = |error: rcgen::Error| format!("invalid CA files: {error}");
         let key = KeyPair::from_pem(&files.key).map_err(wrong)?;
         let issuer = Issuer::from_ca_cert_pem(&files.certificate, key).map_err(wrong)?;
         let certificate = der_of(&files.certificate)
-            .map_err(|error| format!("the authority's certificate: {error}"))?;
+            .map_err(|error| format!("invalid CA certificate: {error}"))?;
         let Holder::Other(name) = read(&certificate)?.holder else {
-            return Err("the certificate is of a node or a user, not of an authority".to_owned());
+            return Err("the certificate belongs to a node or a user, not to a CA".to_owned());
         };
         let cluster = name.parse().map_err(|_other| {
-            format!("the certificate is of {name:?}; an authority is called as its cluster")
+            format!("the certificate belongs to {name:?}, but the CA's name must be its cluster id")
         })?;
         Ok(Self { cluster, issuer })
     }
 
-    /// The cluster that it is for.
+    /// Returns the id of the CA's cluster.
     pub fn cluster(&self) -> Uuid {
         self.cluster
     }
 
-    /// A certificate for a node that is reached under these names and addresses, and on its own machine.
+    /// Issues a node certificate that is valid for these host names and addresses, and for the loopback names.
     pub fn for_node(&self, node: NodeId, hosts: &[String]) -> Result<Issued, rcgen::Error> {
         let holder = Holder::Node(self.cluster, node);
         let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -201,14 +201,14 @@ impl Authority {
         self.issue(&format!("node {node}"), &holder, hosts, &purposes)
     }
 
-    /// A certificate for a user.
+    /// Issues a client certificate for a user.
     pub fn for_user(&self, user: &UserName) -> Result<Issued, rcgen::Error> {
         let holder = Holder::User(self.cluster, user.clone());
         let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
         self.issue(user.as_str(), &holder, std::iter::empty(), &purposes)
     }
 
-    /// The list of certificates that count no more (RFC 5280, section 5), with one more on it.
+    /// Returns a certificate revocation list (RFC 5280, section 5) with the entries of `before` plus `certificate`.
     pub fn revoke(&self, certificate: &str, before: Option<&str>) -> Result<String, String> {
         let certificate = der_of(certificate)?;
         let (_, certificate) =
@@ -281,7 +281,7 @@ fn params(name: &str, years: i32) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    // From yesterday on: the clocks of others may be behind.
+    // Backdate by one day, because the clocks of other machines may be behind.
     let (year, month, number) = day(Span::new().days(-1));
     params.not_before = date_time_ymd(year, month, number);
     let (year, month, number) = day(Span::new().years(years));
@@ -313,7 +313,7 @@ mod tests {
         assert_eq!(read_pem(&issued).holder, Holder::User(cluster, user));
         assert_eq!(read_pem(&files).holder, Holder::Other(cluster.to_string()));
         assert_eq!(read_pem(&issued).subject, "CN=alice");
-        assert!(Authority::read(&node).is_err(), "a node makes no certificates");
+        assert!(Authority::read(&node).is_err(), "a node certificate is not a CA");
         let first = authority.revoke(&node.certificate, None).unwrap();
         let both = authority.revoke(&issued.certificate, Some(&first)).unwrap();
         let again = authority.revoke(&node.certificate, Some(&both)).unwrap();

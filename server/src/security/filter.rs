@@ -1,17 +1,17 @@
-//! Filters that select access rules, in the numbers of Kafka's protocol (KIP-140, KIP-290).
+//! ACL filters, expressed in the numeric codes of the Kafka protocol (KIP-140, KIP-290).
 
 use super::rule::Rule;
 
-/// Any pattern, operation, permission or resource.
+/// The code that matches any pattern type, operation, permission or resource type.
 pub const ANY: i8 = 1;
-/// The pattern that selects all rules which bear on a name.
+/// The pattern type that selects all ACLs that apply to a name, including wildcard and prefixed ones.
 pub const MATCH: i8 = 2;
-/// The pattern of a rule about one name.
+/// The pattern type of an ACL for one exact name.
 pub const LITERAL: i8 = 3;
-/// The pattern of a rule about all names that begin so.
+/// The pattern type of an ACL for all names with a prefix.
 pub const PREFIXED: i8 = 4;
 
-/// Which rules are meant. A text that is missing selects all.
+/// A filter that selects ACLs. A field that is `None` matches every value.
 #[derive(Debug)]
 pub(crate) struct RuleFilter {
     pub(crate) resource: i8,

@@ -1,13 +1,13 @@
-//! The files of a secured cluster, as `ottla security init` lays them out.
+//! The directory layout of a secured cluster, as created by `ottla security init`.
 //!
 //! ```text
-//!   DIR/ca.crt, ca.key          whose certificates are believed, and the key that makes them: no node needs that one
+//!   DIR/ca.crt, ca.key          the CA certificate and its private key; nodes do not need the key
 //!   DIR/admin.password          NAME:PASSWORD of the first administrator
-//!   DIR/node-1/                 all that node 1 needs
-//!     ca.crt node.crt node.key    what it believes, and what it shows
-//!     admin.json                  what the first administrator is recognised by
-//!     ca.crl                      certificates that count no more, once there are some
-//!     public.crt public.key       optional: a certificate of another CA for clients
+//!   DIR/node-1/                 all files that node 1 needs
+//!     ca.crt node.crt node.key    the trusted CAs, and the node's certificate and key
+//!     admin.json                  the name and password verifiers of the first administrator
+//!     ca.crl                      the revocation list, once a certificate has been revoked
+//!     public.crt public.key       optional: a certificate from another CA, presented to clients
 //! ```
 
 use super::certificate::{Authority, Issued};
@@ -23,38 +23,38 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// Whose certificates are believed.
+/// The file with the trusted CA certificates.
 pub const AUTHORITY: &str = "ca.crt";
-/// The key that makes them.
+/// The file with the CA's private key.
 const AUTHORITY_KEY: &str = "ca.key";
-/// What a node shows.
+/// The file with the node's certificate.
 pub const CERTIFICATE: &str = "node.crt";
-/// The key to that.
+/// The file with the node's private key.
 pub const KEY: &str = "node.key";
 /// An optional second certificate chain, for clients that connect by one of its names.
 pub const PUBLIC_CERTIFICATE: &str = "public.crt";
 /// The private key of [`PUBLIC_CERTIFICATE`].
 pub const PUBLIC_CERTIFICATE_KEY: &str = "public.key";
-/// The certificates that count no more.
+/// The file with the certificate revocation list.
 pub const REVOKED: &str = "ca.crl";
-/// The name and the password of the first administrator.
+/// The file with the name and password of the first administrator.
 pub const ADMIN_PASSWORD: &str = "admin.password";
-/// What he is recognised by.
+/// The file with the first administrator's name and password verifiers.
 const ADMIN: &str = "admin.json";
-/// What he is called.
+/// The user name of the first administrator.
 const ADMIN_NAME: &str = "admin";
 
-/// What the first administrator is recognised by.
+/// The name and password verifiers of the first administrator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FirstAdmin {
     /// The user name of the first administrator.
     pub name: UserName,
-    /// His password, as a verifier.
+    /// The verifiers for the administrator's password.
     pub password: Password,
 }
 
 impl FirstAdmin {
-    /// The one in the folder of a node, if it has one.
+    /// Reads the first administrator from a node's directory. Returns `None` if the file does not exist.
     pub fn read(folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(ADMIN);
         let wrong = |why: String| {
@@ -70,7 +70,7 @@ impl FirstAdmin {
     }
 }
 
-/// The folder of a secured cluster.
+/// The directory with the CA and credentials of a secured cluster.
 #[derive(Debug)]
 pub struct ClusterFolder {
     path: PathBuf,
@@ -78,10 +78,10 @@ pub struct ClusterFolder {
 }
 
 impl ClusterFolder {
-    /// Makes the folder of a new cluster, or of one that runs without: its authority and first administrator.
+    /// Creates the directory, with a CA and a first administrator, for a new cluster or an existing unsecured one.
     pub fn make(path: &Path, cluster: Uuid) -> io::Result<Self> {
         if path.join(AUTHORITY).exists() {
-            let why = format!("{} has certificates already", path.display());
+            let why = format!("{} already contains certificates", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
         }
         private_directory(path)?;
@@ -89,17 +89,17 @@ impl ClusterFolder {
         let password = BASE64.encode(rand::random::<[u8; 24]>());
         write_private(&path.join(AUTHORITY_KEY), &issued.key)?;
         write_private(&path.join(ADMIN_PASSWORD), &format!("{ADMIN_NAME}:{password}"))?;
-        let name = UserName::new(ADMIN_NAME).expect("it is a name");
+        let name = UserName::new(ADMIN_NAME).expect("the administrator name is valid");
         let admin = FirstAdmin { name, password: Password::of(&password) };
         write_private(&path.join(ADMIN), &serde_json::to_string(&admin).expect("plain data"))?;
-        // The last: it says that the others are there.
+        // Written last, because its presence indicates that the other files exist.
         fs::write(path.join(AUTHORITY), issued.certificate)?;
         Ok(Self { path: path.to_owned(), admin })
     }
 
-    /// The folder that was made before.
+    /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("no {ADMIN} there"));
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{ADMIN} not found"));
         Ok(Self { admin: FirstAdmin::read(path)?.ok_or_else(missing)?, path: path.to_owned() })
     }
 
@@ -111,7 +111,7 @@ impl ClusterFolder {
         Authority::read(&issued).map_err(io::Error::other)
     }
 
-    /// Makes the folder of a node, or gives it a new certificate.
+    /// Creates the directory of a node, or renews its certificate. Returns the path of that directory.
     pub fn issue_node(&self, node: NodeId, hosts: &[String]) -> io::Result<PathBuf> {
         let issued = self.authority()?.for_node(node, hosts).map_err(io::Error::other)?;
         let folder = self.path.join(format!("node-{node}"));
@@ -129,17 +129,17 @@ impl ClusterFolder {
         Ok(folder)
     }
 
-    /// Has the present certificate of a node count no more; gives where the list of such is.
+    /// Revokes the current certificate of a node, and returns the path of the revocation list.
     pub fn revoke_node(&self, node: NodeId) -> io::Result<PathBuf> {
         self.revoke(&self.path.join(format!("node-{node}")).join(CERTIFICATE))
     }
 
-    /// The same of a user.
+    /// Revokes the current certificate of a user, and returns the path of the revocation list.
     pub fn revoke_user(&self, user: &UserName) -> io::Result<PathBuf> {
         self.revoke(&self.user_file(user, "crt"))
     }
 
-    /// Each node's folder here gets the new list too.
+    /// Adds a certificate to the revocation list, and copies the list into each node's directory.
     fn revoke(&self, certificate: &Path) -> io::Result<PathBuf> {
         let list = self.path.join(REVOKED);
         let before = list.exists().then(|| read(&list)).transpose()?;
@@ -159,7 +159,7 @@ impl ClusterFolder {
         self.path.join(format!("user-{}.{end}", user.as_str().replace('/', "_")))
     }
 
-    /// Makes a certificate for a user; gives where it and its key are.
+    /// Issues a certificate for a user, and returns the paths of the certificate and its key.
     pub fn issue_user(&self, user: &UserName) -> io::Result<(PathBuf, PathBuf)> {
         let issued = self.authority()?.for_user(user).map_err(io::Error::other)?;
         let (certificate, key) = (self.user_file(user, "crt"), self.user_file(user, "key"));
@@ -173,7 +173,7 @@ fn private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| named(path, &error))
 }
 
-/// Writes a file that only its owner can read, whole before it has its name.
+/// Atomically writes a file that only its owner can read.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_extension("unfinished");
     let written = || {
@@ -207,7 +207,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, cluster) = (dir.path().join("c"), Uuid::new_v4());
         ClusterFolder::make(&path, cluster).unwrap();
-        assert!(ClusterFolder::make(&path, cluster).is_err(), "it is not made twice");
+        assert!(ClusterFolder::make(&path, cluster).is_err(), "the directory already exists");
         let folder = ClusterFolder::open(&path).unwrap();
         let node = folder.issue_node(NodeId(1), &["a.example".to_owned()]).unwrap();
         let tls = Tls::load(&node, NodeId(1), Required::Encryption).unwrap();
@@ -221,8 +221,8 @@ mod tests {
         let alice = UserName::new("alice").unwrap();
         folder.issue_user(&alice).unwrap();
         folder.revoke_user(&alice).unwrap();
-        assert!(tls.reload().unwrap(), "a certificate counts no more");
-        assert!(folder.revoke_node(NodeId(9)).is_err(), "it has none");
+        assert!(tls.reload().unwrap(), "a certificate was revoked");
+        assert!(folder.revoke_node(NodeId(9)).is_err(), "node 9 has no certificate");
 
         let said = read(&path.join(ADMIN_PASSWORD)).unwrap();
         let (name, password) = said.trim().split_once(':').unwrap();

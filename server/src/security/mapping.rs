@@ -1,17 +1,19 @@
-//! Names of users from certificates of other authorities, by rules as `ssl.principal.mapping.rules` of Kafka has them.
+//! Maps certificates from external CAs to user names, with rules in the syntax of Kafka's
+//! `ssl.principal.mapping.rules`.
 //!
 //! ```text
 //!   RULE:^CN=(.*?),OU=robots.*$/$1/L,DEFAULT
 //! ```
 //!
-//! The first rule whose pattern matches the whole subject gives the name; `L` and `U` make its letters small or large.
-//! `DEFAULT` is the common name. With Kafka it is the whole subject, which has characters that names here do not.
+//! The first rule whose pattern matches the whole subject determines the name. `L` and `U` convert it to lower or upper
+//! case. `DEFAULT` selects the common name. In Kafka it selects the whole subject, but a subject contains characters
+//! that Ottla does not allow in user names.
 
 use regex_lite::{Captures, Regex};
 use std::fmt;
 use std::str::FromStr;
 
-/// The rules, in their order.
+/// An ordered list of mapping rules.
 #[derive(Clone)]
 pub struct NameMapping {
     text: String,
@@ -62,14 +64,14 @@ impl FromStr for NameMapping {
             match after.trim_start().strip_prefix(',') {
                 Some(next) => rest = next.trim_start(),
                 None if after.trim().is_empty() => break,
-                None => return Err(format!("{after:?}: a comma is expected")),
+                None => return Err(format!("{after:?}: expected a comma")),
             }
         }
         Ok(Self { text: text.to_owned(), rules })
     }
 }
 
-/// The first rule of a text, and what is behind it.
+/// Parses the first rule of `text`, and returns it with the remaining text.
 fn read(text: &str) -> Result<(MappingRule, &str), String> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((MappingRule::CommonName, rest));
@@ -88,7 +90,7 @@ fn read(text: &str) -> Result<(MappingRule, &str), String> {
     Ok((MappingRule::Pattern { subject, name: name.to_owned(), letters }, rest))
 }
 
-/// The text before the next slash that has no backslash before it, and the text behind it.
+/// Splits `text` at the first slash that is not escaped with a backslash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     let at = text.find(|letter| {
@@ -100,7 +102,7 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 impl NameMapping {
-    /// The name of whom a certificate is of; none if no rule fits.
+    /// Returns the user name for a certificate, or `None` if no rule matches.
     pub fn name(&self, subject: &str, common_name: &str) -> Option<String> {
         self.rules.iter().find_map(|rule| match rule {
             MappingRule::CommonName => Some(common_name.to_owned()),
@@ -116,7 +118,7 @@ impl NameMapping {
     }
 }
 
-/// Puts what the groups of a pattern matched in place of `$1` to `$9`.
+/// Replaces `$1` to `$9` in `name` with the corresponding capture groups.
 fn filled(name: &str, captures: &Captures<'_>) -> String {
     let (mut filled, mut letters) = (String::new(), name.chars().peekable());
     while let Some(letter) = letters.next() {

@@ -1,17 +1,17 @@
 //! Identities, authentication and authorization. Independent of topics, brokers and connections.
 //!
 //! ```text
-//!   user         names of users
-//!   scram        passwords, kept as verifiers; logins that never send them
-//!   rule         what is allowed to whom, and what is denied: Kafka's access control lists
-//!   rights       all rules for one caller, compiled
-//!   quota        how much a caller may write and read
-//!   token        passwords for programs
-//!   signed       tokens that an identity provider signed
-//!   certificate  of nodes and of users: made, and read
-//!   mapping      names of users in certificates of other authorities
-//!   folder       the files of a cluster, laid out
-//!   tls          the files of a node: loaded, and loaded again when they change
+//!   user         user names
+//!   scram        password verifiers, and SCRAM authentication
+//!   rule         Kafka-compatible ACLs
+//!   rights       the compiled permissions of one principal
+//!   quota        client rate limits
+//!   token        API tokens for programs
+//!   signed       JWTs from an identity provider
+//!   certificate  issuing and parsing node and user certificates
+//!   mapping      user names for certificates from external CAs
+//!   folder       the directory layout of a secured cluster
+//!   tls          loading a node's TLS files, and reloading them when they change
 //!   server_certificates  the certificate that a node presents to each client
 //!   terminal     escaping of untrusted text for terminals and logs
 //! ```

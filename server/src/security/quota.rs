@@ -1,5 +1,6 @@
-//! How much a caller may do in a second: write, read, keep a node busy, create and delete partitions, connect. A limit is a
-//! bucket that can go into debt: what is larger than a second's worth passes once, and is waited for after.
+//! Client quotas: rate limits on produced bytes, fetched bytes, request time, partition mutations and connections. Each
+//! limit is a token bucket that can go into debt, so a request larger than one second's allowance is accepted, and the
+//! client is throttled afterwards.
 
 use super::user::UserName;
 use crate::error::{Error, ErrorKind};
@@ -8,31 +9,32 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use utoipa::ToSchema;
 
-/// Stands for each that has no limit of its own.
+/// The name of a default quota, which applies to every client that has no quota of its own.
 pub const EACH: &str = "*";
-/// The longest name of a user or of a client that has a limit of its own.
+/// The maximum length of the user name or client id in a quota, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
-/// The least limit of bytes: less would stop a caller for good.
+/// The minimum byte rate. A lower rate would effectively block a client permanently.
 const BYTES_MIN: u64 = 1024;
-/// Seconds whose partitions may be created at once after a pause. Kafka has as many by default.
+/// The burst window for partition mutations, in seconds. It matches Kafka's default.
 const MUTATION_SECONDS: u32 = 11;
 
-/// What is limited.
+/// A quantity that a quota can limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Measured {
-    /// Bytes that a caller writes.
+    /// Bytes that a client produces.
     Produced,
-    /// Bytes that a caller reads.
+    /// Bytes that a client fetches.
     Fetched,
-    /// Microseconds for which his requests keep a thread busy.
+    /// Microseconds of thread time that a client's requests use.
     Busy,
-    /// Partitions that he creates or deletes.
+    /// Partitions that a client creates or deletes.
     Mutations,
-    /// Connections that come from an address.
+    /// New connections from an IP address.
     Connections,
 }
 
-/// Whose limit it is: a user, the software that calls itself so, or both; or an address. `*` is each that has none of its own.
+/// The entity that a quota applies to: a user, a client id, both, or an IP address. `*` is the default for every entity
+/// that has no quota of its own.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -41,44 +43,44 @@ pub struct QuotaOwner {
     /// The user that the quota applies to.
     #[schema(example = "alice")]
     pub user: Option<String>,
-    /// The client id of Kafka's protocol. Anybody can call himself so.
+    /// The Kafka client id. Clients choose it freely, so it is not authenticated.
     pub client_id: Option<String>,
-    /// The address that connections come from. It stands alone.
+    /// The source IP address of connections. It cannot be combined with a user or client id.
     pub ip: Option<String>,
 }
 
-/// The limits of a caller, of one node each.
+/// The rate limits of a client. Each node enforces them separately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Quota {
-    /// Bytes a second that he may write.
+    /// The maximum produce rate, in bytes per second.
     #[schema(example = 10_485_760)]
     pub produce_bytes_per_second: Option<u64>,
-    /// Bytes a second that he may read.
+    /// The maximum fetch rate, in bytes per second.
     pub fetch_bytes_per_second: Option<u64>,
-    /// How much of one thread's time his requests may take, in percent; 200 is all of two threads.
+    /// The maximum request time, as a percentage of one thread; 200 is two full threads.
     pub request_percentage: Option<u64>,
-    /// Partitions a second that he may create or delete.
+    /// The maximum number of partitions created or deleted per second.
     pub controller_mutation_rate: Option<u64>,
-    /// Connections a second that may come from an address.
+    /// The maximum number of new connections per second from an IP address.
     pub connection_creation_rate: Option<u64>,
 }
 
-/// How fast a caller gets back what he has used.
+/// The refill rate and burst size of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// So much each second.
+    /// The amount added to the bucket per second.
     pub per_second: u64,
-    /// Of so many seconds it is saved up.
+    /// The capacity of the bucket, in seconds of refill.
     pub seconds: u32,
 }
 
 impl Measured {
-    /// Everything that is limited.
+    /// All quantities that a quota can limit.
     pub const ALL: [Self; 5] =
         [Self::Produced, Self::Fetched, Self::Busy, Self::Mutations, Self::Connections];
 
-    /// What Kafka calls the limit.
+    /// Returns Kafka's name for the quota.
     pub fn kafka_name(self) -> &'static str {
         match self {
             Self::Produced => "producer_byte_rate",
@@ -98,7 +100,7 @@ impl Measured {
 }
 
 impl QuotaOwner {
-    /// Those whose limits count for a caller, the most special first, as Kafka has it.
+    /// Returns the entities whose quotas can apply to a client, most specific first, in Kafka's order of precedence.
     pub fn of(user: &str, client_id: &str) -> [Self; 8] {
         let owner = |user: Option<&str>, client_id: Option<&str>| Self {
             user: user.map(str::to_owned),
@@ -118,25 +120,25 @@ impl QuotaOwner {
         ]
     }
 
-    /// Those whose limits count for an address, the most special first.
+    /// Returns the entities whose quotas can apply to an IP address, most specific first.
     pub fn of_address(ip: IpAddr) -> [Self; 2] {
         [ip.to_canonical().to_string(), EACH.to_owned()]
             .map(|ip| Self { ip: Some(ip), ..Self::default() })
     }
 
-    /// Refuses who is nobody. An address is given as it is written most briefly.
+    /// Validates the entity, and converts its IP address to canonical form.
     pub fn checked(mut self) -> Result<Self, Error> {
         let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         let names = [&self.user, &self.client_id];
         if let Some(ip) = &mut self.ip {
             if names.iter().any(|name| name.is_some()) {
-                return refuse("a quota is of an ip, or of a user and client_id, not both".into());
+                return refuse("a quota applies to an ip, or to a user and client_id, not both".into());
             }
             match ip.parse::<IpAddr>() {
                 Ok(address) => *ip = address.to_canonical().to_string(),
                 Err(_no_address) if *ip == EACH => {}
                 Err(_no_address) => {
-                    return refuse(format!("ip {ip:?} is no address, nor {EACH} for each"));
+                    return refuse(format!("ip {ip:?} is not an IP address or {EACH}"));
                 }
             }
             return Ok(self);
@@ -145,13 +147,13 @@ impl QuotaOwner {
         if names.iter().all(|name| name.is_none()) || !names.iter().copied().flatten().all(is_name)
         {
             return refuse(format!(
-                "a quota is of a user, of a client_id, or of both, with 1 to {NAME_BYTES_MAX} bytes each, or of an ip"
+                "a quota requires an ip, or a user, a client_id or both, of 1 to {NAME_BYTES_MAX} bytes each"
             ));
         }
         Ok(self)
     }
 
-    /// The bytes that it takes at most as the codec writes it, with its limits.
+    /// Returns an upper bound on the encoded size of the entity and its limits.
     pub fn bytes(&self) -> usize {
         let names = [&self.user, &self.client_id, &self.ip].into_iter().flatten();
         names.map(String::len).sum::<usize>() + 14 * 9
@@ -159,7 +161,7 @@ impl QuotaOwner {
 }
 
 impl Quota {
-    /// The limit of one of them.
+    /// Returns the limit on one quantity, if it is set.
     pub fn of(&self, measured: Measured) -> Option<u64> {
         match measured {
             Measured::Produced => self.produce_bytes_per_second,
@@ -170,7 +172,7 @@ impl Quota {
         }
     }
 
-    /// Sets one of them, or removes it.
+    /// Sets or removes the limit on one quantity.
     pub fn set(&mut self, measured: Measured, limit: Option<u64>) {
         *match measured {
             Measured::Produced => &mut self.produce_bytes_per_second,
@@ -181,20 +183,20 @@ impl Quota {
         } = limit;
     }
 
-    /// How fast a caller gets back what he has used of one of them.
+    /// Returns the token bucket rate for one quantity, if it is limited.
     pub fn rate(&self, measured: Measured) -> Option<Rate> {
         let limit = self.of(measured)?;
         Some(match measured {
             Measured::Produced | Measured::Fetched | Measured::Connections => {
                 Rate { per_second: limit, seconds: 1 }
             }
-            // A hundredth of a second is 10,000 microseconds.
+            // One percent of a second is 10,000 microseconds.
             Measured::Busy => Rate { per_second: limit.saturating_mul(10_000), seconds: 1 },
             Measured::Mutations => Rate { per_second: limit, seconds: MUTATION_SECONDS },
         })
     }
 
-    /// Refuses limits that nobody could live with, and those that its owner does not have.
+    /// Rejects limits that are below the minimum or do not apply to this type of entity.
     pub fn check(&self, owner: &QuotaOwner) -> Result<(), Error> {
         let refuse = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
         // Removing a quota stays possible under any name.
@@ -207,10 +209,10 @@ impl Quota {
             let Some(limit) = self.of(measured) else { continue };
             let (name, least) = (measured.kafka_name(), measured.least());
             if limit < least {
-                return refuse(format!("{name} {limit}: the least is {least}"));
+                return refuse(format!("{name} {limit}: the minimum is {least}"));
             }
             if (measured == Measured::Connections) != owner.ip.is_some() {
-                let rule = "an ip has a connection_creation_rate, and users and client ids have the other limits";
+                let rule = "connection_creation_rate applies only to an ip, and the other limits only to users and client ids";
                 return refuse(format!("{name}: {rule}"));
             }
         }
@@ -218,10 +220,10 @@ impl Quota {
     }
 }
 
-/// What a caller has left.
+/// A token bucket that holds a client's remaining allowance.
 #[derive(Debug, Clone, Copy)]
 pub struct Bucket {
-    /// Below 0 he waits.
+    /// The remaining allowance. The client is throttled while it is negative.
     left: f64,
     at: Instant,
 }
@@ -233,18 +235,18 @@ impl Rate {
 }
 
 impl Bucket {
-    /// One that nothing was taken of.
+    /// Creates a full bucket.
     pub fn full(rate: Rate, now: Instant) -> Self {
         Self { left: rate.most(), at: now }
     }
 
-    /// Takes so much out, however much is left.
+    /// Deducts `amount`, going into debt if necessary.
     pub fn take(&mut self, amount: usize, rate: Rate, now: Instant) {
         self.fill(rate, now);
         self.left -= number(u64::try_from(amount).unwrap_or(u64::MAX));
     }
 
-    /// Takes so much out if anything is left; else says how long that takes.
+    /// Deducts `amount` unless the bucket is in debt, in which case it returns the time until the debt is repaid.
     pub fn claim(&mut self, amount: usize, rate: Rate, now: Instant) -> Result<(), Duration> {
         let owed = self.owed(rate, now);
         if !owed.is_zero() {
@@ -254,20 +256,20 @@ impl Bucket {
         Ok(())
     }
 
-    /// Puts back what was taken and not used.
+    /// Refunds an amount that was deducted but not used.
     pub fn put_back(&mut self, amount: usize, rate: Rate, now: Instant) {
         self.fill(rate, now);
         let amount = number(u64::try_from(amount).unwrap_or(u64::MAX));
         self.left = (self.left + amount).min(rate.most());
     }
 
-    /// How long until something is left again.
+    /// Returns the time until the debt is repaid, capped at one hour.
     pub fn owed(&mut self, rate: Rate, now: Instant) -> Duration {
         self.fill(rate, now);
         Duration::from_secs_f64((-self.left / number(rate.per_second)).clamp(0.0, 3600.0))
     }
 
-    /// Whether it is as good as a new one.
+    /// Returns whether the bucket is full, and therefore equivalent to a new one.
     pub fn is_full(&mut self, rate: Rate, now: Instant) -> bool {
         self.fill(rate, now);
         self.left >= rate.most()
@@ -280,7 +282,7 @@ impl Bucket {
     }
 }
 
-#[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "rates need no 53 bits")]
+#[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "53 bits suffice for rates")]
 fn number(amount: u64) -> f64 {
     amount as f64
 }
@@ -299,7 +301,7 @@ mod tests {
         assert_eq!(bucket.owed(rate, start), Duration::from_secs(4));
         assert_eq!(bucket.owed(rate, after(3000)), Duration::from_secs(1));
         assert!(!bucket.is_full(rate, after(4500)) && bucket.is_full(rate, after(9000)));
-        // What was not used is not saved up for more than a second.
+        // Unused allowance accumulates for at most one second.
         bucket.take(1000, rate, after(60_000));
         assert_eq!(bucket.owed(rate, after(60_000)), Duration::ZERO);
         bucket.take(500, rate, after(60_000));
@@ -318,7 +320,7 @@ mod tests {
         assert!(owner(Some("*"), None, None).is_ok() && owner(None, None, None).is_err());
         assert!(owner(Some(""), None, None).is_err());
         assert!(owner(Some("a"), None, Some("10.0.0.1")).unwrap_err().contains("not both"));
-        assert!(owner(None, None, Some("a.example")).unwrap_err().contains("no address"));
+        assert!(owner(None, None, Some("a.example")).unwrap_err().contains("not an IP address"));
         let address = owner(None, None, Some("::ffff:10.0.0.1")).unwrap();
         assert_eq!(address, QuotaOwner::of_address("10.0.0.1".parse().unwrap())[0]);
         assert_eq!(

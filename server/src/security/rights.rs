@@ -1,17 +1,19 @@
-//! What one caller may do: the rules that apply to that caller, compiled, so that a decision costs a look-up and no scan.
+//! The permissions of one client: the ACLs that apply to it, compiled so that an authorization check is a lookup
+//! instead of a scan.
 //!
-//! - What a rule denies is denied, whatever others allow; what none allows is denied too.
+//! - A deny ACL overrides all allow ACLs. An operation that no ACL allows is also denied.
 //! - Permission to read, write, delete or alter implies permission to describe; permission to change settings implies
 //!   permission to read them. A denial implies nothing.
-//! - Rules with a prefix hold for every name that begins so. Prefixes are sorted, and each has the rules of those that it
-//!   begins with: the last one at or before a name, or one that that begins with, is the longest that the name begins with.
+//! - A prefixed ACL applies to every name with that prefix. The prefixes are sorted, and each includes the ACLs of its
+//!   own shorter prefixes. The longest prefix of a name is therefore either the last entry that sorts at or before the
+//!   name, or one of that entry's ancestors.
 
 use super::rule::{CLUSTER, EVERY, Operation, Permission, ResourceKind, Rule};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use storage::planted;
 
-/// Sets of operations: a bit each, by its number in Kafka.
+/// The allowed and denied operations, as bit sets indexed by Kafka's operation code.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Decided {
     allowed: u16,
@@ -22,7 +24,7 @@ const fn bit(operation: Operation) -> u16 {
     1 << operation.number()
 }
 
-/// The operation and, if it is allowed, what comes with it.
+/// Returns the bit set of `operation` and the operations that allowing it implies.
 fn with_implied(operation: Operation) -> u16 {
     let implied = Operation::ALL.iter().filter(|other| operation.implies(**other));
     implied.fold(bit(operation), |all, other| all | bit(*other))
@@ -47,10 +49,10 @@ impl Decided {
     }
 }
 
-/// The rules about one kind of resource.
+/// The compiled ACLs for one resource type.
 #[derive(Debug, Default)]
 struct Table {
-    /// About every name.
+    /// The ACLs for the wildcard name `*`.
     every: Decided,
     names: HashMap<String, Decided>,
     prefixes: Vec<Prefix>,
@@ -58,16 +60,16 @@ struct Table {
 
 #[derive(Debug)]
 struct Prefix {
-    /// How the text begins, as a number: it is compared first, which costs a quarter.
+    /// The first bytes of `text` as a number. It is compared first, at a quarter of the cost of a string comparison.
     head: u128,
     text: String,
-    /// With that of every prefix that it begins with.
+    /// The ACLs of this prefix, merged with those of all its shorter prefixes.
     decided: Decided,
-    /// The longest of those.
+    /// The index of the longest shorter prefix.
     parent: Option<usize>,
 }
 
-/// The first 16 bytes: of two texts, the one before the other has no larger ones.
+/// Returns the first 16 bytes of `text` as a number. If `a <= b`, then `head(a) <= head(b)`.
 fn head(text: &str) -> u128 {
     let mut first = [0; 16];
     for (to, from) in first.iter_mut().zip(text.bytes()) {
@@ -102,7 +104,7 @@ impl Table {
         table
     }
 
-    /// The longest prefix of a name among one and those that it begins with.
+    /// Returns the index of the longest prefix of `name` among the entry `from` and its ancestors.
     fn longest(&self, from: Option<usize>, name: &str) -> Option<usize> {
         let mut at = from;
         while let Some(prefix) = at.and_then(|at| self.prefixes.get(at)) {
@@ -114,7 +116,7 @@ impl Table {
         None
     }
 
-    /// How many prefixes stand at or before a name.
+    /// Returns the number of prefixes that sort at or before `name`.
     fn after(&self, name: &str) -> usize {
         let head = head(name);
         let end = self.prefixes.partition_point(|prefix| prefix.head <= head);
@@ -132,7 +134,8 @@ impl Table {
         self.every.and(named.unwrap_or_default()).and(prefix.unwrap_or_default())
     }
 
-    /// Whether the operation is allowed on something, and so that it counts: a rule that is denied altogether does not.
+    /// Returns whether the operation is allowed on at least one resource. An allow ACL that is entirely overridden by
+    /// deny ACLs does not count.
     fn allows_some(&self, operation: Operation) -> bool {
         let of = |decided: Decided| decided.and(Decided { allowed: 0, ..self.every });
         of(self.every).allows(operation)
@@ -141,10 +144,10 @@ impl Table {
     }
 }
 
-/// What a caller may do.
+/// The compiled permissions of a client.
 #[derive(Debug, Default)]
 pub struct Rights {
-    /// All, whatever the rules say.
+    /// Whether every operation is allowed, regardless of ACLs.
     is_admin: bool,
     topics: Table,
     groups: Table,
@@ -153,12 +156,12 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Those of an administrator.
+    /// Returns the permissions of an administrator.
     pub fn of_admin() -> Self {
         Self { is_admin: true, ..Self::default() }
     }
 
-    /// Those that the rules give somebody who is called so and calls from there.
+    /// Compiles the permissions that `rules` grant to a client with these principals that connects from `host`.
     pub fn of<'a>(
         principals: &[impl AsRef<str>],
         host: IpAddr,
@@ -184,17 +187,17 @@ impl Rights {
         }
     }
 
-    /// Whether he may do everything.
+    /// Returns whether the client is an administrator.
     pub fn is_admin(&self) -> bool {
         self.is_admin
     }
 
-    /// Whether he may do something to something.
+    /// Returns whether the client may perform an operation on the named resource.
     pub fn may(&self, operation: Operation, resource: ResourceKind, name: &str) -> bool {
         self.is_admin || self.table(resource).decided(name).allows(operation)
     }
 
-    /// Whether he may do it to the cluster.
+    /// Returns whether the client may perform an operation on the cluster.
     pub fn may_cluster(&self, operation: Operation) -> bool {
         self.may(operation, ResourceKind::Cluster, CLUSTER)
     }
@@ -206,12 +209,13 @@ impl Rights {
             || self.may(Operation::Create, ResourceKind::Topic, name)
     }
 
-    /// Whether there can be something of that kind that he may do it to.
+    /// Returns whether the client may perform an operation on at least one possible resource of this type.
     pub fn may_some(&self, operation: Operation, resource: ResourceKind) -> bool {
         self.is_admin || self.table(resource).allows_some(operation)
     }
 
-    /// The operations that he may do to something: a bit each, by its number in Kafka.
+    /// Returns the operations in `of` that the client may perform on a resource, as a bit set indexed by Kafka's
+    /// operation code.
     pub fn operations(&self, resource: ResourceKind, name: &str, of: &[Operation]) -> i32 {
         let may = of.iter().filter(|operation| self.may(**operation, resource, name));
         may.map(|operation| 1 << operation.number()).sum()
@@ -225,7 +229,7 @@ mod tests {
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-    /// The rules as Kafka's documentation puts them, one after the other.
+    /// Evaluates the ACLs one by one, as Kafka's documentation describes them.
     fn naive(rules: &[Rule], user: &str, operation: Operation, name: &str) -> bool {
         let matches = |rule: &&Rule| {
             (rule.principal == user || rule.principal == "User:*")

@@ -1,4 +1,4 @@
-//! Access rules as Kafka has them: who may, or may not, do what, to what, from where.
+//! Kafka-compatible ACLs, each of which allows or denies a principal an operation on a resource from a host.
 
 use super::user::UserName;
 use crate::error::{Error, ErrorKind};
@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use utoipa::ToSchema;
 
-/// Every user, in a rule.
+/// The principal that matches every user.
 const EVERY_USER: &str = "User:*";
-/// Every name, and every host.
+/// The wildcard for resource names and hosts.
 pub const EVERY: &str = "*";
-/// The name of the cluster as a resource: there is only this one.
+/// The fixed name of the cluster resource.
 pub const CLUSTER: &str = "kafka-cluster";
-/// The longest text of a rule.
+/// The maximum length of an ACL's principal, host or resource name, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
 macro_rules! numbered {
@@ -25,15 +25,15 @@ macro_rules! numbered {
         pub enum $name { $($(#[$each])* $variant,)* }
 
         impl $name {
-            /// All of them.
+            /// All variants, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Its number in Kafka's protocol.
+            /// Returns the code used in the Kafka protocol.
             pub const fn number(self) -> i8 {
                 match self { $(Self::$variant => $number,)* }
             }
 
-            /// The one of that number.
+            /// Returns the variant with this Kafka protocol code.
             pub fn numbered(number: i8) -> Option<Self> {
                 Self::ALL.iter().copied().find(|it| it.number() == number)
             }
@@ -42,11 +42,11 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What is done.
+    /// An operation that an ACL allows or denies.
     Operation {
-        /// Each of the others.
+        /// Covers every operation.
         All = 2,
-        /// Reads records, or takes part in a group.
+        /// Reads records, or joins a consumer group.
         Read = 3,
         /// Appends records to a topic.
         Write = 4,
@@ -54,23 +54,23 @@ numbered! {
         Create = 5,
         /// Deletes topics, records or groups.
         Delete = 6,
-        /// Changes partitions, or the cluster.
+        /// Changes partitions or the cluster.
         Alter = 7,
-        /// Sees that it is there, and how it is.
+        /// Lists a resource and views its state.
         Describe = 8,
-        /// What brokers do among themselves.
+        /// Performs inter-broker operations.
         ClusterAction = 9,
         /// Reads the settings of a resource.
         DescribeConfigs = 10,
         /// Changes the settings of a resource.
         AlterConfigs = 11,
-        /// Appends as an idempotent producer. Whoever may write may do that too.
+        /// Appends as an idempotent producer. The write permission also allows this.
         IdempotentWrite = 12,
     }
 }
 
 impl Operation {
-    /// Whether who may do this may do the other thing by that.
+    /// Returns whether permission for this operation implies permission for `other`.
     pub fn implies(self, other: Self) -> bool {
         match self {
             Self::All => true,
@@ -86,7 +86,7 @@ impl Operation {
 }
 
 numbered! {
-    /// What a rule is about.
+    /// The type of resource that an ACL applies to.
     ResourceKind {
         /// Topics and their records.
         Topic = 2,
@@ -94,7 +94,7 @@ numbered! {
         Group = 3,
         /// The cluster as a whole.
         Cluster = 4,
-        /// Producers of transactions.
+        /// Transactional ids of producers.
         TransactionalId = 5,
     }
 }
@@ -126,34 +126,34 @@ impl ResourceKind {
 }
 
 numbered! {
-    /// Whether a rule allows or forbids.
+    /// Whether an ACL allows or denies the operation.
     Permission {
-        /// It forbids, whatever else allows it.
+        /// The ACL denies the operation, overriding any ACL that allows it.
         Deny = 2,
-        /// The rule allows the operation.
+        /// The ACL allows the operation.
         Allow = 3,
     }
 }
 
-/// An access rule, which allows or denies an operation on a resource.
+/// An ACL, which allows or denies an operation on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 pub struct Rule {
-    /// Whom it is about: `User:alice`, `Role:support` for all who have that role, or `User:*` for all.
+    /// The principal: `User:alice`, `Role:support` for all users with that role, or `User:*` for all users.
     #[schema(example = "User:alice")]
     pub principal: String,
-    /// The address that he calls from, a network such as `10.1.0.0/16`, or `*` for anywhere.
+    /// The client's IP address, a network such as `10.1.0.0/16`, or `*` for any host.
     #[schema(example = "*")]
     pub host: String,
-    /// Whether it allows or forbids.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
-    /// What he does.
+    /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// What he does it to.
+    /// The type of the resource.
     pub resource: ResourceKind,
-    /// The name of that, or `*` for all.
+    /// The name of the resource, or `*` for all resources of the type.
     #[schema(example = "orders")]
     pub name: String,
-    /// Whether `name` is only how the names begin.
+    /// Whether `name` is a prefix instead of an exact name.
     pub is_prefix: bool,
 }
 
@@ -166,13 +166,13 @@ impl Rule {
             texts.into_iter().find(|text| text.is_empty() || text.len() > TEXT_BYTES_MAX)
         {
             return refuse(format!(
-                "{text:?}: a rule names things with 1 to {TEXT_BYTES_MAX} bytes"
+                "{text:?}: the principal, host and name of an ACL must have 1 to {TEXT_BYTES_MAX} bytes"
             ));
         }
         self.check_principal()?;
         let host = &self.host;
         if host != EVERY && Network::read(host).is_none() {
-            return refuse(format!("host {host:?} is no address, no network and not *"));
+            return refuse(format!("host {host:?} is not an IP address, a network or *"));
         }
         if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
             return refuse(format!("no client connects from host {host}; use * for all hosts"));
@@ -195,7 +195,7 @@ impl Rule {
             Some(("Role", name)) => UserName::new(name)
                 .and_then(|_| UserName::referenced(name))
                 .map_err(|error| error.message.replacen("user", "role", 1)),
-            _ => Err("it is neither User:NAME nor Role:NAME".to_owned()),
+            _ => Err("expected User:NAME or Role:NAME".to_owned()),
         };
         checked.map(drop).map_err(|why| {
             Error::new(ErrorKind::InvalidRequest, format!("principal {principal:?}: {why}"))
@@ -208,7 +208,7 @@ impl Rule {
         match self.resource {
             ResourceKind::Cluster if name == CLUSTER && !self.is_prefix => Ok(()),
             ResourceKind::Cluster => {
-                refuse(format!("the cluster is called {CLUSTER:?}, not {name:?}"))
+                refuse(format!("the cluster resource is named {CLUSTER:?}, not {name:?}"))
             }
             _ if name == EVERY && !self.is_prefix => Ok(()),
             _ if name.contains(EVERY) => refuse(format!(
@@ -227,22 +227,22 @@ impl Rule {
         }
     }
 
-    /// Whether it is about somebody who is called so: his name and his roles.
+    /// Returns whether the ACL applies to a user with these principals, which are its name and roles.
     pub fn is_about(&self, principals: &[impl AsRef<str>]) -> bool {
         self.principal == EVERY_USER || principals.iter().any(|it| self.principal == it.as_ref())
     }
 
-    /// Whether it is about callers from there.
+    /// Returns whether the ACL applies to clients that connect from `host`.
     pub fn covers(&self, host: IpAddr) -> bool {
         self.host == EVERY || Network::read(&self.host).is_some_and(|it| it.has(host))
     }
 
-    /// Whether it allows.
+    /// Returns whether this is an allow ACL.
     pub fn allows(&self) -> bool {
         self.permission == Permission::Allow
     }
 
-    /// Whether it speaks of what somebody does to something.
+    /// Returns whether the ACL allows or denies this operation on this resource for the given principals and host.
     pub fn decides(
         &self,
         principals: &[impl AsRef<str>],
@@ -261,13 +261,13 @@ impl Rule {
                 || (self.allows() && self.operation.implies(operation)))
     }
 
-    /// The bytes that it takes at most as the codec writes it.
+    /// Returns an upper bound on the encoded size of the ACL.
     pub fn bytes(&self) -> usize {
         self.principal.len() + self.host.len() + self.name.len() + 7 * 9
     }
 }
 
-/// Addresses that begin alike.
+/// An IP network in CIDR form, stored as IPv6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Network {
     address: u128,
@@ -293,7 +293,7 @@ impl Network {
     }
 }
 
-/// An address as one of IPv6.
+/// Returns an address as IPv6 bits, mapping IPv4 addresses.
 fn wide(address: IpAddr) -> u128 {
     let mapped = |address: Ipv4Addr| address.to_ipv6_mapped();
     let address: Ipv6Addr = match address {

@@ -1,4 +1,4 @@
-//! Passwords, and logins that never send them: SCRAM (RFC 5802, with SHA-256 as in RFC 7677, and SHA-512 as Kafka has it).
+//! Password verifiers and SCRAM authentication (RFC 5802), with SHA-256 (RFC 7677) and, as in Kafka, SHA-512.
 //!
 //! ```text
 //!   client                                   node, which has salt, iterations, stored key, server key
@@ -8,8 +8,8 @@
 //!                                        ◄──  v=HMAC(server key, all of the above)
 //! ```
 //!
-//! As Kafka does it: names and passwords are taken as they are, without `SASLprep`. An unknown user fails in the last step,
-//! like a wrong password.
+//! As in Kafka, names and passwords are used verbatim, without `SASLprep`. Authentication of an unknown user fails at
+//! the last step, like that with a wrong password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -20,21 +20,22 @@ use sha2::{Digest, Sha256, Sha512};
 use std::fmt;
 use subtle::ConstantTimeEq;
 
-/// How often a new password is hashed: the least that clients take, since its work is the node's with `PLAIN`.
+/// The iteration count for new passwords. It is the minimum that clients accept, because with `PLAIN` the node does the
+/// hashing.
 const ITERATIONS: u32 = 4096;
-/// More than that are a node's work for too long.
+/// The maximum iteration count, which bounds the hashing work of a node.
 pub const ITERATIONS_MAX: u32 = 16_384;
-/// Bytes of a salt, and of the node's part of a login's number.
+/// The length of a salt and of the server's nonce, in bytes.
 const SALT_BYTES: usize = 18;
-/// The longest message of a login.
+/// The maximum length of a SCRAM message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// The two ways to hash.
+/// A SCRAM mechanism, identified by its hash function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mechanism {
     /// `SCRAM-SHA-256` of RFC 7677.
     Sha256,
-    /// `SCRAM-SHA-512`, which Kafka has besides.
+    /// `SCRAM-SHA-512`, which Kafka also supports.
     Sha512,
 }
 
@@ -42,7 +43,7 @@ impl Mechanism {
     /// The mechanisms, the shorter hash first.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Its name in SASL.
+    /// Returns the SASL name of the mechanism.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -82,12 +83,12 @@ impl Mechanism {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
-    let mut mac = <M as Mac>::new_from_slice(key).expect("any length is a key");
+    let mut mac = <M as Mac>::new_from_slice(key).expect("HMAC accepts keys of any length");
     mac.update(text);
     mac.finalize().into_bytes().to_vec()
 }
 
-/// What is kept of a password: enough to recognise it, not to log in with it.
+/// The stored form of a password, which suffices to verify it but not to log in.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verifier {
     iterations: u32,
@@ -103,21 +104,21 @@ impl fmt::Debug for Verifier {
 }
 
 impl Verifier {
-    /// Of a password, with a new salt.
+    /// Creates a verifier for a password, with a random salt.
     pub fn of(mechanism: Mechanism, password: &str) -> Self {
         let salt: [u8; SALT_BYTES] = rand::random();
         let salted = mechanism.salted(password, &salt, ITERATIONS);
         Self::of_salted(mechanism, salt.to_vec(), ITERATIONS, &salted)
     }
 
-    /// Of what somebody else has hashed, as Kafka's tools do.
+    /// Creates a verifier from a password that the client has already salted and hashed, as Kafka's tools do.
     pub fn of_salted(mechanism: Mechanism, salt: Vec<u8>, iterations: u32, salted: &[u8]) -> Self {
         let client_key = mechanism.mac(salted, b"Client Key");
         let stored_key = mechanism.hash(&client_key);
         Self { iterations, salt, stored_key, server_key: mechanism.mac(salted, b"Server Key") }
     }
 
-    /// Of nobody: the same for a name each time, and no password is his.
+    /// Creates a decoy verifier for an unknown user. Its salt is stable for each name, and no password matches it.
     pub fn of_nobody(mechanism: Mechanism, secret: &[u8], name: &str) -> Self {
         let mut salt = mechanism.mac(secret, name.as_bytes());
         salt.truncate(SALT_BYTES);
@@ -126,25 +127,25 @@ impl Verifier {
         Self { iterations: ITERATIONS, salt, stored_key, server_key }
     }
 
-    /// Whether it is of this password.
+    /// Returns whether `password` matches this verifier.
     pub fn is_of(&self, mechanism: Mechanism, password: &str) -> bool {
         let salted = mechanism.salted(password, &self.salt, self.iterations);
         let client_key = mechanism.mac(&salted, b"Client Key");
         mechanism.hash(&client_key).ct_eq(&self.stored_key).into()
     }
 
-    /// How often the password was hashed.
+    /// Returns the PBKDF2 iteration count.
     pub fn iterations(&self) -> u32 {
         self.iterations
     }
 
-    /// The bytes that it takes at most as the codec writes it.
+    /// Returns an upper bound on the encoded size of the verifier.
     pub fn bytes(&self) -> usize {
         self.salt.len() + self.stored_key.len() + self.server_key.len() + 4 * 9
     }
 }
 
-/// A user's password, by mechanism: clients of Kafka choose one.
+/// The verifiers of a user's password, one per mechanism, because Kafka clients choose the mechanism.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password {
     sha_256: Option<Verifier>,
@@ -152,13 +153,13 @@ pub struct Password {
 }
 
 impl Password {
-    /// Of a password, for both mechanisms.
+    /// Creates the verifiers of a password for both mechanisms.
     pub fn of(password: &str) -> Self {
         let verifier = |mechanism| Some(Verifier::of(mechanism, password));
         Self { sha_256: verifier(Mechanism::Sha256), sha_512: verifier(Mechanism::Sha512) }
     }
 
-    /// What a mechanism checks it with.
+    /// Returns the verifier for a mechanism, if one is set.
     pub fn verifier(&self, mechanism: Mechanism) -> Option<&Verifier> {
         match mechanism {
             Mechanism::Sha256 => self.sha_256.as_ref(),
@@ -166,7 +167,7 @@ impl Password {
         }
     }
 
-    /// Sets or removes one of them.
+    /// Sets or removes the verifier for a mechanism.
     pub fn set(&mut self, mechanism: Mechanism, verifier: Option<Verifier>) {
         match mechanism {
             Mechanism::Sha256 => self.sha_256 = verifier,
@@ -212,26 +213,26 @@ impl Password {
         Ok(password)
     }
 
-    /// Whether there is none at all.
+    /// Returns whether no verifier is set.
     pub fn is_empty(&self) -> bool {
         self.sha_256.is_none() && self.sha_512.is_none()
     }
 }
 
-/// The first message of a client.
+/// The SCRAM `client-first-message`, which starts an exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstMessage {
-    /// Who wants to log in.
+    /// The name of the user to authenticate.
     pub name: String,
-    /// What says that there is no channel binding, as it was sent.
+    /// The GS2 header as sent, which declares that channel binding is not used.
     header: String,
-    /// The rest, as it was sent.
+    /// The message as sent, without the GS2 header.
     bare: String,
     nonce: String,
 }
 
 impl FirstMessage {
-    /// Reads it; `None` if it is none, or wants what is not offered.
+    /// Parses the message. Returns `None` if it is malformed or requests an unsupported feature.
     pub fn read(message: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
         if text.len() > MESSAGE_BYTES_MAX {
@@ -242,7 +243,7 @@ impl FirstMessage {
         let mut fields = bare.split(',');
         let name = unescaped(fields.next()?.strip_prefix("n=")?)?;
         let nonce = fields.next()?.strip_prefix("r=")?;
-        // Nobody acts as somebody else, and there are no tokens that log in as a password does.
+        // Acting as another user and authenticating with a delegation token are not supported.
         let is_himself = acts_as.is_empty()
             || acts_as.strip_prefix("a=").and_then(unescaped).as_ref() == Some(&name);
         let is_plain = fields.all(|field| !field.starts_with("tokenauth=true"));
@@ -254,7 +255,7 @@ impl FirstMessage {
     }
 }
 
-/// A name as it is meant: a comma is sent as `=2C`, an equals sign as `=3D`.
+/// Unescapes a SCRAM user name, in which a comma is sent as `=2C` and an equals sign as `=3D`.
 fn unescaped(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut text = parts.next()?.to_owned();
@@ -270,7 +271,7 @@ fn unescaped(name: &str) -> Option<String> {
     Some(text)
 }
 
-/// A login that has begun.
+/// A SCRAM exchange in progress.
 #[derive(Debug)]
 pub struct Exchange {
     mechanism: Mechanism,
@@ -281,7 +282,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Answers the first message of a client whose password has this verifier.
+    /// Starts an exchange from the client's first message and the user's verifier.
     pub fn begin(mechanism: Mechanism, first: FirstMessage, verifier: Verifier) -> Self {
         let own: [u8; SALT_BYTES] = rand::random();
         Self::with_nonce(mechanism, first, verifier, &BASE64.encode(own))
@@ -299,18 +300,21 @@ impl Exchange {
         Self { mechanism, first, nonce, challenge, verifier }
     }
 
-    /// What the client is sent.
+    /// Returns the challenge to send to the client.
     pub fn challenge(&self) -> &str {
         &self.challenge
     }
 
-    /// The name that the client gave.
+    /// Returns the user name that the client sent.
     pub fn name(&self) -> &str {
         &self.first.name
     }
 
-    /// Checks the client's last message; gives the answer, which proves that the node knows him too. Old versions of
-    /// librdkafka send their own number twice: `is_private` says that the connection is encrypted, where that does no harm.
+    /// Verifies the client's final message. On success, returns the server's final message, which proves that the node
+    /// has the user's verifier.
+    ///
+    /// Old versions of librdkafka send their client nonce twice. That is harmless on an encrypted connection, and is
+    /// accepted only if `is_private` indicates one.
     pub fn finish(&self, message: &[u8], is_private: bool) -> Option<String> {
         let text = std::str::from_utf8(message).ok()?;
         let (unproven, proof) = text.rsplit_once(",p=")?;
