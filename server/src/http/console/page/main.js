@@ -58,19 +58,19 @@ function Login({ close }) {
         location.reload();
     };
     return html`<${Action} title="Log in" action="Log in" run=${run} close=${close} disabled=${password === ''}>
-        <${Field} label="User (empty for a token)" value=${user} set=${setUser} autocomplete="username" autofocus />
+        <${Field} label="User (leave empty to use a token)" value=${user} set=${setUser} autocomplete="username" autofocus />
         <${Field} label="Password or token" value=${password} set=${setPassword} type="password" autocomplete="current-password" />
-        <p class="faint">It is kept until this tab is closed.</p>
+        <p class="faint">Your credentials are kept until you close this tab.</p>
     </${Action}>`;
 }
 
 function Help({ close }) {
     const keys = [
-        ['/', 'go to the filter of the page'],
+        ['/', 'Focus the page filter'],
         ...Object.values(PAGES).map(({ key, name }) => [`g ${key}`, name]),
-        ['?', 'this list'],
+        ['?', 'Show this list'],
     ];
-    return html`<${Dialog} title="Keyboard" close=${close}>
+    return html`<${Dialog} title="Keyboard shortcuts" close=${close}>
         <dl class="pairs">${keys.map(([key, what]) => html`<dt><kbd>${key}</kbd></dt><dd>${what}</dd>`)}</dl>
         <form method="dialog" class="end"><button>Close</button></form>
     </${Dialog}>`;
@@ -109,7 +109,7 @@ function Theme() {
 
 function Health({ health }) {
     if (health.error?.status === 401) return html`<span class="faint">Not logged in</span>`;
-    if (health.error) return html`<span class="bad">No answer</span>`;
+    if (health.error) return html`<span class="bad">No response</span>`;
     if (!health.data) return html`<span class="faint">…</span>`;
     const { healthy, reasons, warnings } = health.data;
     if (!healthy) return html`<span class="bad">${plural(reasons.length, 'problem')}</span>`;
@@ -146,10 +146,10 @@ function Frame() {
             ${NAME && html`<div class="environment">${NAME}</div>`}
             <nav aria-label="Pages"><ul>${links}</ul></nav>
             <div class="foot">
-                <a href="#/overview" class="pill"><span class="unseen">The cluster: </span><${Health} health=${health} /></a>
+                <a href="#/overview" class="pill"><span class="unseen">Cluster health: </span><${Health} health=${health} /></a>
                 ${!mayWrite && html`<span class="pill faint">read-only</span>`}
                 <${Theme} />
-                <button class="plain" onClick=${() => show('help')}>Keys</button>
+                <button class="plain" onClick=${() => show('help')}>Shortcuts</button>
                 ${isRefused && html`<button class="plain" onClick=${() => show('login')}>Log in</button>`}
                 ${isLoggedIn() && html`<button class="plain" onClick=${logOut}>Log out</button>`}
             </div>

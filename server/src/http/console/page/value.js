@@ -92,7 +92,7 @@ export function Value({ text, encoding }) {
     if (form === 'tree') {
         drawn =
             tree === undefined
-                ? html`<p class="faint">This is no JSON object or list.</p>`
+                ? html`<p class="faint">This is not a JSON object or array.</p>`
                 : html`<div class="tree"><${Part} name="" value=${tree} open /></div>`;
         length = 0;
     } else if (form === 'hex') {

@@ -77,7 +77,7 @@ function Operation({ method, route, operation, schemas }) {
             <pre class="mono" tabindex="0">${curl({ method, route, operation })}</pre>
             ${parameters.length > 0 && html`<h3>Parameters</h3><dl class="pairs">${parameters}</dl>`}
             ${operation.requestBody && html`<h3>Body</h3><${Content} content=${operation.requestBody.content} schemas=${schemas} />`}
-            <h3>Answers</h3><dl class="pairs">${answers}</dl>
+            <h3>Responses</h3><dl class="pairs">${answers}</dl>
         </div>`
         }
     </details>`;
@@ -106,8 +106,8 @@ export default function Api({ route }) {
         );
     });
     return html`
-        <div class="head"><h1>API</h1><${Pill}>${operations.length} calls</${Pill}><a href="openapi.json">openapi.json</a>
-            <div class="end"><${Filter} label="Filter calls" value=${route.query.get('filter') ?? ''} set=${(value) => change({ filter: value })} /></div></div>
+        <div class="head"><h1>API</h1><${Pill}>${operations.length} operations</${Pill}><a href="openapi.json">openapi.json</a>
+            <div class="end"><${Filter} label="Filter operations" value=${route.query.get('filter') ?? ''} set=${(value) => change({ filter: value })} /></div></div>
         <p class="faint">${live.data.info.description}</p>
         ${sections}`;
 }

@@ -11,11 +11,11 @@ import { SettingsTable } from './settings.js';
 
 /** What can be done with a broker: the state that it gets, and what that means. */
 const CHANGES = {
-    draining: ['Drain', 'It leads nothing if others can, and gets no new replicas. What it has stays on it: for maintenance.'],
-    active: ['Take back in', 'It leads and gets replicas like the others.'],
+    draining: ['Drain', 'For maintenance: the broker hands off leadership where possible and gets no new replicas. Its replicas stay.'],
+    active: ['Reactivate', 'The broker leads partitions and receives new replicas again.'],
     leaving: [
         'Decommission',
-        'Its replicas go to other brokers, then it leaves the cluster for good. The page Moves shows how far that is.',
+        'The replicas move to other brokers, then the broker leaves the cluster permanently. The Moves page shows the progress.',
     ],
 };
 
@@ -28,8 +28,8 @@ function Effects({ broker, state }) {
             draining: async () => {
                 const stop = await get(`v1/brokers/${broker.id}/safe-to-stop`);
                 return stop.safe
-                    ? 'It can be stopped now: every partition keeps a majority.'
-                    : `It cannot be stopped yet: ${stop.in_the_way.join('; ')}`;
+                    ? 'The broker can be stopped now: every partition keeps its quorum.'
+                    : `The broker cannot be stopped yet: ${stop.in_the_way.join('; ')}`;
             },
             leaving: async () => {
                 const { moves } = await call('POST', 'v1/moves', { body: { away_from: [broker.id], dry_run: true } });
@@ -54,7 +54,7 @@ function Broker({ broker, cluster, samples, change }) {
         ['HTTP', broker.http],
         ['Kafka', Object.values(broker.kafka).join(', ') || 'off'],
         ['Rack', broker.rack ?? 'none'],
-        ['Version', broker.version ?? 'not told yet'],
+        ['Version', broker.version ?? 'not reported yet'],
         ['Replicas', `${count(broker.replicas)}, leads ${count(last?.leading)}`],
         ['Memory', size(last?.memory_bytes)],
         ['Disk free', size(last?.disk_free_bytes)],
@@ -62,13 +62,13 @@ function Broker({ broker, cluster, samples, change }) {
     const next = broker.state === 'active' ? ['draining', 'leaving'] : ['active'];
     return html`<section class="card" aria-label=${`Broker ${broker.id}`}>
         <div class="head"><h2>Broker ${broker.id}</h2>
-            <${Pill} tone=${broker.alive ? 'good' : 'bad'}>${broker.alive ? 'answers' : 'does not answer'}</${Pill}>
+            <${Pill} tone=${broker.alive ? 'good' : 'bad'}>${broker.alive ? 'reachable' : 'unreachable'}</${Pill}>
             ${broker.state !== 'active' && html`<${Pill} tone="warn">${broker.state}</${Pill}>`}
             ${broker.id === cluster.controller && html`<${Pill}>controller</${Pill}>`}
             ${broker.id === cluster.node && html`<${Pill}>serves this page</${Pill}>`}</div>
         <dl class="pairs">${facts.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>
-        <div><span class="faint">Processor</span> ${now} % of a core</div>
-        <${Chart} values=${cpu} label=${`Processor time in the last ten minutes: now ${now} % of a core`} />
+        <div><span class="faint">CPU</span> ${now} % of a core</div>
+        <${Chart} values=${cpu} label=${`CPU usage in the last ten minutes: now ${now} % of a core`} />
         ${mayWrite && html`<div class="bar">${next.map((state) => html`<button onClick=${() => change({ broker, state })}>${CHANGES[/** @type {keyof typeof CHANGES} */ (state)][0]} …</button>`)}</div>`}
     </section>`;
 }
@@ -92,7 +92,7 @@ export default function Brokers({ cluster }) {
         </div>
         ${
             settings.data &&
-            html`<section class="fields"><h2>Settings that change while brokers run</h2>
+            html`<section class="fields"><h2>Dynamic cluster settings</h2>
             <${SettingsTable} settings=${settings.data.config} url="v1/cluster/config" changed=${settings.reload} /></section>`
         }
         ${

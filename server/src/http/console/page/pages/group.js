@@ -10,11 +10,11 @@ import { go, href } from '../route.js';
 import { Table } from '../table.js';
 
 const TARGETS = {
-    earliest: 'The first record there is',
-    latest: 'The end',
-    timestamp: 'The first record from a time on',
-    shift: 'So many records on, or back with a minus',
-    offset: 'An offset',
+    earliest: 'Earliest offset',
+    latest: 'Latest offset',
+    timestamp: 'First record at or after a time',
+    shift: 'Shift by N records (negative to rewind)',
+    offset: 'Specific offset',
 };
 
 function Reset({ name, offsets, close, changed }) {
@@ -56,12 +56,12 @@ function Reset({ name, offsets, close, changed }) {
     };
     const rows = preview.rows.map(
         (/** @type {any} */ row) =>
-            html`<tr><td>${row.topic}/${row.partition}</td><td class="number">${row.from === null ? 'nothing' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
+            html`<tr><td>${row.topic}/${row.partition}</td><td class="number">${row.from === null ? 'none' : count(row.from)}</td><td class="number">${count(row.to)}</td></tr>`,
     );
-    return html`<${Action} title="Where the group goes on" action="Reset" run=${run} close=${close} disabled=${preview.rows.length === 0}>
-        <${Field} label="At" value=${kind} set=${setKind} options=${TARGETS} />
+    return html`<${Action} title="Reset offsets" action="Reset" run=${run} close=${close} disabled=${preview.rows.length === 0}>
+        <${Field} label="Reset to" value=${kind} set=${setKind} options=${TARGETS} />
         ${needs && html`<${Field} label=${kind === 'timestamp' ? 'Time (RFC 3339)' : 'Number'} value=${value} set=${setValue} placeholder=${kind === 'timestamp' ? new Date().toISOString() : '0'} />`}
-        <${Field} label="In" value=${place} set=${setPlace} options=${{ '': 'All that it has read', ...topics, ...places }} />
+        <${Field} label="Partitions" value=${place} set=${setPlace} options=${{ '': 'All that the group has consumed', ...topics, ...places }} />
         <${Failure} error=${preview.error} />
         ${
             rows.length > 0 &&
@@ -78,13 +78,13 @@ function History({ group }) {
     const samples = data?.samples ?? [];
     const values = [...samples.map((/** @type {any} */ sample) => sample.lag_records), group.lag];
     return html`<section class="card"><h2 class="label">Records behind</h2><div class="large">${count(group.lag)}</div>
-        ${group.lag > 0 && samples.length > 0 && html`<p class="faint">The oldest has waited ${span(samples.at(-1).lag_seconds)}.</p>`}
-        <${Chart} values=${values} label=${`Records behind in the last ten minutes: now ${short(group.lag)}, at most ${short(Math.max(...values))}`} /></section>`;
+        ${group.lag > 0 && samples.length > 0 && html`<p class="faint">The oldest unconsumed record has waited ${span(samples.at(-1).lag_seconds)}.</p>`}
+        <${Chart} values=${values} label=${`Consumer lag in the last ten minutes: now ${short(group.lag)} records, peak ${short(Math.max(...values))}`} /></section>`;
 }
 
 function Members({ group }) {
     if (group.members.length === 0)
-        return html`<section class="card"><h2>Members</h2><p class="faint">Nobody reads for this group now.</p></section>`;
+        return html`<section class="card"><h2>Members</h2><p class="faint">This group has no active members.</p></section>`;
     const rows = group.members.map((/** @type {any} */ member) => {
         const places = member.assigned.map((/** @type {any} */ at) => `${at.topic}/${at.partition}`);
         return html`<tr key=${member.member_id}><td><bdi>${member.client_id || member.member_id}</bdi></td><td>${member.instance_id ?? ''}</td>
@@ -119,7 +119,7 @@ export default function Group({ name }) {
         },
         {
             name: 'Read by',
-            of: (it) => (it.member_id === null ? html`<span class="faint">nobody</span>` : reader(it)),
+            of: (it) => (it.member_id === null ? html`<span class="faint">unassigned</span>` : reader(it)),
             sort: (it) => it.member_id,
         },
     ];
@@ -142,7 +142,7 @@ export default function Group({ name }) {
             <div class="halves"><${History} group=${data} /><${Members} group=${data} /></div>
             ${
                 data.offsets.length === 0
-                    ? html`<${Empty}>It has committed nothing yet.</${Empty}>`
+                    ? html`<${Empty}>This group has no committed offsets yet.</${Empty}>`
                     : html`<${Table} label="Offsets" columns=${columns} rows=${data.offsets} keyOf=${(it) => `${it.topic}/${it.partition}`} />`
             }`
         }
@@ -150,6 +150,6 @@ export default function Group({ name }) {
         ${
             shown === 'delete' &&
             html`<${Action} title="Delete this group?" action="Delete" danger name=${name} run=${remove} close=${close}>
-            <p>What it has committed is gone. Its next member begins where its settings say.</p></${Action}>`
+            <p>The group's committed offsets will be deleted. A new member will start at the position given by its offset reset policy.</p></${Action}>`
         }`;
 }

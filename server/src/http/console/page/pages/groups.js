@@ -35,7 +35,7 @@ function Groups({ route }) {
         ${groups.data && html`<${Failure} error=${groups.error} />`}
         ${
             rows.length === 0
-                ? html`<${Empty} live=${groups}>${filter === '' ? 'There is no consumer group yet. One is made when its first member joins.' : `No group has ${filter} in its name.`}</${Empty}>`
+                ? html`<${Empty} live=${groups}>${filter === '' ? 'There are no consumer groups yet. A group is created when its first member joins.' : `No group has ${filter} in its name.`}</${Empty}>`
                 : html`<${Table} label="Consumer groups" columns=${columns} rows=${rows} keyOf=${(it) => it.group} />`
         }`;
 }

@@ -26,12 +26,12 @@ function Balance({ close, changed }) {
         changed();
     };
     const { moves, error } = plan;
-    return html`<${Action} title="Balance the brokers" action="Move them" run=${run} close=${close} disabled=${!moves?.length}>
+    return html`<${Action} title="Balance the brokers" action="Start moves" run=${run} close=${close} disabled=${!moves?.length}>
         <${Failure} error=${error} />
         ${
             moves &&
             (moves.length === 0
-                ? html`<p>The brokers have about as much as each other: nothing is to move.</p>`
+                ? html`<p>The brokers are already balanced, so no replicas need to move.</p>`
                 : html`<p>${plural(moves.length, 'partition')} would move:</p>
             <ul>${moves.slice(0, 20).map((move) => html`<li>${move.name}: ${move.from.join(', ')} → ${move.to.join(', ')}</li>`)}</ul>`)
         }
@@ -57,7 +57,7 @@ export default function Moves() {
         {
             name: 'Copied',
             of: (move) =>
-                html`<${Meter} part=${part(move)} label=${`Copied of ${move.name}`} /> ${size(move.copied_bytes)} of ${size(move.total_bytes)}`,
+                html`<${Meter} part=${part(move)} label=${`Copy progress of ${move.name}`} /> ${size(move.copied_bytes)} of ${size(move.total_bytes)}`,
             sort: part,
         },
         { name: 'Waits for', kind: 'wide', of: (move) => move.waits_for.join('; ') || '–' },
@@ -66,7 +66,7 @@ export default function Moves() {
                   {
                       name: 'Actions',
                       of: (move) =>
-                          move.topic !== null && html`<button class="plain" onClick=${() => show(move)}>Call off</button>`,
+                          move.topic !== null && html`<button class="plain" onClick=${() => show(move)}>Cancel move</button>`,
                   },
               ]
             : []),
@@ -76,13 +76,13 @@ export default function Moves() {
         ${moves.data && html`<${Failure} error=${moves.error} />`}
         ${
             rows.length === 0
-                ? html`<${Empty} live=${moves}>Nothing moves. Replicas move when a broker is drained for good, replaced or added.</${Empty}>`
+                ? html`<${Empty} live=${moves}>No moves are in progress. Replicas move when a broker is decommissioned, replaced or added.</${Empty}>`
                 : html`<${Table} label="Moves" columns=${columns} rows=${rows} keyOf=${(move) => move.name} />`
         }
         ${shown === 'balance' && html`<${Balance} close=${close} changed=${moves.reload} />`}
         ${
             shown?.name &&
-            html`<${Action} title=${`Call off the move of ${shown.name}?`} action="Call off" run=${callOff} close=${close}>
-            <p>Its replicas stay on ${shown.from.join(', ')}.</p></${Action}>`
+            html`<${Action} title=${`Cancel the move of ${shown.name}?`} action="Cancel move" run=${callOff} close=${close}>
+            <p>The replicas will stay on brokers ${shown.from.join(', ')}.</p></${Action}>`
         }`;
 }

@@ -30,10 +30,10 @@ function State({ health }) {
     const { healthy, reasons, warnings } = health.data;
     const tone = healthy ? (warnings.length > 0 ? 'warn' : '') : 'bad';
     const words = healthy
-        ? 'Every partition has a leader, and its records are on all of its replicas.'
-        : 'The cluster needs somebody:';
+        ? 'Every partition has a leader, and all replicas are in sync.'
+        : 'These problems need attention:';
     return html`<section class=${`card state ${tone}`} aria-label="Health"><div>
-        <h2>${healthy ? 'The cluster is healthy' : 'Something is amiss'}</h2>
+        <h2>${healthy ? 'The cluster is healthy' : 'The cluster is unhealthy'}</h2>
         <p>${words}</p>
         <ul>${[...reasons.map((/** @type {string} */ reason) => withNames(reason, health.data)), ...warnings].map((text) => html`<li>• ${text}</li>`)}</ul>
     </div></section>`;
@@ -43,7 +43,7 @@ function Rate({ title, values, write }) {
     const now = values.at(-1) ?? 0;
     return html`<section class="card"><h2 class="label">${title}</h2>
         <div class="large">${write(now)}/s</div>
-        <${Chart} values=${values} label=${`${title}, the last ten minutes: now ${write(now)} a second, at most ${write(Math.max(0, ...values))}`} />
+        <${Chart} values=${values} label=${`${title} in the last ten minutes: now ${write(now)} per second, peak ${write(Math.max(0, ...values))}`} />
     </section>`;
 }
 
@@ -53,7 +53,7 @@ function Brokers({ cluster, activity }) {
         const [last, records] = [samples.at(-1), rates(samples, 'produced_records').at(-1)?.rate ?? 0];
         return html`<tr key=${broker.id}>
             <td><a href=${href(['brokers'])}>${broker.id}</a>${broker.id === cluster.controller ? html` <span class="faint">controller</span>` : ''}</td>
-            <td>${broker.alive ? html`<span class="good">answers</span>` : html`<span class="bad">does not answer</span>`}</td>
+            <td>${broker.alive ? html`<span class="good">reachable</span>` : html`<span class="bad">unreachable</span>`}</td>
             <td class="number">${count(last?.leading)}</td>
             <td class="number">${short(records)}</td>
             <td class="number">${size(last?.disk_free_bytes)}</td>
@@ -72,15 +72,15 @@ function Behind({ activity }) {
         ([group, lag]) => html`<li class="head"><a href=${href(['groups', group])}>${group}</a>
             <span class="end">${plural(lag.records, 'record')}<span class="faint">${span(lag.seconds)}</span></span></li>`,
     );
-    return html`<section class="card"><h2>Consumer groups that are behind</h2>
-        ${rows.length > 0 ? html`<ul>${rows}</ul>` : html`<p class="faint">None: every group has read all there is.</p>`}</section>`;
+    return html`<section class="card"><h2>Lagging consumer groups</h2>
+        ${rows.length > 0 ? html`<ul>${rows}</ul>` : html`<p class="faint">All groups are caught up.</p>`}</section>`;
 }
 
 function Events({ events }) {
     const last = [...(events.data?.events ?? [])].reverse();
     return html`<section class="card"><div class="head"><h2>Last events</h2><a class="end" href="#/timeline">Timeline</a></div>
         <${Failure} error=${events.error} />
-        ${events.data && last.length === 0 && html`<p class="faint">Nothing has happened yet.</p>`}
+        ${events.data && last.length === 0 && html`<p class="faint">No events yet.</p>`}
         <ul>${last.map((event) => html`<li key=${`${event.node}:${event.number}`}><span class="faint">${ago(event.at_ms)}</span> ${event.text}</li>`)}</ul>
     </section>`;
 }

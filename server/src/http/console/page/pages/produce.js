@@ -21,7 +21,7 @@ function headersOf(text) {
         .filter((line) => line.trim() !== '')
         .map((line) => {
             const at = line.indexOf(':');
-            if (at < 0) throw new Error(`A header is written as name: value, not as ${line}`);
+            if (at < 0) throw new Error(`A header must have the form "name: value", but found: ${line}`);
             return { name: line.slice(0, at).trim(), value: line.slice(at + 1).trim() };
         });
 }
@@ -62,10 +62,10 @@ export function Produce({ topic, record, partitions, close }) {
         </div>
         <div class="row">
             <${Field} label="Key" value=${key} set=${setKey} disabled=${keyKind === 'none'} autocomplete="off" />
-            <${Field} label="Key is" value=${keyKind} set=${setKeyKind} options=${KINDS} />
+            <${Field} label="Key format" value=${keyKind} set=${setKeyKind} options=${KINDS} />
         </div>
         <${Field} label="Value" rows="8" value=${value} set=${setValue} disabled=${valueKind === 'none'} autofocus />
-        <${Field} label="Value is (null removes the key from a compacted topic)" value=${valueKind} set=${setValueKind} options=${KINDS} />
-        <${Field} label="Headers, a line each: name: value" rows="2" value=${headers} set=${setHeaders} />
+        <${Field} label="Value format (null deletes the key from a compacted topic)" value=${valueKind} set=${setValueKind} options=${KINDS} />
+        <${Field} label="Headers (one name: value per line)" rows="2" value=${headers} set=${setHeaders} />
     </${Action}>`;
 }

@@ -59,8 +59,8 @@ function Page({ topic, query, round }) {
         <div class="bar">
             <button disabled=${isStart} onClick=${() => change({ before: written(starts), after: null })}>Earlier</button>
             <button disabled=${isEnd} onClick=${() => change({ after: written(ends), before: null })}>Later</button>
-            <button onClick=${() => (isMoved ? change({ before: null, after: null }) : setRefreshed(refreshed + 1))}>${isMoved ? 'Back to where it began' : 'Refresh'}</button>
-            <span class="faint">${plural(records.length, 'record')}${isEnd ? '; no later ones yet' : ''}</span>
+            <button onClick=${() => (isMoved ? change({ before: null, after: null }) : setRefreshed(refreshed + 1))}>${isMoved ? 'Back to first page' : 'Refresh'}</button>
+            <span class="faint">${plural(records.length, 'record')}${isEnd ? '; no newer records yet' : ''}</span>
         </div>`;
 }
 
@@ -91,11 +91,11 @@ export default function Records({ topic, route, round }) {
         <div class="bar">
             <${Field} label="Show" value=${kind} set=${show} options=${FROM} />
             ${(kind === 'offset' || kind === 'time') && html`<${Place} key=${kind} from=${from} kind=${kind} choose=${(start) => change({ from: start, before: null, after: null })} />`}
-            <${Field} label="Of" value=${query.get('partition') ?? ''} set=${(value) => change({ partition: value, before: null, after: null })} options=${{ '': 'All partitions', ...all }} />
+            <${Field} label="Partition" value=${query.get('partition') ?? ''} set=${(value) => change({ partition: value, before: null, after: null })} options=${{ '': 'All partitions', ...all }} />
             ${
                 kind !== 'live' &&
                 kind !== 'search' &&
-                html`<${Field} label="At most" value=${query.get('limit') ?? '50'}
+                html`<${Field} label="Page size" value=${query.get('limit') ?? '50'}
                 set=${(value) => change({ limit: value })} options=${{ 1: '1 record', 50: '50 records', 200: '200 records', 500: '500 records' }} />`
             }
         </div>

@@ -15,7 +15,7 @@ const FIELDS = {
     contains: ['Key or value contains', 'text'],
     key: ['Key is', 'text'],
     header: ['Header is', 'name=value, or name'],
-    json: ['Field of JSON is', '/customer/id=17'],
+    json: ['JSON field is', '/customer/id=17'],
     since: ['From time', '2026-01-31T08:00:00Z'],
     until: ['Before time', '2026-01-31T09:00:00Z'],
 };
@@ -24,7 +24,7 @@ const FIELDS = {
  *     end?: string }} Progress */
 
 const ENDS = {
-    all: 'all of it was read',
+    all: 'search complete',
     found: `the first ${FOUND_MAX} are shown`,
     shutting_down: 'the node is shutting down',
 };
@@ -97,11 +97,11 @@ export default function Search({ topic, query }) {
         ${
             progress &&
             html`<div class="fields" role="status">
-            <${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records that were read" />
+            <${Meter} part=${total === 0 ? 1 : progress.scanned_records / total} label="Records scanned" />
             <div class="bar"><span>${count(progress.found)} found in ${count(progress.scanned_records)} of ${count(total)} records, ${size(progress.scanned_bytes)}${end ? `; ${end}` : ''}</span>
-                ${!state.busy && progress.end !== 'all' && html`<button class="plain" onClick=${() => begin(progress.offsets)}>Go on from here</button>`}</div>
+                ${!state.busy && progress.end !== 'all' && html`<button class="plain" onClick=${() => begin(progress.offsets)}>Continue from here</button>`}</div>
         </div>`
         }
         ${records.length > 0 && html`<${RecordList} topic=${topic.name} records=${records} />`}
-        ${records.length === 0 && !state.busy && !progress && html`<${Empty}>The node reads the records and gives those that are as wanted. Without a time it reads all.</${Empty}>`}`;
+        ${records.length === 0 && !state.busy && !progress && html`<${Empty}>The node scans the topic and returns the matching records. Without a time range it scans all records.</${Empty}>`}`;
 }

@@ -29,7 +29,7 @@ function NewUser({ close, changed }) {
     return html`<${Action} title="User" action="Save" run=${run} close=${close} disabled=${name === '' || password === ''}>
         <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
         <${Field} label="New password" type="password" value=${password} set=${setPassword} autocomplete="new-password" />
-        <label class="check"><input type="checkbox" checked=${isAdmin} onChange=${() => setAdmin(!isAdmin)} />May do everything</label>
+        <label class="check"><input type="checkbox" checked=${isAdmin} onChange=${() => setAdmin(!isAdmin)} />Administrator (all permissions)</label>
     </${Action}>`;
 }
 
@@ -49,14 +49,14 @@ function NewRule({ close, changed }) {
         await call('POST', 'v1/acls', { body: { add: [{ ...rule, name }] } });
         changed();
     };
-    return html`<${Action} title="Access rule" action="Add" run=${run} close=${close} disabled=${rule.resource !== 'cluster' && rule.name === ''}>
-        <div class="row"><${Field} label="Who: User:NAME, Role:NAME, or User:*" value=${rule.principal} set=${set('principal')} autocomplete="off" />
-            <${Field} label="From address" value=${rule.host} set=${set('host')} /></div>
-        <div class="row"><${Field} label="Is" value=${rule.permission} set=${set('permission')} options=${{ allow: 'allowed', deny: 'forbidden' }} />
-            <${Field} label="To" value=${rule.operation} set=${set('operation')} options=${OPERATIONS} /></div>
-        <div class="row"><${Field} label="On" value=${rule.resource} set=${set('resource')} options=${RESOURCES} />
-            <${Field} label="Named" value=${rule.name} set=${set('name')} disabled=${rule.resource === 'cluster'} autocomplete="off" />
-            <${Field} label="Name is" value=${rule.is_prefix ? 'prefix' : 'whole'} set=${(value) => setRule({ ...rule, is_prefix: value === 'prefix' })} options=${{ whole: 'the whole', prefix: 'the beginning' }} /></div>
+    return html`<${Action} title="New ACL" action="Add" run=${run} close=${close} disabled=${rule.resource !== 'cluster' && rule.name === ''}>
+        <div class="row"><${Field} label="Principal: User:NAME, Role:NAME, or User:*" value=${rule.principal} set=${set('principal')} autocomplete="off" />
+            <${Field} label="Host" value=${rule.host} set=${set('host')} /></div>
+        <div class="row"><${Field} label="Permission" value=${rule.permission} set=${set('permission')} options=${{ allow: 'allow', deny: 'deny' }} />
+            <${Field} label="Operation" value=${rule.operation} set=${set('operation')} options=${OPERATIONS} /></div>
+        <div class="row"><${Field} label="Resource type" value=${rule.resource} set=${set('resource')} options=${RESOURCES} />
+            <${Field} label="Resource name" value=${rule.name} set=${set('name')} disabled=${rule.resource === 'cluster'} autocomplete="off" />
+            <${Field} label="Pattern type" value=${rule.is_prefix ? 'prefix' : 'whole'} set=${(value) => setRule({ ...rule, is_prefix: value === 'prefix' })} options=${{ whole: 'literal', prefix: 'prefixed' }} /></div>
     </${Action}>`;
 }
 
@@ -109,7 +109,7 @@ export default function Security() {
             of: (rule) => html`${rule.resource} <bdi class="mono">${rule.name}${rule.is_prefix ? '…' : ''}</bdi>`,
             sort: (rule) => `${rule.resource} ${rule.name}`,
         },
-        ...last((rule) => remove({ rule }, `Remove the rule of ${rule.principal} on ${rule.name}`)),
+        ...last((rule) => remove({ rule }, `Remove the ACL of ${rule.principal} on ${rule.name}`)),
     ];
     const limit = (/** @type {string} */ field) => (/** @type {any} */ quota) =>
         quota[field] ? `${size(quota[field])}/s` : 'none';
@@ -128,32 +128,32 @@ export default function Security() {
     const ruleKey = (/** @type {Rule} */ rule) => JSON.stringify(rule);
     return html`
         <div class="head"><h1>Security</h1></div>
-        ${isOpen && html`<p class="notice">There are no users. Unless this node was started with <code>--secure</code>, whoever reaches it may do everything.</p>`}
+        ${isOpen && html`<p class="notice">There are no users. Unless this node was started with <code>--secure</code>, any client that can reach it has full access.</p>`}
         <section class="fields"><div class="head"><h2>Users</h2>${mayWrite && html`<div class="end"><button onClick=${() => show('user')}>New user or password …</button></div>`}</div>
             <${Failure} error=${users.error} />
             ${!isOpen && html`<${Table} label="Users" columns=${userColumns} rows=${users.data.users} keyOf=${(user) => user.name} />`}</section>
-        <section class="fields"><div class="head"><h2>Access rules</h2>${mayWrite && html`<div class="end"><button onClick=${() => show('rule')}>New rule …</button></div>`}</div>
+        <section class="fields"><div class="head"><h2>ACLs</h2>${mayWrite && html`<div class="end"><button onClick=${() => show('rule')}>New ACL …</button></div>`}</div>
             ${
                 rules.data?.rules.length > 0
-                    ? html`<${Table} label="Access rules" columns=${ruleColumns} rows=${rules.data.rules} keyOf=${ruleKey} />`
-                    : html`<${Empty} live=${rules}>There are none: users who are not administrators may do nothing.</${Empty}>`
+                    ? html`<${Table} label="ACLs" columns=${ruleColumns} rows=${rules.data.rules} keyOf=${ruleKey} />`
+                    : html`<${Empty} live=${rules}>There are no ACLs, so users who are not administrators have no permissions.</${Empty}>`
             }</section>
         <section class="fields"><h2>Quotas</h2>
             ${
                 quotas.data?.quotas.length > 0
                     ? html`<${Table} label="Quotas" columns=${quotaColumns} rows=${quotas.data.quotas} keyOf=${JSON.stringify} />`
-                    : html`<${Empty} live=${quotas}>There are none: everybody writes and reads as much as the brokers can.</${Empty}>`
+                    : html`<${Empty} live=${quotas}>There are no quotas, so clients are not throttled.</${Empty}>`
             }</section>
         ${shown === 'user' && html`<${NewUser} close=${close} changed=${users.reload} />`}
         ${shown === 'rule' && html`<${NewRule} close=${close} changed=${rules.reload} />`}
         ${
             shown?.user &&
             html`<${Action} title=${`Remove user ${shown.user}?`} action="Remove" danger name=${shown.user} run=${removeUser} close=${close}>
-            <p>Its sessions end at once, and its tokens, ACLs and quotas are deleted too.</p></${Action}>`
+            <p>The user's sessions end immediately, and their tokens, ACLs and quotas are deleted too.</p></${Action}>`
         }
         ${
             shown?.rule &&
-            html`<${Action} title="Remove this rule?" action="Remove" danger run=${removeRule} close=${close}>
+            html`<${Action} title="Remove this ACL?" action="Remove" danger run=${removeRule} close=${close}>
             <p>${shown.rule.principal} is ${shown.rule.permission === 'deny' ? 'forbidden' : 'allowed'} to ${shown.rule.operation} on ${shown.rule.resource} ${shown.rule.name}.</p></${Action}>`
         }`;
 }

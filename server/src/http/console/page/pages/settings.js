@@ -17,7 +17,7 @@ function Change({ url, setting, close, changed }) {
     };
     return html`<${Action} title=${setting.name} action=${value === setting.default ? 'Reset' : 'Set'} run=${set(value === setting.default ? null : value)} close=${close}>
         <p>${setting.documentation}</p>
-        <${Field} label=${`Value (by default ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />
+        <${Field} label=${`Value (default: ${setting.default === '' ? 'none' : setting.default})`} value=${value} set=${setValue} autofocus autocomplete="off" />
     </${Action}>`;
 }
 
@@ -34,10 +34,10 @@ function Size({ topic, close, changed }) {
     };
     return html`<${Action} title="Partitions and replicas" action="Change" run=${run} close=${close}>
         <div class="row">
-            <${Field} label="Partitions (only more)" type="number" min=${topic.partitions.length} max="1000" value=${partitions} set=${setPartitions} />
-            <${Field} label="Replicas of each" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
+            <${Field} label="Partitions (can only increase)" type="number" min=${topic.partitions.length} max="1000" value=${partitions} set=${setPartitions} />
+            <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
         </div>
-        <p class="faint">With more partitions, keys go to other partitions than before: their order holds from then on. The page Moves shows how far new replicas are.</p>
+        <p class="faint">Adding partitions changes which partition a key maps to, so per-key order is not preserved across the change. The Moves page shows the progress of new replicas.</p>
     </${Action}>`;
 }
 

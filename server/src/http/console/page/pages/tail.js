@@ -108,7 +108,7 @@ export default function Tail({ topic, partition }) {
                     mine.signal,
                     take,
                 );
-                setError(new Error('The node ended the stream: it is shutting down. Reload the page to go on.'));
+                setError(new Error('The node ended the stream because it is shutting down. Reload the page to continue.'));
             } catch (failure) {
                 if (!mine.signal.aborted) setError(/** @type {Error} */ (failure));
             }
@@ -124,10 +124,10 @@ export default function Tail({ topic, partition }) {
 
     return html`
         <div class="bar" role="status">
-            <button onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Go on' : 'Pause'}</button>
-            <span>${count(seen.came)} came, ${short(seen.rate)}/s</span>
-            ${seen.passed > 0 && html`<span class="faint">${count(seen.passed)} of them not drawn</span>`}
-            ${partition === '' && topic.partitions.length > PARTITIONS_MAX && html`<span class="warn">the first ${PARTITIONS_MAX} partitions</span>`}
+            <button onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Resume' : 'Pause'}</button>
+            <span>${count(seen.came)} received, ${short(seen.rate)}/s</span>
+            ${seen.passed > 0 && html`<span class="faint">${count(seen.passed)} of them not shown</span>`}
+            ${partition === '' && topic.partitions.length > PARTITIONS_MAX && html`<span class="warn">showing only the first ${PARTITIONS_MAX} partitions</span>`}
         </div>
         <${Failure} error=${error} />
         ${seen.records.length === 0 ? html`<${Empty}>Waiting for records …</${Empty}>` : html`<${RecordList} topic=${topic.name} records=${seen.records} />`}`;

@@ -17,7 +17,7 @@ const [LANE, NAMES, WIDTH] = [30, 62, 1000];
 /** Points of a lane that are nearer to each other than this are drawn as one. */
 const NEAR = 3;
 /** What can be chosen, in seconds. */
-const SPANS = { 600: '10 minutes', 3600: 'An hour', 21_600: '6 hours', 86_400: 'A day', 604_800: 'A week' };
+const SPANS = { 600: '10 minutes', 3600: '1 hour', 21_600: '6 hours', 86_400: '1 day', 604_800: '1 week' };
 
 /** @param {string} kind */
 function tone(kind) {
@@ -68,7 +68,7 @@ function Lanes({ events, from, to, zoom }) {
         const x = place(from + part * (to - from));
         return html`<line x1=${x} x2=${x} y1="0" y2=${height - 18} /><text x=${x} y=${height - 4} text-anchor=${part === 1 ? 'end' : part === 0 ? 'start' : 'middle'}>${time(from + part * (to - from)).replace(/\.\d+$/, '')}</text>`;
     });
-    return html`<svg ref=${drawing} class="lanes" viewBox=${`0 0 ${WIDTH} ${height}`} role="img" aria-label=${`${count(events.length)} events of ${nodes.length} brokers; the table below has them`}
+    return html`<svg ref=${drawing} class="lanes" viewBox=${`0 0 ${WIDTH} ${height}`} role="img" aria-label=${`${count(events.length)} events from ${nodes.length} brokers, listed in the table below`}
         onPointerDown=${(/** @type {PointerEvent} */ event) => setPulled([under(event), under(event)])}
         onPointerMove=${(/** @type {PointerEvent} */ event) => pulled && setPulled([pulled[0], under(event)])} onPointerUp=${release} onPointerLeave=${release}>
         ${marks}
@@ -115,12 +115,12 @@ export default function Timeline({ route }) {
     return html`
         <div class="head"><h1>Timeline</h1><span class="faint">${count(events.length)} events</span>
             <div class="end"><${Filter} label="Filter events" value=${query.get('filter') ?? ''} set=${(value) => change({ filter: value })} /></div></div>
-        <div class="bar"><${Field} label="The last" value=${seconds} set=${choose} options=${SPANS} />
-            ${chosenFrom ? html`<button onClick=${() => change({ from: null, to: null })}>Back from ${span((to - from) / 1000)}</button>` : html`<span class="faint">Pull over the picture to look closer.</span>`}</div>
+        <div class="bar"><${Field} label="Time range" value=${seconds} set=${choose} options=${SPANS} />
+            ${chosenFrom ? html`<button onClick=${() => change({ from: null, to: null })}>Zoom out from ${span((to - from) / 1000)}</button>` : html`<span class="faint">Drag across the chart to zoom in.</span>`}</div>
         ${live.data && html`<${Failure} error=${live.error} />`}
         ${
             events.length === 0
-                ? html`<${Empty} live=${live}>Nothing happened in this time. A broker remembers its last 10,000 events, since its start.</${Empty}>`
+                ? html`<${Empty} live=${live}>There are no events in this time range. Each broker keeps its last 10,000 events since it started.</${Empty}>`
                 : html`
             <section class="card"><${Lanes} events=${events} from=${from} to=${to} zoom=${zoom} /></section>
             <${Table} label="Events" columns=${columns} rows=${events} keyOf=${(event) => `${event.node}:${event.at_ms}:${event.number}`} first=${[0, true]} />`

@@ -43,13 +43,13 @@ function Partitions({ topic }) {
         { name: 'Offsets', number: true, of: (it) => count(records(it)), sort: records },
         { name: 'On the leader’s disk', number: true, of: (it) => size(it.size_bytes), sort: (it) => it.size_bytes },
     ];
-    const words = { bad: 'no leader', warn: 'a replica is not in sync', '': 'well' };
+    const words = { bad: 'no leader', warn: 'a replica is not in sync', '': 'healthy' };
     const cells = topic.partitions.map((/** @type {any} */ it) => {
         const is = /** @type {'' | 'warn' | 'bad'} */ (tone(it));
         return html`<a class=${is} href=${href(['topics', topic.name, 'records'], { partition: it.partition })}
             title=${`Partition ${it.partition}: ${words[is]}`} ><span class="unseen">Partition ${it.partition}, ${words[is]}, leader </span>${it.leader ?? '!'}</a>`;
     });
-    return html`<section class="card"><h2>Who leads each partition</h2><div class="map">${cells}</div></section>
+    return html`<section class="card"><h2>Partition leaders</h2><div class="map">${cells}</div></section>
         <${Table} label="Partitions" columns=${columns} rows=${topic.partitions} keyOf=${(it) => it.partition} />`;
 }
 
@@ -96,7 +96,7 @@ export default function Topic({ name, route }) {
                 <button class="main" onClick=${() => show('produce')}>Produce</button>
                 <button class="danger" onClick=${() => show('delete')}>Delete</button></div>`
             }</div>
-        <${Tabs} at=${at} of=${['topics', name]} names=${TABS} label="Parts of the topic" />
+        <${Tabs} at=${at} of=${['topics', name]} names=${TABS} label="Topic sections" />
         ${topic.data === null ? html`<${Empty} live=${topic} />` : html`<${Failure} error=${topic.error} />`}
         ${topic.data && at === 'records' && html`<${Records} topic=${topic.data} route=${route} round=${round} />`}
         ${topic.data && at === 'partitions' && html`<${Partitions} topic=${topic.data} />`}
@@ -106,7 +106,7 @@ export default function Topic({ name, route }) {
         ${
             shown === 'delete' &&
             html`<${Action} title="Delete this topic and all its records?" action="Delete" danger name=${name} run=${remove} close=${close}>
-            <p>${plural(records, 'record')} will be gone. Nothing brings them back.</p>
+            <p>${plural(records, 'record')} will be deleted. This cannot be undone.</p>
         </${Action}>`
         }`;
 }

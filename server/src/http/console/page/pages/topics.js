@@ -36,7 +36,7 @@ function NewTopic({ cluster, close, made }) {
     const [compacts, setCompacts] = useState(false);
     const run = async () => {
         if (!/^[\w.-]+$/.test(name) || /^\.+$/.test(name))
-            throw new Error('A name has letters, digits, _, - and dots, and not dots alone.');
+            throw new Error('A topic name may contain only letters, digits, _, - and dots, and must not consist only of dots.');
         /** @type {Record<string, string>} */
         const config = {};
         if (compacts) config['cleanup.policy'] = 'compact';
@@ -51,8 +51,8 @@ function NewTopic({ cluster, close, made }) {
         <${Field} label="Name" value=${name} set=${setName} autofocus autocomplete="off" />
         <div class="row">
             <${Field} label="Partitions" type="number" min="1" max="1000" value=${partitions} set=${setPartitions} />
-            <${Field} label="Replicas of each" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
-            <${Field} label="Keep records for hours" type="number" min="1" placeholder="as by default" value=${retention} set=${setRetention} />
+            <${Field} label="Replication factor" value=${replicas} set=${setReplicas} options=${{ 1: '1', 3: '3', 5: '5' }} />
+            <${Field} label="Retention (hours)" type="number" min="1" placeholder="default" value=${retention} set=${setRetention} />
         </div>
         <label class="check"><input type="checkbox" checked=${compacts} onChange=${() => setCompacts(!compacts)} />Keep the last record of each key (compaction)</label>
     </${Action}>`;
@@ -97,7 +97,7 @@ function Topics({ route, cluster }) {
         ${topics.data && html`<${Failure} error=${topics.error} />`}
         ${
             rows.length === 0
-                ? html`<${Empty} live=${topics}>${filter === '' ? 'There is no topic yet.' : `No topic has ${filter} in its name.`}</${Empty}>`
+                ? html`<${Empty} live=${topics}>${filter === '' ? 'There are no topics yet.' : `No topic has ${filter} in its name.`}</${Empty}>`
                 : html`<${Table} label="Topics" columns=${columns} rows=${rows} keyOf=${(topic) => topic.id} />`
         }
         ${isNew && html`<${NewTopic} cluster=${cluster} close=${() => setNew(false)} made=${topics.reload} />`}`;
