@@ -129,7 +129,7 @@ fn throttle(meter: &Meter) -> Result<Duration, Error> {
     if owed <= THROTTLE_MAX {
         return Ok(owed);
     }
-    let message = format!("the user exceeded the quota of {}", meter.limit());
+    let message = format!("the user exceeded the {} quota", meter.limit());
     Err(Error::new(ErrorKind::Busy, message).with_retry_after(owed))
 }
 

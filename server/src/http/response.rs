@@ -1,5 +1,6 @@
-//! Errors as answers. A handler returns an [`Error`]; the guard, which knows the request, renders it:
-//! the v2 shape with what we add to it, or `application/problem+json` where that is asked for.
+//! Error responses. A handler returns an [`Error`], and the guard middleware, which knows the request, renders it. The
+//! body is the REST Proxy v2 error format with additional fields, or `application/problem+json` if the client asks for
+//! that.
 
 use super::media;
 use crate::error::{Due, Error, ErrorKind, Row, WriteOutcome};
@@ -17,53 +18,54 @@ use utoipa::ToSchema;
 pub(super) const LOG_START_OFFSET: HeaderName = HeaderName::from_static("log-start-offset");
 /// The offset after the last committed record.
 pub(super) const HIGH_WATERMARK: HeaderName = HeaderName::from_static("high-watermark");
-/// The sequence number that is due of an idempotent producer.
+/// The next sequence number expected from an idempotent producer.
 const PRODUCER_EXPECTED_SEQ: HeaderName = HeaderName::from_static("producer-expected-seq");
 /// The epoch that fenced an idempotent producer.
 const PRODUCER_EPOCH: HeaderName = HeaderName::from_static("producer-epoch");
-/// Names a request.
+/// The id of a request.
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
 const JSON: &str = "application/json";
 const PROBLEM: &str = "application/problem+json";
-/// When to come again after an error that a retry can mend, and that says nothing of its own.
+/// The default `Retry-After` for a retriable error that specifies no delay.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// An error, as its caller sees it.
+/// The body of an error response.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Error)]
 pub(super) struct ErrorBody<'a> {
-    /// As REST Proxy v2 has it: the HTTP status, with two digits more where that says too little.
+    /// The error code, as in REST Proxy v2: the HTTP status, followed by two more digits where the status alone is
+    /// ambiguous.
     #[schema(example = 40401)]
     pub(super) error_code: u32,
-    /// What is wrong, in a sentence that names the thing and the limit.
+    /// A description of the error that names the affected object and any limit.
     #[schema(example = "topic orders does not exist")]
     pub(super) message: &'a str,
     /// Whether the same request can succeed later.
     pub(super) retriable: bool,
-    /// What became of a write: certainly not in the log, or unknown. Not there for reads.
+    /// The outcome of a failed write: definitely not appended, or unknown. Omitted for reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outcome: Option<WriteOutcome>,
-    /// Kafka's name of the error.
+    /// The name of the corresponding Kafka error.
     #[schema(example = "UNKNOWN_TOPIC_OR_PARTITION")]
     pub(super) kafka_error: &'a str,
-    /// As in the header `Request-Id`.
+    /// The request id, as in the `Request-Id` header.
     pub(super) request_id: &'a str,
-    /// With `offset out of range`: the first offset that can be read.
+    /// For an offset that is out of range, the first offset that can be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_start_offset: Option<u64>,
-    /// With `offset out of range` and a failed condition: the offset after the last record.
+    /// For an offset that is out of range or a failed precondition, the offset after the last record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) high_watermark: Option<u64>,
-    /// With a sequence out of order, as in the header `Producer-Expected-Seq`: the one that is due.
+    /// For an out-of-order sequence number, the expected one, as in the `Producer-Expected-Seq` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expected_seq: Option<i32>,
-    /// With a fenced producer, as in the header `Producer-Epoch`: the epoch that has written.
+    /// For a fenced producer, the epoch that fenced it, as in the `Producer-Epoch` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) producer_epoch: Option<i16>,
 }
 
-/// Why one record of several was not appended.
+/// The error of one record in a partly successful produce request.
 #[derive(Debug, Serialize)]
 pub(super) struct RecordError<'a> {
     partition: u32,
@@ -75,14 +77,14 @@ pub(super) struct RecordError<'a> {
 }
 
 impl<'a> RecordError<'a> {
-    /// The error of a record for a partition.
+    /// Creates the error entry for a record sent to `partition`.
     pub(super) fn of(partition: u32, error: &'a Error) -> Self {
         let Row { code: error_code, retriable, outcome, .. } = error.row();
         Self { partition, offset: None, error_code, message: &error.message, retriable, outcome }
     }
 }
 
-/// The same by RFC 9457.
+/// An error response in the problem details format of RFC 9457.
 #[derive(Serialize)]
 struct Problem<'a> {
     r#type: &'a str,
@@ -95,7 +97,7 @@ struct Problem<'a> {
 
 impl IntoResponse for Error {
     fn into_response(self) -> axum::response::Response {
-        let status = StatusCode::from_u16(self.row().status).expect("the table has real statuses");
+        let status = StatusCode::from_u16(self.row().status).expect("the error table has valid status codes");
         let mut response = Response::new(Body::empty());
         *response.status_mut() = status;
         response.extensions_mut().insert(self);
@@ -103,17 +105,17 @@ impl IntoResponse for Error {
     }
 }
 
-/// What of a request its error's answer depends on.
+/// The properties of a request that determine how its error response is rendered.
 pub(super) struct Asked {
     method: Method,
     version: Version,
     error_type: &'static str,
-    /// The id that it brought or was given.
+    /// The request id that the client sent, or a generated one.
     pub(super) id: HeaderValue,
 }
 
 impl Asked {
-    /// Takes it from a request.
+    /// Extracts the properties from a request.
     pub(super) fn of(method: &Method, version: Version, headers: &HeaderMap) -> Self {
         Self {
             method: method.clone(),
@@ -123,7 +125,7 @@ impl Asked {
         }
     }
 
-    /// Gives the answer its id, and its body if it is an error.
+    /// Adds the request id to a response, and renders its body if it is an error.
     pub(super) fn render(&self, response: &mut axum::response::Response) {
         response.headers_mut().insert(REQUEST_ID, self.id.clone());
         if let Some(error) = response.extensions_mut().remove::<Error>() {
@@ -163,7 +165,7 @@ impl Asked {
         } else {
             serde_json::to_vec(&body)
         };
-        let rendered = rendered.expect("an error is plain data");
+        let rendered = rendered.expect("an error body serializes to JSON");
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.error_type));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -188,7 +190,7 @@ impl Asked {
     }
 }
 
-/// Whether the rest of the body is left on the connection, which then cannot be used again.
+/// Returns whether this error leaves the request body unread, so that the connection cannot be reused.
 const fn stops_reading(kind: ErrorKind) -> bool {
     matches!(
         kind,
@@ -199,7 +201,7 @@ const fn stops_reading(kind: ErrorKind) -> bool {
     )
 }
 
-/// The caller's own id if it is one (1 to 128 visible characters), else a new one.
+/// Returns the client's request id if it is valid (1 to 128 visible ASCII characters), otherwise a new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
     const LONGEST: usize = 128;
     let own = headers.get(REQUEST_ID).or_else(|| headers.get("x-request-id")).filter(|id| {
@@ -212,7 +214,8 @@ fn request_id(headers: &HeaderMap) -> HeaderValue {
     })
 }
 
-/// An error about a setting that the body names: 404 is for what the path names.
+/// Reports an unknown setting in the request body as invalid settings, because 404 is reserved for resources in the
+/// path.
 pub(super) fn in_body(error: Error) -> Error {
     if error.kind == ErrorKind::UnknownSetting {
         return Error { kind: ErrorKind::InvalidSettings, ..error };
@@ -220,12 +223,12 @@ pub(super) fn in_body(error: Error) -> Error {
     error
 }
 
-/// JSON that was written by hand.
+/// Builds a response from JSON that is already serialized.
 pub(super) fn json(body: impl Into<Body>) -> axum::response::Response {
     typed(JSON, body)
 }
 
-/// A body of a type.
+/// Builds a response with the given content type.
 pub(super) fn typed(media: &'static str, body: impl Into<Body>) -> axum::response::Response {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media));

@@ -1,5 +1,5 @@
-//! From JSON to records. Each record is handed on while the document is still being read; nothing is
-//! allocated for one unless it has escapes, base64 or headers.
+//! Parsing of JSON into records. Each record is passed to a callback while the document is still being parsed. A record
+//! needs no allocation unless it has escapes, base64 or headers.
 
 use super::headers::Encoding;
 use super::{BASE64, Form, Headers};
@@ -13,12 +13,12 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// A record as it was sent.
+/// A record parsed from a request.
 #[derive(Debug)]
 pub(in crate::http) struct Incoming<'a> {
-    /// The partition it names.
+    /// The partition that the record specifies, if any.
     pub(in crate::http) partition: Option<u32>,
-    /// The time it names, ms.
+    /// The timestamp that the record specifies, in milliseconds.
     pub(in crate::http) timestamp: Option<i64>,
     /// The key of the record.
     pub(in crate::http) key: Option<&'a [u8]>,
@@ -53,27 +53,27 @@ struct Raw<'a> {
     key_encoding: Option<Encoding>,
     #[serde(default)]
     value_encoding: Option<Encoding>,
-    /// Where it was read: a record that was read can be sent again.
+    /// Ignored, like `offset`, so that a fetched record can be produced again unchanged.
     #[serde(default, rename = "topic")]
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
     _offset: Option<IgnoredAny>,
 }
 
-/// What a string stands for.
+/// How a JSON key or value is converted to bytes.
 #[derive(Clone, Copy)]
 enum Meaning {
-    /// Its text; other JSON for its own text.
+    /// A string is stored as UTF-8, and other JSON as its source text.
     Text,
-    /// Its text; other JSON for nothing.
+    /// A string is stored as UTF-8, and other JSON is rejected.
     TextOnly,
-    /// The bytes that its base64 decodes to.
+    /// A string is decoded from base64.
     Base64,
-    /// JSON: itself, quotes and all.
+    /// Any JSON is stored as its source text, including the quotes of a string.
     Json,
 }
 
-/// Reads records of one form and hands each on.
+/// A parser that reads records in one format and passes each to a callback.
 pub(in crate::http) struct Reader<F> {
     form: Form,
     depth_max: usize,
@@ -81,17 +81,17 @@ pub(in crate::http) struct Reader<F> {
     count: usize,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// Why a record was refused: the JSON parser's own errors cannot carry it.
+    /// The error that rejected a record. It is kept here because a JSON parser error cannot carry it.
     refused: Option<Error>,
 }
 
 impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
-    /// A reader of `form` that hands each record to `take`.
+    /// Creates a reader of `form` that passes each record to `take`.
     pub(in crate::http) const fn new(form: Form, depth_max: usize, take: F) -> Self {
         Self { form, depth_max, take, count: 0, key: Vec::new(), value: Vec::new(), refused: None }
     }
 
-    /// Reads a document `{"records": […]}`; says how many there were.
+    /// Parses a `{"records": […]}` document and returns the number of records.
     pub(in crate::http) fn document(mut self, body: &[u8]) -> Result<usize, Error> {
         let mut json = serde_json::Deserializer::from_slice(body);
         let document = Document { reader: &mut self };
@@ -103,14 +103,14 @@ impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
         }
     }
 
-    /// Reads one record a line; says how many there were. Empty lines are passed over.
+    /// Parses one record per line and returns the number of records. Empty lines are ignored.
     pub(in crate::http) fn lines(mut self, body: &[u8]) -> Result<usize, Error> {
         for (number, line) in body.split(|byte| *byte == b'\n').enumerate() {
             if line.trim_ascii().is_empty() {
                 continue;
             }
             let raw: Raw<'_> = objects::from_slice(line).map_err(|error| {
-                // It takes each line for a document of its own.
+                // The parser sees each line as a separate document, so replace its line number with the real one.
                 let text = error.to_string();
                 let why = text.rsplit_once(" at line ").map_or(text.as_str(), |(why, _)| why);
                 let (line, column) = (number + 1, error.column());
@@ -147,7 +147,7 @@ impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
     }
 }
 
-/// Why a key or value cannot be taken.
+/// The reason why a key or value is rejected.
 enum Unfit {
     NotBase64(String),
     NotText(String),
@@ -171,7 +171,7 @@ impl Unfit {
     }
 }
 
-/// The bytes that a key or value stands for: its own where it can be, else put into `scratch`.
+/// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing to `scratch`.
 fn bytes<'a>(
     raw: Option<&'a RawValue>,
     meaning: Meaning,
@@ -209,7 +209,7 @@ fn bytes<'a>(
     }
 }
 
-/// The bytes that JSON is stored as.
+/// Returns the canonical bytes in which a JSON value is stored.
 fn own_text<'a>(
     json: &'a str,
     depth_max: usize,
@@ -227,22 +227,22 @@ fn own_text<'a>(
     Ok(scratch)
 }
 
-/// The bytes that JSON of another dialect is stored as: the same as here.
+/// Returns the canonical bytes of a JSON value from REST Proxy v3, so that all APIs store JSON identically.
 pub(in crate::http) fn json_bytes(json: &RawValue, depth_max: usize) -> Result<Vec<u8>, Error> {
     let mut scratch = Vec::new();
     let bytes = own_text(json.get(), depth_max, &mut scratch).map_err(|unfit| unfit.of("data"))?;
     Ok(bytes.to_vec())
 }
 
-/// A number of milliseconds, or a time as text.
+/// Parses a timestamp given as milliseconds or as text.
 fn time(json: &str) -> Result<i64, Error> {
-    // Some languages escape the plus of a zone.
+    // Unescape the string, because some JSON libraries escape the plus sign of a time zone offset.
     let text = serde_json::from_str(json).unwrap_or_else(|_number| json.to_owned());
     timestamp::parse(&text)
         .map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("timestamp {json}: {why}")))
 }
 
-/// `{"records": […]}`, with the fields of schemas that a v2 client may add, and those of a page that was read.
+/// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
 struct Document<'r, F> {
     reader: &'r mut Reader<F>,
 }
@@ -281,7 +281,7 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for Document
     }
 }
 
-/// Whether a field beside the records says nothing about them.
+/// Returns whether a top-level field other than `records` is ignored.
 fn is_passed_over(form: Form, field: &str) -> bool {
     const OF_PAGES: [&str; 6] = [
         "next_offset",
@@ -319,7 +319,7 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for List<'_,
         while let Some(raw) = seq.next_element::<Raw<'de>>()? {
             if let Err(error) = self.reader.record(&raw) {
                 self.reader.refused = Some(error);
-                return Err(serde::de::Error::custom("a record was refused"));
+                return Err(serde::de::Error::custom("a record was rejected"));
             }
         }
         Ok(())

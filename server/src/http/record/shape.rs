@@ -1,11 +1,11 @@
-//! The shapes of records in JSON, for the API's description. They are documentation only: reading and writing do not
-//! use them (`read.rs`, `write.rs`).
-#![allow(dead_code, reason = "their fields are read by the API's description alone")]
+//! The JSON schemas of records, for the OpenAPI description only. Parsing (`read.rs`) and rendering (`write.rs`) do not
+//! use these types.
+#![allow(dead_code, reason = "the fields are used only by the OpenAPI description")]
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Records to append. A page that was read is taken as it is: what stands beside its records is passed over.
+/// Records to append. A fetched page is accepted unchanged; its fields other than `records` are ignored.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http) struct Records {
@@ -18,31 +18,33 @@ pub(in crate::http) struct Records {
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http) struct Record {
-    /// A string is stored as its UTF-8 text, other JSON as its own text; `null` or nothing is no key.
+    /// The key. A string is stored as UTF-8, and other JSON as its source text. If null or omitted, the record has no
+    /// key.
     #[serde(default)]
     key: serde_json::Value,
-    /// Like the key; `null` or nothing is a tombstone.
+    /// The value. A string is stored as UTF-8, and other JSON as its source text. If null or omitted, the record is a
+    /// tombstone.
     #[serde(default)]
     value: serde_json::Value,
-    /// In order, duplicates allowed; also as `{"name": "value"}`.
+    /// The headers, in order; duplicate names are allowed. The short form `{"name": "value"}` is also accepted.
     #[serde(default)]
     headers: Vec<Header>,
-    /// Milliseconds since the Unix epoch, or an RFC 3339 string; the time of arrival if missing.
+    /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
     timestamp: Option<i64>,
-    /// Where it goes; if missing, to the partition of its key, or together with the others that have no key.
+    /// The target partition. By default it is derived from the key, and the records without a key share one partition.
     #[serde(default)]
     partition: Option<u32>,
-    /// `base64`: the key is a base64 string of its bytes.
+    /// Set to `base64` if the key is a base64 string.
     #[serde(default)]
     key_encoding: Option<Encoding>,
-    /// `base64`: the value is a base64 string of its bytes.
+    /// Set to `base64` if the value is a base64 string.
     #[serde(default)]
     value_encoding: Option<Encoding>,
-    /// Passed over: where a record was read.
+    /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     topic: Option<String>,
-    /// Passed over: where a record was read.
+    /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     offset: Option<u64>,
 }
@@ -55,56 +57,56 @@ pub(in crate::http) struct Header {
     name: String,
     /// The value of the header.
     value: Option<String>,
-    /// `base64`: the value is a base64 string of its bytes.
+    /// Set to `base64` if the value is a base64 string.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
 }
 
-/// How a string stands for bytes.
+/// The encoding of bytes as a JSON string.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Encoding {
-    /// As its text.
+    /// The bytes are the string's UTF-8 text.
     Utf8,
-    /// As what it decodes to.
+    /// The bytes are the base64-decoded string.
     Base64,
 }
 
-/// What became of each record, in the order of the request.
+/// The result of a produce request.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct Offsets {
-    /// An offset, or an error (with status 207).
+    /// The offset or error of each record, in request order. Errors occur only with status 207.
     offsets: Vec<OffsetOrError>,
 }
 
-/// Where a record went, or why it did not.
+/// The offset at which a record was appended, or the reason why it failed.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct OffsetOrError {
     /// The partition of the record.
     partition: u32,
-    /// Its offset; null if the acknowledgement was not waited for, or with an error.
+    /// The record's offset; null with `acks=none` or on an error.
     offset: Option<u64>,
-    /// Of a ready-made batch: how many records it has; `offset` is its first one's.
+    /// For a pre-built batch, the number of records in it. `offset` is then the offset of its first record.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     records: Option<u32>,
-    /// True if it was there already: its producer, or who has its key, sent it before.
+    /// True if the record had already been appended by the same producer or with the same idempotency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     duplicate: Option<bool>,
-    /// As in an error's answer.
+    /// The error code, if the record failed. Same as in an error response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     error_code: Option<u32>,
-    /// As in an error's answer.
+    /// The error message, if the record failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     message: Option<String>,
-    /// As in an error's answer.
+    /// Whether a retry can succeed, if the record failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     retriable: Option<bool>,
-    /// As in an error's answer.
+    /// Whether the failed record was definitely not appended or its outcome is unknown. Same as in an error response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     outcome: Option<String>,
@@ -115,7 +117,7 @@ pub(in crate::http) struct OffsetOrError {
 pub(in crate::http) struct Page {
     /// The records of this page.
     records: Vec<Fetched>,
-    /// Where the next fetch begins.
+    /// The offset at which to start the next fetch.
     next_offset: u64,
     /// The offset after the last committed record.
     high_watermark: u64,
@@ -123,21 +125,21 @@ pub(in crate::http) struct Page {
     log_start_offset: u64,
 }
 
-/// Records of several partitions, in order within each.
+/// Records of several partitions, in order within each partition.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct TopicPage {
     /// The records of this page.
     records: Vec<Fetched>,
-    /// Where each partition stands.
+    /// The offsets or the error of each partition.
     partitions: Vec<PartitionPage>,
 }
 
-/// Where a partition stands after a fetch.
+/// The offsets of a partition after a fetch, or its error.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct PartitionPage {
     /// The number of the partition.
     partition: u32,
-    /// Where the next fetch begins.
+    /// The offset at which to start the next fetch.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next_offset: Option<u64>,
@@ -149,53 +151,53 @@ pub(in crate::http) struct PartitionPage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     log_start_offset: Option<u64>,
-    /// Why it could not be read, as in an error's answer.
+    /// The error code, if the partition could not be read. Same as in an error response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     error_code: Option<u32>,
-    /// As in an error's answer.
+    /// The error message, if the partition could not be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     message: Option<String>,
 }
 
-/// A record that was read.
+/// A fetched record.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct Fetched {
-    /// The partition that the record went to.
+    /// The partition of the record.
     partition: u32,
     /// The offset of the record.
     offset: u64,
     /// Milliseconds since the Unix epoch.
     timestamp: i64,
-    /// Text; base64 if `key_encoding` says so.
+    /// The key as text, or as base64 if `key_encoding` is `base64`.
     key: Option<String>,
-    /// Only if the key is not UTF-8.
+    /// The encoding of the key. Present only if the key is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// Text; base64 if `value_encoding` says so.
+    /// The value as text, or as base64 if `value_encoding` is `base64`.
     value: Option<String>,
-    /// Only if the value is not UTF-8.
+    /// The encoding of the value. Present only if the value is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<Encoding>,
-    /// Only if there are any.
+    /// The record's headers. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     headers: Vec<Header>,
 }
 
-/// A record that was read, of one of several topics.
+/// A fetched record with its topic.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct TopicRecord {
     /// The topic of the record.
     topic: String,
-    /// The rest of it.
+    /// The other fields of the record.
     #[serde(flatten)]
     record: Fetched,
 }
 
-/// Records to append, as REST Proxy v2 has them.
+/// Records to append, in the REST Proxy v2 format.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http) struct V2Records {
@@ -204,7 +206,8 @@ pub(in crate::http) struct V2Records {
     records: Vec<V2Record>,
 }
 
-/// A record as REST Proxy v2 has it: JSON, base64 strings in the binary type, plain ones in the text type.
+/// A record in the REST Proxy v2 format. Depending on the content type, its key and value are JSON, base64 strings
+/// (binary) or plain strings (text).
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http) struct V2Record {
@@ -214,55 +217,57 @@ pub(in crate::http) struct V2Record {
     /// The value of the record.
     #[serde(default)]
     value: serde_json::Value,
-    /// Where it goes; if missing, to the partition of its key, or together with the others that have no key.
+    /// The target partition. By default it is derived from the key, and the records without a key share one partition.
     #[serde(default)]
     partition: Option<u32>,
-    /// In order, duplicates allowed.
+    /// The headers, in order; duplicate names are allowed.
     #[serde(default)]
     headers: Vec<V2Header>,
-    /// Milliseconds since the Unix epoch, or an RFC 3339 string; the time of arrival if missing.
+    /// Milliseconds since the Unix epoch, or an RFC 3339 string. Defaults to the time of arrival.
     #[serde(default)]
     timestamp: Option<i64>,
-    /// The key is a string that stands for its text (`utf8`) or for what it decodes to (`base64`), whatever the
-    /// type says.
+    /// Overrides the content type's encoding of the key: the string is stored as its text (`utf8`) or decoded
+    /// (`base64`).
     #[serde(default)]
     key_encoding: Option<Encoding>,
-    /// Like that of the key.
+    /// Overrides the content type's encoding of the value: the string is stored as its text (`utf8`) or decoded
+    /// (`base64`).
     #[serde(default)]
     value_encoding: Option<Encoding>,
-    /// Passed over: where a record was read.
+    /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     topic: Option<String>,
-    /// Passed over: where a record was read.
+    /// Ignored, so that a fetched record can be produced again unchanged.
     #[serde(default)]
     offset: Option<u64>,
 }
 
-/// A record's header, as Karapace and the Strimzi bridge have it.
+/// A record's header, in the format of Karapace and the Strimzi bridge.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http) struct V2Header {
     /// The name of the header.
     key: String,
-    /// Its value, as a base64 string.
+    /// The value of the header, as a base64 string.
     value: Option<String>,
 }
 
-/// A record that was read, as REST Proxy v2 has it, with the timestamp and the headers that it lacks.
+/// A fetched record in the REST Proxy v2 format, extended with the timestamp and headers.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct V2Fetched {
     /// The topic of the record.
     topic: String,
-    /// JSON, or a string in the binary and the text type.
+    /// The key: JSON, or a string with the binary and text content types.
     key: serde_json::Value,
-    /// Only if the key is not what the type says: `utf8` if the string is its text, which is no JSON, `base64`
-    /// if it is no text either.
+    /// Present only if the key does not fit the content type: `utf8` if it is text but not JSON, `base64` if it is not
+    /// valid text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// Like the key.
+    /// The value: JSON, or a string with the binary and text content types.
     value: serde_json::Value,
-    /// Like that of the key.
+    /// Present only if the value does not fit the content type: `utf8` if it is text but not JSON, `base64` if it is
+    /// not valid text.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     value_encoding: Option<Encoding>,
@@ -272,15 +277,15 @@ pub(in crate::http) struct V2Fetched {
     offset: u64,
     /// Milliseconds since the Unix epoch.
     timestamp: i64,
-    /// Only if there are any.
+    /// The record's headers. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     headers: Vec<V2Header>,
 }
 
-/// What became of each record, as REST Proxy v2 has it: the status is 200 even if all failed.
+/// The result of a REST Proxy v2 produce request. The status is 200 even if every record failed.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct V2Offsets {
-    /// In the order of the request.
+    /// The offset or error of each record, in request order.
     offsets: Vec<V2Offset>,
     /// Always null: there is no schema registry.
     key_schema_id: Option<i32>,
@@ -288,15 +293,15 @@ pub(in crate::http) struct V2Offsets {
     value_schema_id: Option<i32>,
 }
 
-/// Where a record went, or why it did not.
+/// The offset at which a record was appended, or the reason why it failed.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(in crate::http) struct V2Offset {
-    /// The partition that the record went to.
+    /// The partition of the record.
     partition: u32,
     /// The offset of the record, if it was appended.
     offset: Option<u64>,
-    /// 50003 if a retry can help, else 50002.
+    /// The error code, if the record failed: 50003 if it is retriable, otherwise 50002.
     error_code: Option<u32>,
-    /// What went wrong.
+    /// The error message, if the record failed.
     error: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! From records to JSON, straight into the answer's buffer.
+//! Rendering of records as JSON, directly into the response buffer.
 
 use super::{BASE64, Form};
 use base64::Engine;
@@ -13,7 +13,7 @@ pub(in crate::http) fn native(to: &mut BytesMut, partition: u32, record: &Record
     native_from_partition(to, partition, record);
 }
 
-/// The same with `"topic":"t"` in front.
+/// Writes a record in the native format, with `"topic":"t"` as its first field.
 pub(in crate::http) fn native_of(
     to: &mut BytesMut,
     topic: &str,
@@ -76,7 +76,7 @@ fn field(to: &mut BytesMut, name: &str) {
     to.put_slice(b"\":");
 }
 
-/// `,"NAME_encoding":"utf8"`: the string before stands for other bytes than its form says.
+/// Writes a field such as `,"NAME_encoding":"utf8"`, which overrides the format's default encoding of `NAME`.
 fn encoding(to: &mut BytesMut, name: &str, encoding: &str) {
     to.put_slice(b",\"");
     to.put_slice(name.as_bytes());
@@ -85,7 +85,7 @@ fn encoding(to: &mut BytesMut, name: &str, encoding: &str) {
     to.put_u8(b'"');
 }
 
-/// A string where the bytes are UTF-8, else base64 and a field that says so.
+/// Writes the bytes as a string if they are UTF-8, otherwise as base64 with an encoding field.
 fn text_field(to: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
     field(to, name);
     let Some(bytes) = bytes else { return to.put_slice(b"null") };
@@ -97,8 +97,8 @@ fn text_field(to: &mut BytesMut, name: &str, bytes: Option<&[u8]>) {
     }
 }
 
-/// The JSON that the bytes are. What is none is a string and a field that says so: one such record does not
-/// make all others unreadable, and is not taken for the JSON of that string.
+/// Writes the bytes unchanged if they are valid JSON, otherwise as a string with an encoding field. One invalid record
+/// therefore does not make the whole page unreadable, and cannot be mistaken for a JSON string.
 fn json_field(to: &mut BytesMut, name: &str, bytes: &[u8]) {
     let text = std::str::from_utf8(bytes).ok();
     if text.is_some_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok()) {
@@ -112,8 +112,8 @@ fn json_field(to: &mut BytesMut, name: &str, bytes: &[u8]) {
     }
 }
 
-/// As Karapace and the Strimzi bridge write them, and only if there are any: other clients of v2 do not know the
-/// field.
+/// Writes the headers in the format of Karapace and the Strimzi bridge. The field is omitted if there are no headers,
+/// because other v2 clients do not know it.
 fn v2_headers(to: &mut BytesMut, record: &RecordRef<'_>) {
     let mut before: &[u8] = b",\"headers\":[{\"key\":";
     for (name, value) in record.headers() {
@@ -132,7 +132,7 @@ fn v2_headers(to: &mut BytesMut, record: &RecordRef<'_>) {
     }
 }
 
-/// Only if there are any.
+/// Writes the headers in the native format, or nothing if there are none.
 fn headers(to: &mut BytesMut, record: &RecordRef<'_>) {
     let mut first = true;
     for (name, value) in record.headers() {
@@ -157,17 +157,17 @@ fn headers(to: &mut BytesMut, record: &RecordRef<'_>) {
 
 fn base64_string(to: &mut BytesMut, bytes: &[u8]) {
     to.put_u8(b'"');
-    let encoded = base64::encoded_len(bytes.len(), true).expect("less than the address space");
+    let encoded = base64::encoded_len(bytes.len(), true).expect("the encoded length fits in usize");
     let start = to.len();
     to.resize(start + encoded, 0);
-    let room = to.get_mut(start..).expect("just made");
-    BASE64.encode_slice(bytes, room).expect("room was made for it");
+    let room = to.get_mut(start..).expect("the buffer was just resized");
+    BASE64.encode_slice(bytes, room).expect("the buffer has the encoded length");
     to.put_u8(b'"');
 }
 
-/// A number or a string with its escapes.
+/// Writes a number or an escaped string as JSON.
 fn json<T: Serialize + ?Sized>(to: &mut BytesMut, value: &T) {
-    serde_json::to_writer(to.writer(), value).expect("a buffer takes all bytes");
+    serde_json::to_writer(to.writer(), value).expect("writing to a buffer cannot fail");
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A fetch from one partition, and its records in the form of REST Proxy v2.
+//! Fetching from one partition, and rendering the records in the REST Proxy v2 format.
 
 use super::page::{Bounds, End, comma, fill};
 use crate::broker::{Fetch, Fetched};
@@ -10,7 +10,7 @@ use crate::http::state::HttpState;
 use bytes::BufMut;
 use protocol::{PartitionId, TopicName};
 
-/// A fetch that gives up waiting once the node is shutting down.
+/// Runs a fetch, and stops waiting for it when the node shuts down.
 pub(in crate::http) async fn wait(state: &HttpState, fetch: Fetch) -> Result<Fetched, Error> {
     tokio::select! {
         biased;
@@ -19,18 +19,18 @@ pub(in crate::http) async fn wait(state: &HttpState, fetch: Fetch) -> Result<Fet
     }
 }
 
-/// A partition's records on their way into an answer.
+/// The fetched records of one partition, ready to be rendered.
 #[derive(Clone, Copy)]
 pub(in crate::http) struct Source<'a> {
     /// The topic of the records.
     pub(in crate::http) topic: &'a TopicName,
     /// The partition of the records.
     pub(in crate::http) partition: PartitionId,
-    /// The records, with what is known of the partition.
+    /// The fetched batches and the partition's offsets.
     pub(in crate::http) fetched: &'a Fetched,
 }
 
-/// The array of records that REST Proxy v2 answers with.
+/// Writes the records as a REST Proxy v2 array.
 pub(in crate::http) fn v2_page(
     to: &mut Answer,
     media: Media,

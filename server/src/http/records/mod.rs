@@ -1,11 +1,11 @@
-//! Producing, fetching and polling, as far as the dialects share them.
+//! The produce, fetch and poll code that the HTTP APIs share.
 //!
 //! ```text
-//!   produce    the body of a request, read into an append
+//!   produce    parsing a request body into an append
 //!   fetch      a fetch from one partition
 //!   poll       the next records of a group member, from several topics
-//!   page       fetched batches, decoded into an answer within its limits
-//!   selection  the topics and partitions that a request about a group names
+//!   page       decoding fetched batches into a response, within limits
+//!   selection  the topics and partitions named in a consumer group request
 //! ```
 
 mod fetch;

@@ -1,5 +1,5 @@
-//! One page of records: batches decoded straight into an answer, up to its bounds and to what its budget
-//! has left. Only the first record is refused for want of room; at any other the page ends.
+//! One page of records. Batches are decoded directly into the response until the page limits or the memory budget are
+//! reached. If the budget cannot hold the first record, the request fails. At any later record, the page ends instead.
 
 use crate::broker::Fetched;
 use crate::callers::Answer;
@@ -8,30 +8,29 @@ use crate::http::inflate::{self, Unreadable};
 use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
 
-/// Where a page ends, whatever comes first.
+/// The limits of a page. The page ends at whichever is reached first.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_field_names, reason = "limits end in _max everywhere")]
 pub(in crate::http) struct Bounds {
-    /// So many records.
+    /// The maximum number of records.
     pub(in crate::http) records_max: u64,
-    /// So many bytes of the answer are passed.
+    /// The page size, in bytes, after which no more records are added.
     pub(in crate::http) page_bytes_max: usize,
-    /// What a batch inflates to at most.
+    /// The maximum decompressed size of a batch, in bytes.
     pub(in crate::http) inflated_bytes_max: usize,
 }
 
-/// Where a page ended.
+/// The end position and record count of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::http) struct End {
-    /// The offset after its last record; where it began, if it has none.
+    /// The offset after the page's last record, or the start offset if the page is empty.
     pub(in crate::http) next: u64,
-    /// How many records it has.
+    /// The number of records in the page.
     pub(in crate::http) records: u64,
 }
 
 impl End {
-    /// Where a further page of an answer ended: one for which there is no room is an empty one, if the answer
-    /// has records already.
+    /// Converts an exhausted budget into an empty page if the response already has records from other partitions.
     pub(in crate::http) fn unless_busy(
         filled: Result<Self, Error>,
         from: u64,
@@ -46,10 +45,10 @@ impl End {
     }
 }
 
-/// By how much a record grows at most on its way into JSON, for the usual ones: base64, some escapes.
+/// The factor by which a typical record grows at most when rendered as JSON, allowing for base64 and some escapes.
 const USUAL_GROWTH: usize = 2;
 
-/// Puts the records of a fetch into an answer.
+/// Renders fetched records into a response with `put`, within `bounds` and the memory budget.
 pub(in crate::http) fn fill(
     to: &mut Answer,
     fetched: &Fetched,
@@ -94,13 +93,13 @@ pub(in crate::http) fn fill(
             end.records += 1;
             end.next = u64::try_from(record.offset).map_or(end.next, |offset| offset + 1);
         }
-        // Beyond its last record there may be offsets that were compacted away.
+        // The batch may end with offsets whose records were removed by compaction.
         end.next = u64::try_from(batch.next_offset()).map_or(end.next, |next| next.max(end.next));
     }
     Ok(end)
 }
 
-/// Between the elements of an array.
+/// Writes a comma before every array element except the first.
 pub(in crate::http) fn comma(to: &mut BytesMut, number: u64) {
     if number > 0 {
         to.put_u8(b',');

@@ -1,5 +1,5 @@
-//! The answer to a poll: records of several topics, in any of their forms. A partition's records are put in as
-//! far as there is room; what is not in the answer is not delivered, and comes with the next one.
+//! The response to a poll: records of several topics, in any format. Each partition contributes as many records as fit.
+//! The rest do not count as delivered, and are returned by the next poll.
 
 use super::page::{Bounds, End, comma, fill};
 use crate::broker::{Delivered, Poll, Polled, PolledPartition};
@@ -13,18 +13,18 @@ use bytes::BufMut;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// How much goes into one answer.
+/// The format and limits of one poll response.
 #[derive(Debug, Clone)]
 pub(in crate::http) struct PageLimits {
-    /// The form of the records.
+    /// The media type of the records.
     pub(in crate::http) media: Media,
-    /// Where it ends.
+    /// The limits at which the page ends.
     pub(in crate::http) bounds: Bounds,
-    /// What it is counted in.
+    /// The memory budget that the page is charged to.
     pub(in crate::http) budget: Budget,
 }
 
-/// Where one partition of a delivery stands.
+/// The offsets of one partition after a delivery.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub(in crate::http) struct PartitionPosition {
     /// The topic that the partition belongs to.
@@ -39,7 +39,7 @@ pub(in crate::http) struct PartitionPosition {
     log_start_offset: u64,
 }
 
-/// The records of one delivery, and where each partition stands after it.
+/// The records of one delivery, and the offsets of each partition after it.
 #[derive(Debug)]
 pub(in crate::http) struct GroupPage {
     pub(in crate::http) to: Answer,
@@ -50,7 +50,8 @@ pub(in crate::http) struct GroupPage {
 }
 
 impl GroupPage {
-    /// Puts in what there is room for; gives where each partition ends, in their order.
+    /// Renders as many records as fit. Returns the page and the next offset of each partition, in the order of
+    /// `polled`.
     pub(in crate::http) fn fill(
         polled: &Polled,
         room: &PageLimits,
@@ -105,7 +106,7 @@ impl GroupPage {
     }
 }
 
-/// A member's next records; gives up waiting once the node is shutting down.
+/// Polls for a member's next records, and stops waiting when the node shuts down.
 pub(in crate::http) async fn next_of(
     state: &HttpState,
     who: &Who,

@@ -1,4 +1,4 @@
-//! The body of a produce request, read into an append: JSON, one raw value, or record batches.
+//! Parsing of a produce request's body into an append. The body is JSON, one raw value, or record batches.
 
 use crate::broker::Append;
 use crate::callers;
@@ -22,7 +22,7 @@ const RECORD_KEY_ENCODING: HeaderName = HeaderName::from_static("record-key-enco
 const RECORD_TIMESTAMP: HeaderName = HeaderName::from_static("record-timestamp");
 const RECORD_HEADER: &str = "record-header-";
 
-/// Reads the records of a body into an append; of ready-made batches also how many records each has.
+/// Parses the records of a body into `append`. For pre-built batches, also returns the number of records in each.
 pub(in crate::http) fn read_records<'a>(
     state: &HttpState,
     append: Append<'a>,
@@ -67,7 +67,7 @@ fn read_now<'a>(
     Ok((append, counts))
 }
 
-/// The body as the value of one record, the rest in headers.
+/// Parses a single record whose value is the body and whose other fields are in request headers.
 fn one_record(
     headers: &HeaderMap,
     body: &Bytes,
@@ -88,7 +88,7 @@ fn one_record(
             headers.get(RECORD_KEY).map(|key| Cow::Borrowed(key.as_bytes()))
         }
         (Some(_), Some(other)) => {
-            return Err(refuse(format!("Record-Key-Encoding {other:?}: utf8 or base64 is taken")));
+            return Err(refuse(format!("Record-Key-Encoding {other:?}: expected utf8 or base64")));
         }
     };
     let timestamp = match headers.get(RECORD_TIMESTAMP) {
@@ -108,7 +108,8 @@ fn one_record(
     push(Incoming { partition: None, timestamp, key, value: Some(body), headers: &record_headers })
 }
 
-/// Ready-made batches, each checked down to its records: what one node takes, all must be able to read.
+/// Splits a body into pre-built batches and validates every record, because all nodes must be able to read what one
+/// accepts.
 fn batches(
     body: Bytes,
     inflated_bytes_max: usize,

@@ -1,4 +1,4 @@
-//! Topics and partitions as requests about groups name them.
+//! Parsing of the topics and partitions named in consumer group requests.
 
 use crate::coordinator::limits::SUBSCRIBED_MAX;
 use crate::coordinator::{Subscription, TopicPattern};
@@ -6,7 +6,7 @@ use crate::error::{Error, ErrorKind};
 use protocol::api::PlaceView;
 use protocol::{InvalidValue, PartitionId, TopicName, TopicPartition};
 
-/// What a member wants: topics, a pattern or partitions; `None` if nothing is said.
+/// Builds a subscription from topics, a pattern or partitions. Returns `None` if none of them is given.
 pub(in crate::http) fn subscription(
     topics: Option<&[String]>,
     pattern: Option<&str>,
@@ -26,13 +26,13 @@ pub(in crate::http) fn subscription(
             Ok(Some(Subscription::Manual(places(partitions)?.into_iter().collect())))
         }
         _ => {
-            let message = "of topics, topic_pattern and partitions one is taken";
+            let message = "specify only one of topics, topic_pattern and partitions";
             Err(Error::new(ErrorKind::InvalidRequest, message))
         }
     }
 }
 
-/// The same without the topics that match `exclude`.
+/// Removes the topics that match `exclude` from a pattern subscription.
 pub(in crate::http) fn except(
     wants: Option<Subscription>,
     exclude: Option<&str>,
@@ -44,33 +44,33 @@ pub(in crate::http) fn except(
             Ok(Some(Subscription::PatternExcept(pattern, exclude)))
         }
         (_, Some(_)) => {
-            let message = "exclude_pattern: it is taken beside topic_pattern only";
+            let message = "exclude_pattern is allowed only together with topic_pattern";
             Err(Error::new(ErrorKind::InvalidRequest, message))
         }
     }
 }
 
-/// Refuses more topics or partitions than one request may name: each may be asked for at its leader.
+/// Rejects a request that names too many topics or partitions, because each may require a call to its leader.
 pub(in crate::http) fn few(count: usize) -> Result<(), Error> {
     if count <= SUBSCRIBED_MAX {
         return Ok(());
     }
-    let message = format!("{count} names; a request has at most {SUBSCRIBED_MAX}");
+    let message = format!("{count} topics or partitions; a request may name at most {SUBSCRIBED_MAX}");
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
-/// Partitions as documents name them.
+/// Validates and converts the partitions listed in a request body.
 pub(in crate::http) fn places(named: &[PlaceView]) -> Result<Vec<TopicPartition>, Error> {
     few(named.len())?;
     named.iter().map(|place| place_at(&place.topic, place.partition)).collect()
 }
 
-/// A partition of a topic, both checked.
+/// Validates the topic name and returns the topic and partition.
 pub(in crate::http) fn place_at(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
     Ok(TopicPartition::new(TopicName::new(topic)?, PartitionId(partition)))
 }
 
-/// Partitions as a query names them: `orders:0,orders:1`.
+/// Parses the partitions in a query parameter, such as `orders:0,orders:1`.
 pub(in crate::http) fn query_places(text: &str) -> Result<Vec<TopicPartition>, Error> {
     let pairs = text.split(',').filter(|pair| !pair.is_empty());
     pairs

@@ -19,7 +19,7 @@ pub(super) struct Brokers {
 /// Lists the brokers.
 #[utoipa::path(
     get, path = "/brokers", tag = "v2",
-    responses((status = 200, description = "Their ids", content(
+    responses((status = 200, description = "The broker ids", content(
         (Brokers = "application/vnd.kafka.v2+json"), (Brokers = "application/json"),
     )))
 )]

@@ -18,23 +18,25 @@ use axum::response::Response;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-/// Base64 is the original's default; `application/json` is the JSON of v2.
+/// The available types. Base64 is the default, as in the Confluent REST Proxy. `application/json` selects the v2 JSON
+/// format.
 const OFFERED: &[Media] = &[Media::V2Binary, Media::V2Json, Media::V2Text, Media::Json];
 
-/// What is wanted. What is beyond our limits is cut to them: existing clients ask for the moon.
+/// The query parameters of a fetch. Values above the node's limits are clamped, because existing clients send very
+/// large ones.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct FetchParams {
-    /// Where it begins; `earliest` if missing.
+    /// The offset to start at. Defaults to `earliest`.
     #[param(example = "0")]
     offset: Option<String>,
-    /// How long to wait for a record, ms; 1000 if missing or negative.
+    /// How long to wait for a record, in milliseconds. 1000 if omitted or negative.
     timeout: Option<i64>,
-    /// Bytes at most; 1048576 if missing or not positive.
+    /// Maximum bytes to fetch. 1048576 if omitted or not positive.
     max_bytes: Option<i64>,
 }
 
-/// Reads a partition.
+/// Reads records from a partition.
 #[utoipa::path(
     get, path = "/topics/{topic}/partitions/{partition}/records", tag = "v2",
     params(

@@ -6,7 +6,7 @@ use std::time::Duration;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 const BYTES_DEFAULT: usize = 1024 * 1024;
 
-/// Returns how long to wait for a record: the first of the given milliseconds that is not negative, up to the node's limit.
+/// Returns how long to wait for a record: the first non-negative value in `timeouts_ms`, up to the node's limit.
 pub(super) fn wait(state: &HttpState, timeouts_ms: &[Option<i64>]) -> Duration {
     let ms = timeouts_ms.iter().flatten().find_map(|ms| u64::try_from(*ms).ok());
     ms.map_or(TIMEOUT_DEFAULT, Duration::from_millis).min(state.limits.wait_max)

@@ -1,6 +1,6 @@
-//! REST Proxy v2 (Confluent) without schemas, and Redpanda's stateless fetch. Existing clients
-//! work unchanged; what is ours on top: `application/json` is taken as `json.v2`, records that are read
-//! carry their timestamp and headers, and a poll returns as soon as one record is there.
+//! The Confluent REST Proxy v2 API without schemas, plus Redpanda's stateless fetch. Existing clients work unchanged.
+//! Ottla adds three extensions: `application/json` is treated as `json.v2`, fetched records include their timestamp and
+//! headers, and a poll returns as soon as one record is available.
 
 mod brokers;
 mod consumers;
@@ -21,7 +21,7 @@ use axum::response::Response;
 use serde::Serialize;
 use utoipa_axum::router::OpenApiRouter;
 
-/// All its routes.
+/// Returns all REST Proxy v2 routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(root::get, root::post))
@@ -35,10 +35,10 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .merge(consumers::routes())
 }
 
-/// An answer in the type that the caller likes best; v2's own without a wish.
+/// Builds a JSON response with the content type that the client prefers, or the v2 type by default.
 fn answer<T: Serialize>(headers: &HeaderMap, body: &T) -> Result<Response, Error> {
     let media = media(headers)?;
-    Ok(typed(media.name(), serde_json::to_vec(body).expect("plain data")))
+    Ok(typed(media.name(), serde_json::to_vec(body).expect("a response body serializes to JSON")))
 }
 
 fn media(headers: &HeaderMap) -> Result<Media, Error> {

@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 #[expect(clippy::struct_field_names, reason = "the fields have v2's names")]
 pub(super) struct Partition {
     partition: u32,
-    /// -1 without one.
+    /// The id of the leader, or -1 if there is none.
     leader: i64,
     replicas: Vec<Replica>,
 }
@@ -33,7 +33,7 @@ struct Replica {
     in_sync: bool,
 }
 
-/// The ends of a partition.
+/// The start and end offsets of a partition.
 #[derive(Serialize, ToSchema)]
 #[schema(as = V2Ends)]
 pub(super) struct Ends {
@@ -59,7 +59,7 @@ impl From<PartitionView> for Partition {
 #[utoipa::path(
     get, path = "/topics/{topic}/partitions", tag = "v2",
     params(("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$")),
-    responses((status = 200, description = "Its partitions", content(
+    responses((status = 200, description = "The topic's partitions", content(
         (Vec<Partition> = "application/vnd.kafka.v2+json"), (Vec<Partition> = "application/json"),
     )))
 )]
@@ -98,14 +98,14 @@ pub(super) async fn describe(
     answer(&headers, &Partition::from(found))
 }
 
-/// The ends of a partition.
+/// Returns the start and end offsets of a partition.
 #[utoipa::path(
     get, path = "/topics/{topic}/partitions/{partition}/offsets", tag = "v2",
     params(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("partition" = u32, Path, description = "The partition"),
     ),
-    responses((status = 200, description = "Its first offset, and the one after its last", content(
+    responses((status = 200, description = "The first offset, and the offset after the last record", content(
         (Ends = "application/vnd.kafka.v2+json"), (Ends = "application/json"),
     )))
 )]

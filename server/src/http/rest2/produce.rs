@@ -1,7 +1,7 @@
 //! `POST /topics/{topic}` and `POST /topics/{topic}/partitions/{partition}`.
 //!
-//! As in the original the status is 200 even if records failed: each has its own error. What refuses the
-//! whole request (no such topic, not JSON) has a status of its own there as well.
+//! As in the Confluent REST Proxy, the status is 200 even if records failed, and each record carries its own error. An
+//! error that rejects the whole request, such as an unknown topic or invalid JSON, has its own status.
 
 use super::media;
 use crate::broker::{AppendTerms, Idempotence};
@@ -20,9 +20,10 @@ use protocol::{PartitionId, TopicName};
 use raft::Acks;
 use serde::Serialize;
 
-/// `application/json` is what many send and the original refuses.
+/// The accepted content types. They include `application/json`, which many clients send and the Confluent REST Proxy
+/// rejects.
 const TAKEN: &[Media] = &[Media::V2Json, Media::V2Binary, Media::V2Text, Media::Json];
-/// Kafka's codes in v2: of records, not of requests.
+/// The v2 code of a non-retriable Kafka error. It applies to a record, not to a request.
 const NOT_RETRIABLE: u32 = 50002;
 const RETRIABLE: u32 = 50003;
 
@@ -118,5 +119,5 @@ async fn produce(
         }
     });
     let answer = Answer { offsets: offsets.collect(), key_schema_id: None, value_schema_id: None };
-    Ok(typed(answered_as.name(), serde_json::to_vec(&answer).expect("plain data")))
+    Ok(typed(answered_as.name(), serde_json::to_vec(&answer).expect("a response body serializes to JSON")))
 }

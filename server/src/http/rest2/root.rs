@@ -1,4 +1,4 @@
-//! `GET` and `POST /`: what clients of v2 ask to learn whether somebody is there. A browser gets the console.
+//! `GET` and `POST /`: the connectivity check of v2 clients. A browser gets the console.
 
 use super::answer;
 use crate::error::Error;
@@ -13,10 +13,10 @@ use utoipa::ToSchema;
 #[derive(Serialize, ToSchema)]
 pub(super) struct Nothing {}
 
-/// Somebody is there. Who asks for `text/html` gets the console.
+/// Returns an empty object as a connectivity check, or the console if the client accepts `text/html`.
 #[utoipa::path(
     get, path = "/", tag = "v2",
-    responses((status = 200, description = "Always", content(
+    responses((status = 200, description = "The server is reachable", content(
         (Nothing = "application/vnd.kafka.v2+json"), (Nothing = "application/json"),
     )))
 )]
@@ -27,10 +27,10 @@ pub(super) async fn get(
     state.console.index(&headers).map_or_else(|| answer(&headers, &Nothing {}), Ok)
 }
 
-/// Somebody is there.
+/// Returns an empty object as a connectivity check.
 #[utoipa::path(
     post, path = "/", tag = "v2",
-    responses((status = 200, description = "Always", content(
+    responses((status = 200, description = "The server is reachable", content(
         (Nothing = "application/vnd.kafka.v2+json"), (Nothing = "application/json"),
     )))
 )]

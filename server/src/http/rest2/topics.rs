@@ -26,7 +26,7 @@ pub(super) struct Topic {
 /// Lists the topics' names.
 #[utoipa::path(
     get, path = "/topics", tag = "v2",
-    responses((status = 200, description = "Their names", content(
+    responses((status = 200, description = "The topic names", content(
         (Vec<String> = "application/vnd.kafka.v2+json"), (Vec<String> = "application/json"),
     )))
 )]

@@ -1,4 +1,4 @@
-//! `GET`, `POST` and `DELETE /v3/clusters/{cluster}/acls`, and `POST …/acls:batch`: access rules.
+//! `GET`, `POST` and `DELETE /v3/clusters/{cluster}/acls`, and `POST …/acls:batch`: ACL management.
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-/// A field whose values are words: its name, and the words of Kafka's numbers from 1 on.
+/// An enumerated field: its name, and the space-separated names of Kafka's codes, starting at 1.
 struct Words(&'static str, &'static str);
 
 const RESOURCES: Words = Words("resource_type", "ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID");
@@ -27,29 +27,29 @@ const OPERATIONS: Words = Words(
 );
 
 impl Words {
-    /// The number of a word; a missing one is `ANY`.
+    /// Returns the Kafka code of a value. A missing value means `ANY`.
     fn number(&self, word: Option<&str>) -> Result<i8, Error> {
         let (Self(field, words), word) = (self, word.unwrap_or("ANY"));
         let found = words.split(' ').zip(ANY..).find(|(each, _)| each.eq_ignore_ascii_case(word));
-        let unknown = || invalid(format!("{field} {word:?}: one of {words} is taken"));
+        let unknown = || invalid(format!("{field} {word:?}: expected one of {words}"));
         found.map(|(_, number)| number).ok_or_else(unknown)
     }
 
-    /// The field with the word of a number.
+    /// Returns the field name and the name of the value with this Kafka code.
     fn field(&self, number: i8) -> (&'static str, &'static str) {
         let found = self.1.split(' ').zip(ANY..).find(|(_, each)| *each == number);
         (self.0, found.map_or("UNKNOWN", |(word, _)| word))
     }
 }
 
-/// A rule, which has all fields, or a filter of rules.
+/// An ACL, which requires all fields, or an ACL filter, in which they are optional.
 #[derive(Debug, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Acl {
     /// `TOPIC`, `GROUP` or `CLUSTER`.
     resource_type: Option<String>,
-    /// A name or a prefix; `*` for all; `kafka-cluster` for the cluster.
+    /// A resource name or prefix. Use `*` for all resources and `kafka-cluster` for the cluster.
     resource_name: Option<String>,
     /// `LITERAL` or `PREFIXED`; in a filter also `MATCH`.
     pattern_type: Option<String>,
@@ -63,7 +63,7 @@ pub(super) struct Acl {
     permission: Option<String>,
 }
 
-/// Rules that are added together, or not at all.
+/// ACLs to add atomically.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AclBatch {
@@ -86,7 +86,7 @@ impl Acl {
 
     fn rule(self) -> Result<Rule, Error> {
         let filter = self.filter()?;
-        let needs = |field: &str| invalid(format!("a rule needs one definite {field}"));
+        let needs = |field: &str| invalid(format!("an ACL needs a specific {field}"));
         if [ANY, MATCH].contains(&filter.pattern) {
             return Err(needs(PATTERNS.0));
         }
@@ -136,7 +136,7 @@ async fn add(state: &HttpState, acls: Vec<Acl>) -> Result<StatusCode, Error> {
     Ok(StatusCode::CREATED)
 }
 
-/// Lists the access rules that a filter selects.
+/// Lists the ACLs that match a filter.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id"), Acl),
@@ -150,12 +150,12 @@ pub(super) async fn list(
     Ok(Json(links.list("KafkaAclList", "/acls", &things(&links, &filter.selected(&state)?))))
 }
 
-/// Adds an access rule.
+/// Adds an ACL.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = Acl,
-    responses((status = 201, description = "The rule is there"))
+    responses((status = 201, description = "The ACL was added"))
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
@@ -165,12 +165,12 @@ pub(super) async fn create(
     add(&state, vec![acl]).await
 }
 
-/// Adds several access rules.
+/// Adds several ACLs atomically.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/acls:batch", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = AclBatch,
-    responses((status = 201, description = "All rules are there"))
+    responses((status = 201, description = "All ACLs were added"))
 )]
 pub(super) async fn create_all(
     State(state): State<HttpState>,
@@ -180,18 +180,18 @@ pub(super) async fn create_all(
     add(&state, data).await
 }
 
-/// Removes the access rules that a filter selects.
+/// Removes the ACLs that match a filter.
 #[utoipa::path(
     delete, path = "/v3/clusters/{cluster}/acls", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id"), Acl),
-    responses((status = 200, description = "The rules that were removed", body = Value))
+    responses((status = 200, description = "The ACLs that were removed", body = Value))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
     links: Links,
     QueryParams(filter): QueryParams<Acl>,
 ) -> Result<Json<Value>, Error> {
-    // A request that lost its query must not remove every rule.
+    // A request whose query was accidentally dropped must not remove every ACL.
     let Acl {
         resource_type: Some(_),
         pattern_type: Some(_),
@@ -201,7 +201,7 @@ pub(super) async fn delete(
     } = filter
     else {
         let fields = "resource_type, pattern_type, operation and permission";
-        return Err(invalid(format!("to remove rules, {fields} are needed; each may be ANY")));
+        return Err(invalid(format!("to remove ACLs, {fields} are required; each may be ANY")));
     };
     state.check_secured()?;
     let rules = filter.selected(&state)?;

@@ -23,7 +23,7 @@ fn thing(state: &HttpState, links: &Links) -> Value {
     links.thing("KafkaCluster", "", fields)
 }
 
-/// Lists the one cluster there is.
+/// Lists the clusters; the list always contains only this cluster.
 #[utoipa::path(
     get, path = "/v3/clusters", tag = "v3",
     responses((status = 200, description = "A KafkaClusterList", body = Value))

@@ -22,22 +22,22 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UpdateConfigRequest {
-    /// A string, or the number or truth value that it says; null resets the setting.
+    /// The new value: a string, a number or a boolean. Null resets the setting to its default.
     #[schema(value_type = Option<String>)]
     value: Option<Scalar>,
 }
 
-/// Several settings at once.
+/// A request to change several settings atomically.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AlterConfigBatchRequest {
     data: Vec<AlterOperation>,
-    /// Not offered: what would be refused is known only once it is tried.
+    /// Not supported, because settings are validated only when they are applied.
     #[serde(default)]
     validate_only: bool,
 }
 
-/// One of them.
+/// A change to one setting.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct AlterOperation {
@@ -48,14 +48,14 @@ struct AlterOperation {
     operation: Operation,
 }
 
-/// What to do with a setting.
+/// The operation to apply to a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 enum Operation {
-    /// Give it the value.
+    /// Set the setting to the given value.
     #[default]
     Set,
-    /// Reset it to its default.
+    /// Reset the setting to its default.
     Delete,
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn list(
     Ok(Json(links.list("KafkaTopicConfigList", &format!("/topics/{topic}/configs"), &things)))
 }
 
-/// Tells a setting.
+/// Returns one setting of a topic.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", tag = "v3",
     params(
@@ -131,7 +131,7 @@ pub(super) async fn show(
         ("name" = String, Path, description = "The setting"),
     ),
     request_body = UpdateConfigRequest,
-    responses((status = 204, description = "It is changed"))
+    responses((status = 204, description = "The setting was changed"))
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
@@ -150,7 +150,7 @@ pub(super) async fn set(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
         ("name" = String, Path, description = "The setting"),
     ),
-    responses((status = 204, description = "It is the default"))
+    responses((status = 204, description = "The setting was reset to its default"))
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
@@ -174,7 +174,7 @@ async fn change_one(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Changes several settings, all or none.
+/// Changes several settings atomically.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/configs:alter", tag = "v3",
     params(
@@ -182,7 +182,7 @@ async fn change_one(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
     ),
     request_body = AlterConfigBatchRequest,
-    responses((status = 204, description = "They are changed"))
+    responses((status = 204, description = "The settings were changed"))
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
@@ -191,7 +191,7 @@ pub(super) async fn alter(
     Document(batch): Document<AlterConfigBatchRequest>,
 ) -> Result<StatusCode, Error> {
     if batch.validate_only {
-        let message = "validate_only is not offered for settings; leave it out";
+        let message = "validate_only is not supported for settings; omit it";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let mut changes = BTreeMap::new();

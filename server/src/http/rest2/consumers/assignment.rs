@@ -1,4 +1,4 @@
-//! `POST` and `GET …/assignments`: partitions that an instance takes by hand, shared with nobody.
+//! `POST` and `GET …/assignments`: manual assignment of partitions to a consumer instance.
 
 use super::{AtInstance, answer, as_v2};
 use crate::broker::Heartbeat;
@@ -18,8 +18,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-/// How long an assignment waits until the partitions are the instance's, so that it can seek in them. Of
-/// those that another one took by hand it may get none.
+/// How long an assign request waits for the assignment to take effect, so that the instance can seek right afterwards.
+/// The instance may never receive partitions that are manually assigned to another one.
 const SETTLE: Duration = Duration::from_secs(5);
 
 /// The partitions of a member.
@@ -32,17 +32,17 @@ pub(super) struct Places {
     pub(super) partitions: Vec<PlaceView>,
 }
 
-/// Assigns partitions to an instance, instead of those before.
+/// Manually assigns partitions to an instance, replacing its previous assignment.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/assignments", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    request_body(description = "Its partitions", content(
+    request_body(description = "The partitions to assign", content(
         (Places = "application/vnd.kafka.v2+json"), (Places = "application/json"),
     )),
-    responses((status = 204, description = "They are assigned"))
+    responses((status = 204, description = "The partitions were assigned"))
 )]
 pub(super) async fn assign(
     State(state): State<HttpState>,
@@ -53,7 +53,7 @@ pub(super) async fn assign(
     let wants = subscription(None, None, Some(&partitions))?;
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
     if !now.topics.is_empty() || now.topic_pattern.is_some() {
-        let message = format!("instance {member} is subscribed: it cannot be assigned too");
+        let message = format!("instance {member} has a subscription, so it cannot also be assigned partitions");
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     if let Some(wants) = wants {
@@ -65,7 +65,7 @@ pub(super) async fn assign(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Waits until the member has what it took, and nothing else.
+/// Waits until the member owns exactly the requested partitions, or `SETTLE` has elapsed.
 async fn settle(
     state: &HttpState,
     group: &GroupName,
@@ -91,14 +91,14 @@ async fn settle(
     }
 }
 
-/// The partitions that an instance has, by hand or by its subscription.
+/// Returns the partitions assigned to an instance, manually or through its subscription.
 #[utoipa::path(
     get, path = "/consumers/{group}/instances/{instance}/assignments", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    responses((status = 200, description = "Its partitions", content(
+    responses((status = 200, description = "The assigned partitions", content(
         (Places = "application/vnd.kafka.v2+json"), (Places = "application/json"),
     )))
 )]

@@ -20,53 +20,54 @@ use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-/// How long an instance may be left alone (the original's `consumer.instance.timeout.ms`).
+/// How long an instance may be idle before it is removed (`consumer.instance.timeout.ms` in the Confluent REST Proxy).
 const SESSION_TIMEOUT: Duration = Duration::from_mins(5);
-/// Under these names its options are kept with the member.
+/// The key under which an instance's format is stored in the member's settings.
 pub(super) const FORMAT: &str = "format";
 pub(super) const REQUEST_TIMEOUT: &str = "consumer.request.timeout.ms";
-/// What its commits say: the `last` offset that was worked off, as Confluent and Karapace have it, or the `next`
-/// one, as the Strimzi bridge does. Who makes an instance by that one's name of an option commits like that.
+/// The settings key for the meaning of committed offsets: the `last` processed offset, as in Confluent and Karapace, or
+/// the `next` offset to read, as in the Strimzi bridge. An instance created with the Strimzi option
+/// `enable.auto.commit` uses `next`.
 pub(super) const COMMITS: &str = "commits";
 pub(super) const NEXT: &str = "next";
 
-/// An instance to be.
+/// A request to create a consumer instance.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2NewConsumer)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct NewInstance {
-    /// Its name, unique in its group; one is made if it says none.
+    /// The name of the instance, unique within its group. Generated if omitted.
     #[schema(max_length = 255)]
     name: Option<String>,
-    /// The name's old name.
+    /// A legacy alias of `name`.
     #[schema(max_length = 255)]
     id: Option<String>,
-    /// `binary` (default), `json` or `text`, in any case.
+    /// The embedded format: `binary` (default), `json` or `text`. Case-insensitive.
     #[schema(example = "json")]
     format: Option<String>,
-    /// `earliest` or `latest` (default).
+    /// Where to start without a committed offset: `earliest` or `latest` (default).
     #[serde(rename = "auto.offset.reset")]
     #[schema(example = "earliest")]
     auto_offset_reset: Option<String>,
-    /// `true` (default): a request for records commits what the last one gave.
+    /// Whether each request for records commits the records of the previous one. Defaults to `true`.
     #[serde(rename = "auto.commit.enable")]
     auto_commit_enable: Option<Word>,
-    /// The same, as Kafka and the Strimzi bridge call it. Offsets that such an instance commits are the next to
-    /// read, as there.
+    /// The name that Kafka and the Strimzi bridge use for `auto.commit.enable`. If it is set, the instance commits the
+    /// next offset to read, as with the Strimzi bridge, instead of the last processed offset.
     #[serde(rename = "enable.auto.commit")]
     enable_auto_commit: Option<Word>,
-    /// Taken: there is nothing uncommitted to read.
+    /// Accepted but has no effect, because uncommitted records are never visible.
     #[serde(rename = "isolation.level")]
     isolation_level: Option<String>,
-    /// Taken, and not waited for: a request ends with the first record.
+    /// Accepted but has no effect: a request returns as soon as one record is available.
     #[serde(rename = "fetch.min.bytes")]
     fetch_min_bytes: Option<Word>,
-    /// How long a request for records waits, unless it says so; 1000 if missing or negative.
+    /// How long a request for records waits by default, in milliseconds. 1000 if omitted or negative.
     #[serde(rename = "consumer.request.timeout.ms")]
     consumer_request_timeout_ms: Option<Word>,
 }
 
-/// An option's value; most clients send text, some what it means.
+/// The value of an option. Most clients send a string, but some send a number or a boolean.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 enum Word {
@@ -85,13 +86,13 @@ impl fmt::Display for Word {
     }
 }
 
-/// An instance that is.
+/// A newly created consumer instance.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2Consumer)]
 pub(super) struct Instance {
     /// The name of the instance.
     instance_id: String,
-    /// Its URL, as the caller reaches us.
+    /// The URL of the instance, based on the URL that the client used.
     base_uri: String,
 }
 
@@ -104,13 +105,13 @@ pub(super) struct DeleteParams {
     commit: Option<bool>,
 }
 
-/// An option of an instance that cannot be.
+/// Returns the error for an invalid instance option.
 fn invalid(option: &str, value: &impl fmt::Display, taken: &str) -> Error {
-    let message = format!("Invalid consumer configuration: {option}={value}; taken: {taken}");
+    let message = format!("Invalid consumer configuration: {option}={value}; expected: {taken}");
     Error::new(ErrorKind::InvalidConsumer, message)
 }
 
-/// Whether polls commit, by either name of the option.
+/// Returns whether auto-commit is enabled, under either name of the option.
 fn auto_commit(old: Option<Word>, new: Option<Word>) -> Result<bool, Error> {
     let read = |name: &str, word: Option<Word>| match word {
         None => Ok(None),
@@ -186,14 +187,14 @@ impl NewInstance {
     }
 }
 
-/// Makes a consumer instance in a group.
+/// Creates a consumer instance in a group.
 #[utoipa::path(
     post, path = "/consumers/{group}", tag = "v2",
-    params(("group" = String, Path, description = "The group; made if there is none")),
-    request_body(description = "Its options", content(
+    params(("group" = String, Path, description = "The group; created if it does not exist")),
+    request_body(description = "The options of the instance", content(
         (NewInstance = "application/vnd.kafka.v2+json"), (NewInstance = "application/json"),
     )),
-    responses((status = 200, description = "It is there", content(
+    responses((status = 200, description = "The instance was created", content(
         (Instance = "application/vnd.kafka.v2+json"), (Instance = "application/json"),
     )))
 )]
@@ -215,7 +216,7 @@ pub(super) async fn create(
     answer(&headers, &Instance { instance_id: id.to_owned(), base_uri })
 }
 
-/// Deletes a consumer instance; what it had goes to others at once.
+/// Deletes a consumer instance and reassigns its partitions immediately.
 #[utoipa::path(
     delete, path = "/consumers/{group}/instances/{instance}", tag = "v2",
     params(
@@ -223,7 +224,7 @@ pub(super) async fn create(
         ("instance" = String, Path, description = "The instance"),
         DeleteParams
     ),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The instance was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,

@@ -1,13 +1,13 @@
-//! Consumers of REST Proxy v2, `/consumers/{group}/instances/{instance}`: an instance is a member of a
-//! group that the cluster reads for, so every node serves it and it outlives the node that made it.
+//! REST Proxy v2 consumers, under `/consumers/{group}/instances/{instance}`. An instance is a group member whose
+//! records the cluster fetches, so any node can serve it and it outlives the node that created it.
 //!
-//! | of the original | here |
+//! | other REST proxies | Ottla |
 //! |---|---|
-//! | an instance lives in one proxy | any node serves it; `base_uri` is how the caller reached us |
-//! | a poll waits its whole time for `fetch.min.bytes` (-1: as many as there can be) | it ends with the first record |
-//! | records in the wrong format fail the poll | JSON that is none comes as a string |
-//! | the offset that is committed is that of the last record, and read back one higher | the same |
-//! | Redpanda commits `{"partitions": […]}`, with the offset to go on at, answered 204 | the same |
+//! | an instance lives in one proxy | any node serves it; `base_uri` is based on the URL that the client used |
+//! | a poll waits its full timeout for `fetch.min.bytes` (-1: as many as possible) | a poll returns with the first record |
+//! | records in the wrong format fail the poll | invalid JSON is returned as a string |
+//! | a commit gives the last processed offset, which reads back one higher | the same |
+//! | Redpanda commits `{"partitions": […]}` with the next offset to read, and responds with 204 | the same |
 
 mod assignment;
 mod instance;
@@ -26,7 +26,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use utoipa_axum::router::OpenApiRouter;
 
-/// All their routes.
+/// Returns the consumer instance routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(instance::create))
@@ -40,11 +40,11 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
         .routes(routes!(offsets::committed, offsets::commit))
 }
 
-/// An instance of the path.
+/// The consumer instance in the request path.
 pub(super) struct AtInstance {
     /// The group that the consumer is in.
     pub(super) group: GroupName,
-    /// The member that it is.
+    /// The group member that represents the instance.
     pub(super) member: MemberId,
 }
 
@@ -58,7 +58,8 @@ impl<S: Send + Sync> FromRequestParts<S> for AtInstance {
     }
 }
 
-/// The broker's errors as v2 has them: of an instance it knows that it is there or not.
+/// Maps a broker error to REST Proxy v2, which reports an unknown group, an unknown member and a fenced member alike as
+/// not found.
 fn as_v2(error: Error) -> Error {
     let gone = [ErrorKind::UnknownGroup, ErrorKind::UnknownMember, ErrorKind::FencedInstance];
     if gone.contains(&error.kind) {

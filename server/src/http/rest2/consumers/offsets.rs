@@ -1,4 +1,4 @@
-//! `POST` and `GET …/offsets`: how far the instance's group has come.
+//! `POST` and `GET …/offsets`: the committed offsets of an instance's group.
 
 use super::instance::{COMMITS, NEXT};
 use super::{AtInstance, answer, as_v2};
@@ -18,15 +18,15 @@ use protocol::api::PlaceView;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// What to commit; everything that was read, if nothing is said.
+/// The offsets to commit. An empty body commits all records that the instance has read.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2Commit)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Commit {
-    /// Each with the offset of the last record that was worked off; of an instance that was made with
-    /// `enable.auto.commit`, as for the Strimzi bridge, with the offset to go on at.
+    /// The offset of the last processed record in each partition. For an instance created with `enable.auto.commit`,
+    /// the next offset to read instead, as in the Strimzi bridge.
     offsets: Option<Vec<OffsetIn>>,
-    /// As Redpanda has it: each with the offset to go on at.
+    /// The next offset to read in each partition, as in Redpanda.
     partitions: Option<Vec<OffsetIn>>,
 }
 
@@ -41,48 +41,48 @@ struct OffsetIn {
     partition: u32,
     /// The offset to commit.
     offset: u64,
-    /// Whatever is to be found with it.
+    /// Arbitrary text to store with the offset.
     #[serde(default)]
     metadata: Option<String>,
 }
 
-/// The partitions whose offsets are asked for.
+/// The partitions whose committed offsets are requested.
 #[derive(Debug, Default, Deserialize, ToSchema, Serialize)]
 #[schema(as = V2Which)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Which {
-    /// The partitions; without any those that the instance has.
+    /// The partitions. Defaults to those assigned to the instance.
     partitions: Option<Vec<PlaceView>>,
 }
 
-/// Which partitions, for callers whose `GET` has no body.
+/// The partitions as a query parameter, for clients that cannot send a body with `GET`.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct WhichParams {
-    /// `topic:partition,…`
+    /// The partitions, as `topic:partition,…`.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
 }
 
-/// Whether the commit may be answered before it is done.
+/// The query parameters of a commit.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AsyncParams {
-    /// Taken; the answer comes when it is committed all the same.
+    /// Accepted but has no effect: the response is always sent after the commit completes.
     #[serde(rename = "async")]
     #[param(rename = "async")]
     _async: Option<String>,
 }
 
-/// What is committed.
+/// The committed offsets of a group.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2Committed)]
 pub(super) struct Committed {
-    /// Of the partitions in which something is.
+    /// One entry per partition that has a committed offset.
     offsets: Vec<CommittedIn>,
 }
 
-/// What is committed in a partition.
+/// The committed offset of a partition.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2CommittedOffset)]
 struct CommittedIn {
@@ -92,7 +92,7 @@ struct CommittedIn {
     partition: u32,
     /// The next offset to read.
     offset: u64,
-    /// What was given with it.
+    /// The metadata stored with the offset.
     metadata: String,
 }
 
@@ -100,7 +100,7 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
     let row = |each: OffsetIn| {
         let offset = each.offset.checked_add(plus).filter(|next| i64::try_from(*next).is_ok());
         let offset = offset.ok_or_else(|| {
-            let message = format!("offset {}: beyond the largest", each.offset);
+            let message = format!("offset {} exceeds the largest possible offset", each.offset);
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         let (at, metadata) = (place_at(&each.topic, each.partition)?, each.metadata);
@@ -109,10 +109,10 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
     named.into_iter().map(row).collect()
 }
 
-/// Commits offsets; with an empty body, everything that was read.
+/// Commits offsets; an empty body commits all records that the instance has read.
 ///
-/// In `offsets` stands the offset of the last record that was worked off: what is committed, and read
-/// back, is one more.
+/// Each entry in `offsets` is the offset of the last processed record. The offset that is committed, and later read
+/// back, is one higher.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/offsets", tag = "v2",
     params(
@@ -120,15 +120,15 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
         ("instance" = String, Path, description = "The instance"),
         AsyncParams
     ),
-    request_body(description = "What", content(
+    request_body(description = "The offsets to commit", content(
         (Commit = "application/vnd.kafka.v2+json"), (Commit = "application/json"),
     )),
     responses(
-        (status = 200, description = "They are committed", content(
+        (status = 200, description = "The offsets were committed", content(
             (Vec<CommittedIn> = "application/vnd.kafka.v2+json"),
             (Vec<CommittedIn> = "application/json"),
         )),
-        (status = 204, description = "They are committed, said with `partitions` or as the Strimzi bridge does"),
+        (status = 204, description = "The offsets were committed (for a request with `partitions`, or a Strimzi-style instance)"),
     )
 )]
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
@@ -158,7 +158,7 @@ pub(super) async fn commit(
         }
         (None, Some(partitions)) => (rows(partitions, 0)?, StatusCode::NO_CONTENT.into_response()),
         (Some(_), Some(_)) => {
-            let message = "of offsets and partitions one is taken";
+            let message = "specify only one of offsets and partitions";
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
     };
@@ -169,7 +169,7 @@ pub(super) async fn commit(
     Ok(answered)
 }
 
-/// What the instance's group has committed.
+/// Returns the committed offsets of the instance's group.
 #[utoipa::path(
     get, path = "/consumers/{group}/instances/{instance}/offsets", tag = "v2",
     params(
@@ -177,7 +177,7 @@ pub(super) async fn commit(
         ("instance" = String, Path, description = "The instance"),
         WhichParams
     ),
-    request_body(description = "Of which partitions", content(
+    request_body(description = "The partitions to query", content(
         (Which = "application/vnd.kafka.v2+json"), (Which = "application/json"),
     )),
     responses((status = 200, description = "The offsets", content(

@@ -1,4 +1,4 @@
-//! `POST …/positions`, `…/positions/beginning` and `…/positions/end`: where an instance reads next.
+//! `POST …/positions`, `…/positions/beginning` and `…/positions/end`: seeking a consumer instance.
 
 use super::assignment::Places;
 use super::{AtInstance, as_v2};
@@ -15,18 +15,18 @@ use protocol::{TopicPartition, timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Where an instance is to read next.
+/// A request to change an instance's positions.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2Positions)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Seek {
-    /// Partitions that are read on from an offset.
+    /// The partitions to seek by offset.
     offsets: Vec<ByOffset>,
-    /// Partitions that are read on from a time.
+    /// The partitions to seek by timestamp.
     timestamps: Vec<ByTime>,
 }
 
-/// At an offset.
+/// A position given as an offset.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2PositionByOffset)]
 #[serde(deny_unknown_fields)]
@@ -35,14 +35,14 @@ struct ByOffset {
     topic: String,
     /// The number of the partition within its topic.
     partition: u32,
-    /// The next offset.
+    /// The next offset to read.
     offset: u64,
-    /// Taken and not used, as in the REST Proxy.
+    /// Accepted but ignored, as in the REST Proxy.
     #[serde(default)]
     metadata: Option<String>,
 }
 
-/// At the first record of a time or later.
+/// A position at the first record with a given timestamp or a later one.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2PositionByTime)]
 #[serde(deny_unknown_fields)]
@@ -51,10 +51,10 @@ struct ByTime {
     topic: String,
     /// The number of the partition within its topic.
     partition: u32,
-    /// A time as in RFC 3339.
+    /// An RFC 3339 timestamp.
     #[schema(example = "2026-11-21T08:00:00Z")]
     timestamp: String,
-    /// Taken and not used, as in the REST Proxy.
+    /// Accepted but ignored, as in the REST Proxy.
     #[serde(default)]
     metadata: Option<String>,
 }
@@ -93,17 +93,17 @@ fn all_to(named: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, E
     Ok(places(&named.partitions)?.into_iter().map(|at| (at, to)).collect())
 }
 
-/// An instance is to read elsewhere, by offset or by time.
+/// Seeks an instance to new positions, by offset or by timestamp.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/positions", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    request_body(description = "Where", content(
+    request_body(description = "The new positions", content(
         (Seek = "application/vnd.kafka.v2+json"), (Seek = "application/json"),
     )),
-    responses((status = 204, description = "Its next records come from there"))
+    responses((status = 204, description = "The instance's next records start at the new positions"))
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
@@ -115,17 +115,17 @@ pub(super) async fn seek(
     go(&state, &who, at, to).await
 }
 
-/// An instance is to read partitions from their beginning.
+/// Seeks an instance to the beginning of the given partitions.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/positions/beginning", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    request_body(description = "Which", content(
+    request_body(description = "The partitions to seek in", content(
         (Places = "application/vnd.kafka.v2+json"), (Places = "application/json"),
     )),
-    responses((status = 204, description = "Its next records come from there"))
+    responses((status = 204, description = "The instance's next records start at the beginning"))
 )]
 pub(super) async fn to_beginning(
     State(state): State<HttpState>,
@@ -137,17 +137,17 @@ pub(super) async fn to_beginning(
     go(&state, &who, at, to).await
 }
 
-/// An instance is to read of partitions only what comes.
+/// Seeks an instance to the end of the given partitions.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/positions/end", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    request_body(description = "Which", content(
+    request_body(description = "The partitions to seek in", content(
         (Places = "application/vnd.kafka.v2+json"), (Places = "application/json"),
     )),
-    responses((status = 204, description = "Its next records come from there"))
+    responses((status = 204, description = "The instance reads only records appended from now on"))
 )]
 pub(super) async fn to_end(
     State(state): State<HttpState>,

@@ -1,4 +1,4 @@
-//! `GET …/records`: what is next for an instance, in its format.
+//! `GET …/records`: polling for an instance's records, in its embedded format.
 
 use super::instance::{FORMAT, REQUEST_TIMEOUT};
 use super::{AtInstance, as_v2};
@@ -20,17 +20,18 @@ use protocol::api::MemberView;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-/// How much, and when. What is beyond our limits is cut to them.
+/// The query parameters of a poll. Values above the node's limits are clamped.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct PollParams {
-    /// How long to wait for a record, ms; what the instance says if missing or negative.
+    /// How long to wait for a record, in milliseconds. If omitted or negative, the instance's
+    /// `consumer.request.timeout.ms` applies.
     timeout: Option<i64>,
-    /// Bytes of batches as they are stored; 1048576 if missing or not positive.
+    /// Maximum bytes of batches, measured as stored. 1048576 if omitted or not positive.
     max_bytes: Option<i64>,
 }
 
-/// The next records of what an instance has.
+/// Polls for records from the partitions assigned to an instance.
 #[utoipa::path(
     get, path = "/consumers/{group}/instances/{instance}/records", tag = "v2",
     params(
@@ -59,7 +60,7 @@ pub(super) async fn poll(
     let form = form(&view);
     let answered_as = accepted(&headers, form)?;
     if view.topics.is_empty() && view.topic_pattern.is_none() && view.manual.is_empty() {
-        let message = format!("instance {member} is neither subscribed nor assigned anything");
+        let message = format!("instance {member} is neither subscribed to topics nor assigned partitions");
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let said = view.settings.get(REQUEST_TIMEOUT).and_then(|ms| ms.parse().ok());
@@ -93,7 +94,7 @@ pub(super) async fn poll(
     Ok(response)
 }
 
-/// The form that an instance reads.
+/// Returns the embedded format of an instance.
 fn form(view: &MemberView) -> Media {
     match view.settings.get(FORMAT).map(String::as_str) {
         Some("json") => Media::V2Json,
@@ -102,7 +103,7 @@ fn form(view: &MemberView) -> Media {
     }
 }
 
-/// The type of the answer, which is in the instance's format whatever it is called.
+/// Negotiates the content type of the response. The body uses the instance's format, whichever type is chosen.
 fn accepted(headers: &HeaderMap, form: Media) -> Result<Media, Error> {
     let offered = [form, Media::V2, Media::Json];
     Media::accepted(headers, &offered).map_err(|error| {

@@ -1,4 +1,4 @@
-//! `POST`, `GET` and `DELETE …/subscription`: topics that are shared with the other instances of the group.
+//! `POST`, `GET` and `DELETE …/subscription`: subscriptions to topics whose partitions the group's instances share.
 
 use super::{AtInstance, answer, as_v2};
 use crate::coordinator::Subscription;
@@ -14,7 +14,7 @@ use protocol::api::MemberView;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Topics, or a pattern of topics.
+/// A subscription to a list of topics or to a topic pattern.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = V2Subscription)]
 #[serde(default, deny_unknown_fields)]
@@ -22,30 +22,30 @@ pub(super) struct Wish {
     /// The topics to subscribe to.
     #[schema(max_items = 1000)]
     topics: Option<Vec<String>>,
-    /// Every topic whose whole name matches, also those that come.
+    /// Subscribe to every current or future topic whose full name matches this pattern.
     #[schema(max_length = 1024)]
     topic_pattern: Option<String>,
 }
 
-/// What an instance is subscribed to.
+/// The topics that an instance is subscribed to.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = V2Subscribed)]
 pub(super) struct Subscribed {
-    /// The topics; with a pattern, those of which it has partitions.
+    /// The subscribed topics. With a pattern, the topics in which the instance is assigned partitions.
     topics: Vec<String>,
 }
 
-/// Subscribes an instance to topics, instead of those before.
+/// Subscribes an instance to topics, replacing its previous subscription.
 #[utoipa::path(
     post, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    request_body(description = "What it wants", content(
+    request_body(description = "The topics or the topic pattern", content(
         (Wish = "application/vnd.kafka.v2+json"), (Wish = "application/json"),
     )),
-    responses((status = 204, description = "It is subscribed"))
+    responses((status = 204, description = "The instance is subscribed"))
 )]
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
@@ -55,13 +55,13 @@ pub(super) async fn subscribe(
 ) -> Result<StatusCode, Error> {
     let wants = subscription(topics.as_deref(), topic_pattern.as_deref(), None)?;
     let wants = wants.ok_or_else(|| {
-        let message = "neither topics nor topic_pattern: one of them says what is wanted";
+        let message = "no subscription: specify topics or topic_pattern";
         Error::new(ErrorKind::InvalidRequest, message)
     })?;
     who.check_reads(&state, &wants)?;
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
     if !now.manual.is_empty() {
-        let message = format!("instance {member} was assigned partitions: it cannot subscribe too");
+        let message = format!("instance {member} has manually assigned partitions, so it cannot also subscribe");
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let deadline = state.deadline(None)?;
@@ -69,14 +69,14 @@ pub(super) async fn subscribe(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What an instance is subscribed to.
+/// Returns the topics that an instance is subscribed to.
 #[utoipa::path(
     get, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    responses((status = 200, description = "Its topics", content(
+    responses((status = 200, description = "The subscribed topics", content(
         (Subscribed = "application/vnd.kafka.v2+json"), (Subscribed = "application/json"),
     )))
 )]
@@ -99,14 +99,14 @@ fn topics(view: MemberView) -> Vec<String> {
     topics
 }
 
-/// Takes an instance off its topics, or off the partitions that it was assigned.
+/// Removes an instance's subscription or manual assignment.
 #[utoipa::path(
     delete, path = "/consumers/{group}/instances/{instance}/subscription", tag = "v2",
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
     ),
-    responses((status = 204, description = "It is subscribed to nothing"))
+    responses((status = 204, description = "The instance is unsubscribed"))
 )]
 pub(super) async fn unsubscribe(
     State(state): State<HttpState>,
