@@ -1,10 +1,10 @@
-//! Batch processing: reads the records of one day, by their timestamps, writes a summary of them, and
-//! stops. What comes later is left for the next run.
+//! Batch processing: selects one day's records by timestamp, prints a summary of them, and exits. Later records are
+//! left for the next run.
 //!
 //! ```sh
 //! cargo run --example etl
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 mod request;
@@ -19,7 +19,7 @@ use std::process::ExitCode;
 
 const LOG: &str = include_str!("data/nasa-1995.log");
 const PARTITIONS: u32 = 3;
-/// The day at the space center, which is four hours behind UTC: half-open, in RFC 3339.
+/// The day to process, as a half-open range of RFC 3339 times. The space center's time zone is four hours behind UTC.
 const DAY: (&str, &str) = ("1995-07-01T00:00:00-04:00", "1995-07-02T00:00:00-04:00");
 
 #[tokio::main]
@@ -38,7 +38,7 @@ async fn example() -> Outcome<()> {
     }
     producer.close().await?;
 
-    // Extract: each partition from the day's first record to the first one of the next day.
+    // Extract: read each partition from the day's first record up to the first record of the next day.
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
     let (begin, end) = (milliseconds(DAY.0)?, milliseconds(DAY.1)?);
     let mut ends = BTreeMap::new();
@@ -52,7 +52,7 @@ async fn example() -> Outcome<()> {
     let places = ends.iter().map(|(at, (first, _))| (at.clone(), Place::Offset(*first)));
     consumer.assign(places)?;
 
-    // Transform: requests and bytes by the kind of file.
+    // Transform: sum the requests and bytes by file type.
     let mut kinds = BTreeMap::<String, (u64, u64)>::new();
     while !ends.is_empty() {
         let record = consumer.next().await?;
@@ -69,7 +69,7 @@ async fn example() -> Outcome<()> {
         }
     }
 
-    // Load: here into a table on the screen.
+    // Load: this example only prints the table.
     println!("kind,requests,bytes");
     for (kind, (requests, bytes)) in &kinds {
         println!("{kind},{requests},{bytes}");

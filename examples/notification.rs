@@ -1,10 +1,10 @@
-//! Notification: when a record was updated, those who want to know are told so, and fetch the record.
-//! The notice holds no text, only where the record is; who needs it reads it there.
+//! Change notification: after each update, the producer publishes a notice that contains only the partition and offset
+//! of the updated record. A consumer that needs the contents fetches the record from there.
 //!
 //! ```sh
 //! cargo run --example notification
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 
@@ -25,7 +25,7 @@ async fn example() -> Outcome<()> {
     let paragraphs = cluster.topic("paragraphs", 3).await?;
     cluster.topic("updated", 1).await?;
 
-    // Who writes says where, once the record is there to stay.
+    // Publish each record's location only after the record has been acknowledged.
     let producer = Producer::builder(cluster.servers()).build()?;
     for (number, text) in BOOK.lines().enumerate() {
         let key = format!("paragraph {}", number + 1);
@@ -48,7 +48,7 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-/// One record, wherever it is.
+/// Fetches the value of the record at a given partition and offset.
 async fn fetch(
     records: &mut Consumer,
     topic: &TopicName,
@@ -59,12 +59,12 @@ async fn fetch(
     records.assign([(at, Place::Offset(offset))])?;
     let record = records.next().await?;
     if record.offset != offset {
-        return Err(format!("asked for {offset}, found {}", record.offset).into());
+        return Err(format!("requested offset {offset}, but received {}", record.offset).into());
     }
     Ok(record.text().into_owned())
 }
 
 fn place(text: &str) -> Outcome<(PartitionId, u64)> {
-    let (partition, offset) = text.split_once(':').ok_or("a notice without a place")?;
+    let (partition, offset) = text.split_once(':').ok_or("a notice is not partition:offset")?;
     Ok((PartitionId(partition.parse()?), offset.parse()?))
 }

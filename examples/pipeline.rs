@@ -1,19 +1,17 @@
-//! Consume, transform, produce, exactly once: a program that is killed at any moment and started again
-//! loses nothing and counts nothing twice.
+//! An exactly-once consume-transform-produce pipeline. The worker can be killed at any moment and restarted without
+//! losing or duplicating output.
 //!
-//! Each record of `sentences` becomes its words in `words`, in the partition of the same number. The
-//! output says with each batch how far the input was read, in the header of its last record; so the last
-//! record of the output is the state, written with the output or not at all. A batch is appended only
-//! behind the one that this state was read from (`If-Match`), so that an answer that was lost, or a
-//! second worker, can never append anything twice.
+//! The worker splits each record of `sentences` into words and appends them to the partition of `words` with the same
+//! number. The last record of each output batch has a header with the next input offset. That record is the worker's
+//! checkpoint, and it is written atomically with the output. Each append is conditional (`If-Match`) on the checkpoint
+//! still being the last record, so neither a lost response nor a second worker can cause duplicates.
 //!
-//! The example starts its worker as a process of its own, lets it kill itself half-way, starts it again,
-//! and compares.
+//! The example runs the worker as a child process, has it abort midway, restarts it, and verifies the output.
 //!
 //! ```sh
 //! cargo run --example pipeline
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 
@@ -28,7 +26,7 @@ use tokio::time::Instant;
 
 const BOOK: &str = include_str!("data/alice.txt");
 const PARTITIONS: u32 = 3;
-/// The header that says where the input goes on.
+/// The record header that holds the next input offset.
 const NEXT_INPUT: &str = "next-input";
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -63,7 +61,7 @@ async fn example() -> Outcome<()> {
     found.sort_unstable();
     expected.sort_unstable();
     if found != expected {
-        return Err(format!("{} words where {} are right", found.len(), expected.len()).into());
+        return Err(format!("wrong output: found {} words, expected {}", found.len(), expected.len()).into());
     }
     println!("{} words: none lost, none twice", found.len());
     cluster.stop().await
@@ -78,14 +76,14 @@ fn words(sentence: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty())
 }
 
-/// Runs this program as the worker, and waits for its end.
+/// Runs this program as a worker process and waits for it to exit.
 async fn worker(cluster: &Cluster, die_after: u64) -> Outcome<std::process::ExitStatus> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--server", &cluster.servers().join(",")]);
     Ok(command.args(["--die-after", &die_after.to_string()]).status().await?)
 }
 
-/// The worker: goes on where the output says, until the input is done.
+/// Runs the worker, which resumes from the checkpoint in the output and processes the remaining input.
 async fn work(die_after: String) -> Outcome<()> {
     let servers = flag("--server").ok_or("a worker needs --server")?;
     let servers: Vec<String> = servers.split(',').map(str::to_owned).collect();
@@ -112,7 +110,7 @@ async fn work(die_after: String) -> Outcome<()> {
             .await?;
             left -= 1;
             if left == 0 {
-                // As a power cut would end it: nothing is closed, nothing is committed.
+                // Simulate a power failure: nothing is closed or committed.
                 std::process::abort();
             }
         }
@@ -120,10 +118,10 @@ async fn work(die_after: String) -> Outcome<()> {
     Ok(())
 }
 
-/// How far a partition is, as its output says.
+/// The checkpoint of one partition, recovered from its output.
 #[derive(Debug)]
 struct State {
-    /// The offset of the last record of the output, -1 if there is none.
+    /// The offset of the last output record, or -1 if there is none.
     last_output: i64,
     next_input: u64,
 }
@@ -142,12 +140,12 @@ async fn state(
     let record = consumer.next().await?;
     let header = record.headers.iter().find(|header| header.name == NEXT_INPUT);
     let value =
-        header.and_then(|header| header.value.as_deref()).ok_or("output without a state")?;
+        header.and_then(|header| header.value.as_deref()).ok_or("the output has no checkpoint")?;
     let next_input = std::str::from_utf8(value)?.parse()?;
     Ok(State { last_output: i64::try_from(last)?, next_input })
 }
 
-/// Appends words, the last one with the state, behind what the state was read from.
+/// Appends `words` with the new checkpoint on the last one. Fails if the output has changed since `state` was read.
 async fn append(
     client: &Client,
     output: &TopicName,
@@ -175,7 +173,7 @@ async fn append(
     Ok(())
 }
 
-/// All values of a topic.
+/// Reads the values of all records in a topic.
 async fn read(cluster: &Cluster, topic: &str) -> Outcome<Vec<String>> {
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
     consumer.assign_topic(topic, Place::Earliest).await?;

@@ -1,12 +1,12 @@
-//! A producer with nothing but HTTP: one request, some records, an offset for each.
+//! A producer that uses plain HTTP: it sends several records in one request and prints the offset of each.
 //!
 //! ```sh
 //! ottla demo &
 //! ottla topic create orders -p 3
 //! cargo run --example produce -- orders
 //! ```
-#![allow(clippy::print_stdout, reason = "an example shows what it got")]
-#![allow(clippy::indexing_slicing, reason = "a field that a JSON value does not have is null")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
+#![allow(clippy::indexing_slicing, reason = "indexing a missing JSON field returns null")]
 
 use serde_json::{Value, json};
 use std::error::Error;
@@ -30,10 +30,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let status = answer.status();
     let answer: Value = answer.json().await?;
     if !status.is_success() {
-        // `outcome` says whether the records are certainly not there, or may be.
+        // `outcome` distinguishes records that were certainly not appended from records that may have been.
         return Err(format!("{status}: {} ({})", answer["message"], answer["outcome"]).into());
     }
-    // With 207 some records were appended and others not; each row says which.
+    // Status 207 means that only some records were appended. Each row reports the result for one record.
     for row in answer["offsets"].as_array().into_iter().flatten() {
         println!(
             "partition {} offset {} error {}",

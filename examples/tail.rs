@@ -1,19 +1,19 @@
-//! A consumer that follows all partitions of a topic with nothing but HTTP: one long poll each. It
-//! goes on through broker failures without losing or repeating a record: an answer moves the position
-//! on only after it was printed, and any other broker can be asked for the next one.
+//! A consumer that follows all partitions of a topic over plain HTTP, with one long poll per partition. It survives
+//! broker failures without losing or repeating a record, because it advances its position only after printing a
+//! response, and any broker can serve the next request.
 //!
 //! ```sh
 //! cargo run --example tail -- orders
 //! ```
-#![allow(clippy::print_stdout, reason = "an example shows what it got")]
-#![allow(clippy::indexing_slicing, reason = "a field that a JSON value does not have is null")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
+#![allow(clippy::indexing_slicing, reason = "indexing a missing JSON field returns null")]
 
 use serde_json::Value;
 use std::error::Error;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Between two rounds over all brokers, when none of them could answer.
+/// The delay before trying all brokers again after none of them responded.
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[tokio::main]
@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Plain HTTP needs no root certificates, and some machines have none.
     let http = reqwest::Client::builder().tls_certs_only([]).build()?;
 
-    // Any broker tells of all others.
+    // Any broker can list all the others.
     let list: Value = http.get(format!("http://{server}/v1/brokers")).send().await?.json().await?;
     let brokers = list["brokers"].as_array().into_iter().flatten();
     let brokers: Vec<String> =
@@ -42,7 +42,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Prints what comes, for ever.
+/// Prints the records of one partition as they arrive, indefinitely.
 async fn follow(http: reqwest::Client, brokers: Vec<String>, path: String) {
     let mut next = "earliest".to_owned();
     loop {
@@ -62,7 +62,7 @@ async fn follow(http: reqwest::Client, brokers: Vec<String>, path: String) {
     }
 }
 
-/// The records from an offset on, as soon as there are some, and where to go on.
+/// Long-polls for records starting at `offset`. Returns the response and the next offset, or `None` on failure.
 async fn page(
     http: &reqwest::Client,
     broker: &str,

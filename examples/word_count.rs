@@ -1,10 +1,10 @@
-//! Stream processing: words are counted while the text comes, and each new count is a record of its
-//! word in another topic. Who reads that to its end knows the count of every word.
+//! Stream processing: counts words as the text arrives, and writes each updated count to a second topic, keyed by the
+//! word. A consumer that reads that topic to the end has the current count of every word.
 //!
 //! ```sh
 //! cargo run --example word_count
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 
@@ -47,14 +47,14 @@ async fn example() -> Outcome<()> {
             producer.send("counts", &word, count.to_string()).await?;
         }
     }
-    // A line is done when the counts that it made are there.
+    // Commit the input offsets only after the resulting counts have been acknowledged.
     producer.close().await?;
     lines.commit().await?;
     lines.close().await?;
 
     let found = latest(&cluster, &counts_topic).await?;
     if found != counts {
-        return Err("what was written differs from what was counted".into());
+        return Err("the counts in the topic differ from the computed counts".into());
     }
     let mut often: Vec<_> = found.iter().collect();
     often.sort_by_key(|(word, count)| (std::cmp::Reverse(**count), *word));
@@ -66,7 +66,7 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-/// The last count of each word.
+/// Reads the counts topic to the end and returns the latest count of each word.
 async fn latest(cluster: &Cluster, topic: &TopicName) -> Outcome<BTreeMap<String, u64>> {
     let mut consumer = Consumer::builder(cluster.servers()).build()?;
     consumer.assign_topic(topic.as_str(), Place::Earliest).await?;

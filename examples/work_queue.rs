@@ -1,10 +1,10 @@
-//! A work queue: three workers of one group share the work, each piece is done by one of them. When a
-//! worker goes, the others take over what it had.
+//! A work queue: three workers in one consumer group share the jobs, and each job goes to one of them. When a worker
+//! leaves, the others take over its partitions.
 //!
 //! ```sh
 //! cargo run --example work_queue
 //! ```
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what it got")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 mod cluster;
 
@@ -21,7 +21,7 @@ const BOOK: &str = include_str!("data/alice.txt");
 const WORKERS: usize = 3;
 const PARTITIONS: u32 = 6;
 
-/// A piece of work that was done.
+/// The result of a completed job.
 struct Done {
     worker: usize,
     job: String,
@@ -45,7 +45,7 @@ async fn example() -> Outcome<()> {
         let announce = move |event: &Rebalance| {
             let (what, partitions) = read(event);
             println!("worker {worker} {what} {partitions:?}");
-            // The receiver is gone once all have their shares.
+            // Nothing reads these events once all workers have their assignments, so a failed send is fine.
             ready.try_send((worker, event.clone())).ok();
         };
         let consumer = Consumer::builder(cluster.servers())
@@ -83,7 +83,7 @@ async fn example() -> Outcome<()> {
     cluster.stop().await
 }
 
-/// Takes one job after the other, for ever.
+/// Processes jobs one at a time, indefinitely, and commits after each poll.
 async fn work(worker: usize, mut consumer: Consumer, tell: mpsc::Sender<Done>) -> Outcome<()> {
     loop {
         for job in consumer.poll(Duration::from_secs(1)).await? {
@@ -94,7 +94,7 @@ async fn work(worker: usize, mut consumer: Consumer, tell: mpsc::Sender<Done>) -
     }
 }
 
-/// Waits until every worker has its share, so that the book is not read by the first one alone.
+/// Waits until the partitions are evenly assigned, so that the first worker does not process the whole book alone.
 async fn until_shared(shares: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcome<()> {
     let mut held = BTreeMap::<usize, BTreeSet<u32>>::new();
     let is_shared = |held: &BTreeMap<usize, BTreeSet<u32>>| {
@@ -115,7 +115,7 @@ async fn until_shared(shares: &mut mpsc::Receiver<(usize, Rebalance)>) -> Outcom
     Ok(())
 }
 
-/// What happens to a worker's share, and the partitions.
+/// Returns a verb that describes a rebalance event, and the affected partition numbers.
 fn read(event: &Rebalance) -> (&'static str, Vec<u32>) {
     let (what, partitions) = match event {
         Rebalance::Assigned(partitions) => ("takes", partitions),

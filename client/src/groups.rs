@@ -24,7 +24,7 @@ pub struct NewMember {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclude_pattern: Option<String>,
     /// Where the group starts in partitions without a committed offset: `earliest`, `latest` or `none`. The start
-    /// offset is stored when the member joins. If this is unset, the member chooses the offset itself.
+    /// offset is stored when the member joins. If this is unset, the member must choose the offset itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_offset_reset: Option<String>,
     /// The assignor that this member votes for.

@@ -87,8 +87,8 @@ pub fn check_root_certificates() -> Result<(), String> {
 
 /// Installs this crate's cryptography provider as the process-wide default for `rustls`.
 ///
-/// Creating an Ottla client does this automatically. Call it explicitly before creating your own `reqwest` client
-/// first, if `reqwest` was built without a TLS provider.
+/// Creating an Ottla client does this automatically. Call it explicitly if your program creates a `reqwest` client
+/// before any Ottla client, and `reqwest` was built without a TLS provider.
 #[expect(
     deprecated,
     reason = "the default provider takes twice as long to build; see docs/architecture.md"

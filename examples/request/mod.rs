@@ -1,27 +1,27 @@
-//! A line of a web server's log, in the common log format.
-#![allow(dead_code, reason = "each example uses a part of it")]
+//! A parser for web server log lines in the Common Log Format.
+#![allow(dead_code, reason = "each example uses only part of this module")]
 
 use crate::cluster::Outcome;
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 
-/// A request that was answered.
+/// One HTTP request from the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Request<'a> {
     /// The host that sent the request.
     pub(crate) host: &'a str,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the request, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// The path that was asked for.
+    /// The requested path.
     pub(crate) path: &'a str,
-    /// The status of the answer.
+    /// The status code of the response.
     pub(crate) status: u16,
-    /// The bytes of the answer.
+    /// The size of the response in bytes.
     pub(crate) bytes: u64,
 }
 
 impl<'a> Request<'a> {
-    /// Reads `host - - [time] "GET path HTTP/1.0" status bytes`.
+    /// Parses a line of the form `host - - [time] "GET path HTTP/1.0" status bytes`.
     pub(crate) fn read(line: &'a str) -> Outcome<Self> {
         let fields = || {
             let (host, rest) = line.split_once(" - - [")?;
@@ -31,14 +31,14 @@ impl<'a> Request<'a> {
             let (status, bytes) = answer.split_once(' ')?;
             Some((host, time, path, status, bytes))
         };
-        let wrong = || format!("not a line of a log: {line}");
+        let wrong = || format!("invalid log line: {line}");
         let (host, time, path, status, bytes) = fields().ok_or_else(wrong)?;
         let at: Timestamp = strtime::parse("%d/%b/%Y:%H:%M:%S %z", time)?.to_timestamp()?;
         let (status, bytes) = (status.parse()?, bytes.parse()?);
         Ok(Self { host, at_ms: at.as_millisecond(), path, status, bytes })
     }
 
-    /// The kind of file, by the end of its name.
+    /// Returns the extension of the requested file, or `page` if it has none.
     pub(crate) fn kind(&self) -> &'a str {
         let file = self.path.rsplit('/').next().unwrap_or_default();
         file.rsplit_once('.').map_or("page", |(_, kind)| kind)

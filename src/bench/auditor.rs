@@ -1,14 +1,14 @@
-//! Compares while producers write, and removes what was compared: so a run may be as long as one likes,
-//! whatever the disk holds.
+//! Verifies records while the producers are writing, and trims the verified records. The length of a run is therefore
+//! not limited by the size of the disk.
 //!
 //! ```text
-//!   log start        compared up to here           end
-//!      │◄── kept, at most ──►│◄── producers wait when ──►│
-//!      │    `--keep` bytes   │    this is more than that │
+//!   log start        verified up to here            end
+//!      │◄── retained: about ─►│◄── producers wait when ──►│
+//!      │    `--keep` bytes    │    this exceeds `--keep`  │
 //! ```
 //!
-//! A record may be read before its producer knows what became of it. It is held until its request is
-//! settled; as each producer has one request under way, those are few.
+//! A record may be read before its producer knows the outcome of the request. Such a record is held until the request
+//! completes. Few records are held, because each producer has only one request in flight.
 
 use super::consumer::Ends;
 use super::fetcher::Fetcher;
@@ -23,56 +23,57 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// From the beginning of a round over its partitions to that of the next. Reading what just came takes a
-/// request for each batch; what came within this time takes few.
+/// The interval between the starts of two passes over the partitions. Reading records as they arrive would take one
+/// request per batch, whereas the records accumulated during this interval take only a few.
 const ROUND_EVERY: Duration = Duration::from_millis(500);
-/// The log start moves so far at least: whole segments are removed, and each move is an entry in the log.
+/// The minimum number of bytes to trim at once. Only whole segments are removed, and each trim adds an entry to the
+/// log.
 const TRIM_BYTES: u64 = 16 << 20;
-/// A part of a partition is remembered for so many bytes at least.
+/// The minimum size of a tracked part of a partition. Smaller pages are merged.
 const PART_BYTES: u64 = 64 << 10;
 
-/// Compares some partitions.
+/// A task that verifies and trims a subset of the partitions.
 #[derive(Debug)]
 pub(super) struct Auditor {
     pub(super) target: Arc<Target>,
     pub(super) partitions: Vec<u32>,
-    /// What is kept of each of them, in bytes as they are stored.
+    /// The number of stored bytes to retain in each partition.
     pub(super) keep_bytes: u64,
     pub(super) ends: Ends,
     pub(super) ledger: Arc<Ledger>,
 }
 
-/// How far one partition was read, and what of it is still there.
+/// The read position of one partition and its retained parts.
 #[derive(Debug, Default)]
 struct Place {
     next: u64,
     kept: Kept,
 }
 
-/// The parts of a partition that are still there, by the offset after each.
+/// The retained parts of a partition, each as its end offset and size in bytes.
 #[derive(Debug, Default)]
 struct Kept {
     parts: VecDeque<(u64, u64)>,
     bytes: u64,
 }
 
-/// What was read.
+/// The tallies of the records read so far.
 #[derive(Debug, Default)]
 struct Sums {
     consumed: Consumed,
-    /// Read, and not yet settled.
+    /// The records that were read while their request was still in flight.
     held: Vec<(u64, Tally)>,
 }
 
 impl Auditor {
-    /// Reads until the ends are known and reached; gives what it read.
+    /// Reads until the final end offsets are known and reached. Returns the tallies of the records read.
     pub(super) async fn run(self) -> Result<Consumed, Failure> {
         let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX);
         let mut places: Vec<Place> = self.partitions.iter().map(|_| Place::default()).collect();
         let mut sums = Sums::default();
         loop {
             let round = Instant::now();
-            // Known before the round begins, so that it reads all of it.
+            // Take the end offsets before the pass starts, so that the pass reads up to them.
             let ends = self.ends.borrow().clone();
             for (&partition, place) in self.partitions.iter().zip(&mut places) {
                 self.read(partition, place, &mut fetcher, &mut sums).await?;
@@ -95,7 +96,7 @@ impl Auditor {
         Ok(sums.closed(&self.ledger.so_far()))
     }
 
-    /// Up to the end, which other producers move on: once a page is not nearly full, that is near.
+    /// Reads a partition until a page is less than half full. The end keeps moving, and such a page is close to it.
     async fn read(
         &self,
         partition: u32,
@@ -137,7 +138,7 @@ impl Kept {
         }
     }
 
-    /// Where the log may start, if that is worth it; what is before is forgotten.
+    /// Returns a new log start offset if enough bytes can be trimmed, and forgets the parts before it.
     fn trim_to(&mut self, keep_bytes: u64) -> Option<u64> {
         if self.bytes < keep_bytes.saturating_add(TRIM_BYTES) {
             return None;
@@ -156,7 +157,7 @@ impl Kept {
 }
 
 impl Sums {
-    /// One more record; gives the bytes of its value.
+    /// Counts or holds one record, and returns the size of its value.
     fn take(&mut self, value: &[u8], so_far: &SoFar) -> u64 {
         let (number, tally) = (record::number(value), Tally::of(value));
         match number {
@@ -177,7 +178,8 @@ impl Sums {
         });
     }
 
-    /// Once all producers have ended. What nobody ever sent counts too.
+    /// Returns the final tallies after all producers have stopped. Held records are counted even if no producer sent
+    /// them.
     fn closed(mut self, so_far: &SoFar) -> Consumed {
         for (number, tally) in self.held {
             self.consumed.count(Some(number), tally, so_far.unknown());
@@ -236,12 +238,12 @@ mod tests {
         for number in 1..=3 {
             kept.push(number * 10, part);
         }
-        assert_eq!(kept.trim_to(2 * part), None, "not worth it yet");
+        assert_eq!(kept.trim_to(2 * part), None, "too few bytes to trim");
         kept.push(40, part);
         assert_eq!(kept.trim_to(2 * part), Some(20));
         assert_eq!((kept.bytes, kept.parts.len()), (2 * part, 2));
         kept.push(41, 10);
         kept.push(42, 10);
-        assert_eq!(kept.parts.back(), Some(&(42, 20)), "small parts are put together");
+        assert_eq!(kept.parts.back(), Some(&(42, 20)), "small parts are merged");
     }
 }

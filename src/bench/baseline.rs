@@ -1,5 +1,5 @@
-//! What the machine does without us, in the same run: a bare file, and a bare HTTP server. Results are
-//! told as fractions of it too, since machines differ.
+//! Measures the machine without Ottla during the same run, using a plain file and a bare HTTP server. Results are also
+//! reported as fractions of these baselines, because machines differ.
 
 use super::connection::Connection;
 use super::flow::Flow;
@@ -27,25 +27,25 @@ use tokio::task::JoinSet;
 
 const WINDOW: Duration = Duration::from_millis(1200);
 const WARM: Duration = Duration::from_millis(300);
-/// The file begins anew here, as segments do.
+/// The size at which the file is truncated and restarted, similar to a segment roll.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The baselines, and how near the result comes to them.
+/// The baseline measurements, and the benchmark result relative to them.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Baseline {
-    /// One file, each write as long as one request of every producer, `fdatasync` after each: the best that
-    /// a barrier shared by all producers can do.
+    /// The throughput of one file with `fdatasync` after each write, where a write is the size of one request from
+    /// every producer. This is the upper bound for a flush that all producers share.
     pub(super) file_megabytes_per_second: f64,
-    /// The same for each copy, as the replicas of a cluster on this machine share its disk.
+    /// The file throughput divided by the number of replicas, because the nodes of a local cluster share one disk.
     pub(super) file_megabytes_per_second_each_copy: f64,
-    /// The same producers with the same bodies at an axum server that only sends them back; if anything is
-    /// written.
+    /// The throughput of the same producers and request bodies against an axum echo server, if the run writes.
     pub(super) echo_records_per_second: Option<f64>,
-    /// As many consumers at an axum server that only sends full pages from memory; if anything is read.
+    /// The throughput of the same number of consumers against an axum server that serves full pages from memory, if the
+    /// run reads.
     pub(super) pages_megabytes_per_second: Option<f64>,
-    /// What was written as a fraction of each.
+    /// The write throughput as a fraction of each baseline.
     pub(super) written_as_fraction_of: Option<FractionOf>,
-    /// What was read as a fraction of each.
+    /// The read throughput as a fraction of each baseline.
     pub(super) read_as_fraction_of: Option<FractionOf>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Baseline {
 pub(super) struct FractionOf {
     pub(super) file: f64,
     pub(super) file_each_copy: f64,
-    /// Of the bare HTTP server: by records of what was written, by bytes of what was read.
+    /// The fraction of the bare HTTP server's throughput, measured in records for writes and in bytes for reads.
     pub(super) http: Option<f64>,
 }
 
@@ -64,12 +64,12 @@ pub(super) struct Under<'a> {
     pub(super) target: &'a Target,
     pub(super) load: &'a Arc<Load>,
     pub(super) writes: bool,
-    /// None reads nothing.
+    /// The number of consumers, or 0 if the run does not read.
     pub(super) consumers: u32,
 }
 
 impl Baseline {
-    /// Measures them; the file is in this directory.
+    /// Measures the baselines, using a temporary file in `directory`.
     pub(super) async fn measure(under: Under<'_>, directory: &Path) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
         let Under { target, load, writes, consumers } = under;
@@ -92,7 +92,7 @@ impl Baseline {
         })
     }
 
-    /// With a result.
+    /// Adds the run's write and read throughput as fractions of the baselines.
     pub(super) fn with(self, written: Option<&Flow>, read: Option<&Flow>) -> Self {
         let of = |flow: &Flow, http| FractionOf {
             file: flow.megabytes_per_second / self.file_megabytes_per_second,
@@ -108,7 +108,7 @@ impl Baseline {
     }
 }
 
-/// Bytes a second that one file makes durable, so many with each `fdatasync`.
+/// Measures the durable write throughput of one file in bytes per second, writing `bytes` per `fdatasync`.
 pub(super) fn file(bytes: usize, directory: &Path) -> io::Result<f64> {
     let file = tempfile::tempfile_in(directory)?;
     let payload = RecordWriter::filler(bytes);
@@ -133,11 +133,11 @@ fn write_for(file: &File, payload: &[u8], window: Duration) -> io::Result<f64> {
     Ok(rounded(bytes) / began.elapsed().as_secs_f64())
 }
 
-/// Records a second that the same producers get through a server that only sends bodies back.
+/// Measures the records per second that the run's producers achieve against an echo server.
 async fn echo(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     let (_server, address) = serve(Bytes::new()).await?;
     let filler = RecordWriter::filler(load.record_bytes);
-    // The server speaks HTTP: a batch for Kafka's protocol goes in the same way as a raw one.
+    // The echo server supports only HTTP, so batches for the Kafka protocol are sent as raw batches.
     let path = if load.path == options::Path::Kafka { options::Path::Raw } else { load.path };
     let load = Arc::new(Load { path, ..Load::clone(load) });
     let (from, until) = window();
@@ -151,7 +151,7 @@ async fn echo(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     each_second(clients).await
 }
 
-/// Bytes a second that as many consumers get from a server that only sends pages.
+/// Measures the bytes per second that `consumers` clients receive from a server that returns a fixed page.
 async fn pages(consumers: u32) -> io::Result<f64> {
     let page = Bytes::from(vec![b'x'; usize::try_from(PAGE_BYTES_MAX).expect("4 MiB")]);
     let (_server, address) = serve(page).await?;
@@ -163,7 +163,7 @@ async fn pages(consumers: u32) -> io::Result<f64> {
     each_second(clients).await
 }
 
-/// Serves until the first is dropped; gives its address too.
+/// Starts the bare HTTP server and returns its task and address. The server stops when the `JoinSet` is dropped.
 async fn serve(page: Bytes) -> io::Result<(JoinSet<io::Error>, String)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -185,7 +185,7 @@ async fn each_second(mut clients: JoinSet<io::Result<u64>>) -> io::Result<f64> {
     Ok(rounded(sum) / WINDOW.as_secs_f64())
 }
 
-/// Gives how many bytes came within the window.
+/// Fetches pages in a loop and returns the number of bytes received within the measurement window.
 async fn drained(address: String, from: Instant, until: Instant) -> io::Result<u64> {
     let mut connection = Connection::open(&address, &Login::default()).await?;
     let request = request::get("/", request::BATCHES, "");
@@ -200,7 +200,7 @@ async fn drained(address: String, from: Instant, until: Instant) -> io::Result<u
     Ok(bytes)
 }
 
-/// Gives how many records were echoed within the window.
+/// Sends requests in a loop and returns the number of records echoed within the measurement window.
 async fn echoed(
     mut writer: Writer,
     address: String,

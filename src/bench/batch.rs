@@ -1,21 +1,21 @@
-//! What one request holds, as it is said: a number of records, or a size that they fill.
+//! Parses the `--batch` option, which gives the size of a request as a record count or in bytes.
 //!
 //! Sizes are in binary units: `64KiB`.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// `1000`, or `64KiB`.
+/// The size of a request, such as `1000` records or `64KiB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Batch {
-    /// So many records.
+    /// A fixed number of records.
     Records(usize),
-    /// As many as fit, at least one.
+    /// As many records as fit in this many bytes, but at least one.
     Bytes(usize),
 }
 
 impl Batch {
-    /// How many records of this size.
+    /// Returns the number of records per request for the given record size.
     pub(super) fn records(self, record_bytes: usize) -> usize {
         match self {
             Self::Records(records) => records,
@@ -35,16 +35,16 @@ impl FromStr for Batch {
             }
         };
         match batch {
-            Some(Self::Records(0) | Self::Bytes(0)) => Err(format!("{text:?}: at least 1")),
+            Some(Self::Records(0) | Self::Bytes(0)) => Err(format!("{text:?} must be at least 1")),
             Some(batch) => Ok(batch),
-            None => Err(format!("{text:?} is neither records (1000) nor a size (64KiB, 1MiB)")),
+            None => Err(format!("{text:?} is neither a record count (1000) nor a size (64KiB, 1MiB)")),
         }
     }
 }
 
-/// A size as an option is told it.
+/// Parses a size with a binary unit from a command-line option.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    in_units(text).ok_or_else(|| format!("{text:?} is no size (512MiB, 4GiB)"))
+    in_units(text).ok_or_else(|| format!("{text:?} is not a size, such as 512MiB or 4GiB"))
 }
 
 fn in_units(text: &str) -> Option<u64> {

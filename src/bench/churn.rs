@@ -1,4 +1,5 @@
-//! `ottla bench churn`: whether the memory of nodes levels out while topics, groups, producers and idempotency keys come and go.
+//! `ottla bench churn`: checks whether node memory levels off while topics, groups, producers and idempotency keys are
+//! continually created and discarded.
 
 use super::compare::Comparable;
 use super::nodes::Nodes;
@@ -15,37 +16,37 @@ use serde::Serialize;
 use server::process;
 use tokio::time::Instant;
 
-/// Made and deleted side by side.
+/// The number of topics that are created and deleted concurrently.
 const AT_ONCE: u64 = 8;
-/// Records with an idempotency key of their own that are written meanwhile.
+/// The number of records written with unique idempotency keys for each topic that is created.
 const KEYS_A_TOPIC: u64 = 50;
-/// So often the memory is looked at.
+/// The number of memory samples per run.
 const LOOKS: u32 = 12;
-/// The partitions that remember the keys.
+/// The partition count of the topic that receives the records with idempotency keys.
 const KEYS_PARTITIONS: u32 = 3;
 
-/// The whole result.
+/// The result of the churn benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct ChurnReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
     looks: Vec<Look>,
-    /// By how much the node that grew most did so in the second half of the time.
+    /// The largest memory growth of any node during the second half of the run, in percent.
     grown_percent: f64,
 }
 
-/// What the nodes took, and what had come and gone by then.
+/// One sample of the nodes' memory, with the cumulative churn at that time.
 #[derive(Debug, Clone, Serialize)]
 struct Look {
     seconds: u64,
-    /// As many groups and producers.
+    /// The number of topics created and deleted, which is also the number of groups and of producers.
     topics: u64,
     idempotency_keys: u64,
     resident_bytes: Vec<u64>,
 }
 
-/// Makes and deletes until the time is up.
+/// Creates and deletes topics, groups and producers for the configured duration, and samples memory.
 pub(super) async fn run(
     args: &ChurnArgs,
     nodes: &Nodes,
@@ -70,7 +71,7 @@ pub(super) async fn run(
             nodes.pids().into_iter().map(process::resident_bytes).collect();
         let most = Size(resident_bytes.iter().copied().max().unwrap_or_default());
         let seconds = began.elapsed().as_secs();
-        output.note(format!("{seconds} s: {topics} topics came and went, a node takes {most}"));
+        output.note(format!("{seconds} s: {topics} topics created and deleted, the largest node uses {most}"));
         let idempotency_keys = topics * KEYS_A_TOPIC;
         looks.push(Look { seconds, topics, idempotency_keys, resident_bytes });
     }
@@ -87,7 +88,8 @@ fn name(text: &str) -> TopicName {
     TopicName::new(text).expect("letters, a hyphen and digits")
 }
 
-/// A topic with a record of a producer of its own, and a group that reads it and commits.
+/// Creates a topic, writes to it with a new producer, joins a new group and commits, then deletes the group and the
+/// topic.
 async fn come_and_go(brokers: Vec<String>, client: &Client, number: u64) -> Result<(), Failure> {
     let topic = name(&format!("churn-{number}"));
     client.create(&topic, &NewTopic { partitions: Some(1), ..NewTopic::default() }).await?;
@@ -109,7 +111,7 @@ async fn come_and_go(brokers: Vec<String>, client: &Client, number: u64) -> Resu
     Ok(())
 }
 
-/// Records with keys that no other request has.
+/// Writes records that each have a unique idempotency key.
 async fn remember(client: &Client) -> Result<(), Failure> {
     for number in 0..KEYS_A_TOPIC {
         let partition = number % u64::from(KEYS_PARTITIONS);
@@ -147,7 +149,7 @@ impl Comparable for ChurnReport {
             ]);
         }
         format!(
-            "churn: 3 nodes of its own, engine={}\n\n{}\n\nfrom the middle to the end a node grew by {:.1} % at most",
+            "churn: 3 temporary nodes, engine={}\n\n{}\n\nin the second half of the run, node memory grew by at most {:.1} %",
             self.engine,
             table.lines(),
             self.grown_percent,

@@ -1,8 +1,8 @@
-//! `--compare FILE`: each figure of a result beside that of an earlier one, which `--format json` wrote.
+//! `--compare FILE`: shows each figure of a result next to that of an earlier result saved with `--format json`.
 //!
-//! A report names its settings and its figures by their places in its JSON: `written.latency_ms.p99`. An element
-//! of a list is found by a member that names it: `runs[name].cost` is `runs[16 partitions].cost` in both results,
-//! wherever it stands; `[]` finds it by its position.
+//! A report identifies its settings and figures by JSON path, such as `written.latency_ms.p99`. List elements are
+//! matched by a key field: `runs[name].cost` expands to `runs[16 partitions].cost` in both results, regardless of the
+//! element's position. `[]` matches elements by position.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -16,16 +16,16 @@ use std::path::Path;
 
 /// A report that can be compared with an earlier one of the same command.
 pub(super) trait Comparable: Serialize {
-    /// What both must have in common, or else it is told: the load and the nodes.
+    /// The paths of the load and node settings that should be equal in both results. Differences are reported.
     const SETTINGS: &'static [&'static str];
-    /// The numbers that are compared.
+    /// The paths of the numbers to compare.
     const FIGURES: &'static [&'static str];
 
-    /// The report as text.
+    /// Formats the report as text.
     fn shown(&self) -> String;
 }
 
-/// Where a command writes its result, and the earlier one beside which it stands.
+/// The destination of a command's result, and the earlier result to compare it with.
 pub(super) struct Results<'a> {
     pub(super) output: &'a mut Output,
     pub(super) earlier: Option<Earlier>,
@@ -38,17 +38,17 @@ pub(super) struct Earlier {
     report: Value,
 }
 
-/// What is different since then.
+/// The differences between the current result and an earlier one.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Changes {
     file: String,
-    /// Of the program that made the earlier result.
+    /// The Ottla version that produced the earlier result.
     version: Value,
     different_settings: Vec<Setting>,
     figures: Vec<Figure>,
 }
 
-/// A setting that was another one.
+/// A setting that differs between the two results.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Setting {
     name: String,
@@ -56,17 +56,17 @@ struct Setting {
     after: Value,
 }
 
-/// A number then and now; one of them is missing if only the other result has it.
+/// A number from the earlier and the current result. A value is `None` if only the other result has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Figure {
     name: String,
     before: Option<f64>,
     after: Option<f64>,
-    /// Now as a multiple of before.
+    /// The current value divided by the earlier one.
     ratio: Option<f64>,
 }
 
-/// A report with what is different in it.
+/// A report together with its differences from an earlier one.
 #[derive(Serialize)]
 struct Compared<'a, T> {
     #[serde(flatten)]
@@ -102,23 +102,23 @@ impl Earlier {
         };
         let report: Value = match serde_json::from_slice(&text) {
             Ok(report) => report,
-            Err(error) => return refuse(format!("it is not one JSON value: {error}")),
+            Err(error) => return refuse(format!("the file is not a single JSON value: {error}")),
         };
         match report.get("bench").and_then(Value::as_str) {
             Some(other) if other == bench => Ok(Self { file, report }),
-            Some(other) => refuse(format!("it is a result of `bench {other}`, not of `{bench}`")),
-            None => refuse("it is no result of `bench`".to_owned()),
+            Some(other) => refuse(format!("the file is a result of `bench {other}`, not of `{bench}`")),
+            None => refuse("the file is not a result of `bench`".to_owned()),
         }
     }
 
-    /// Refuses to compare one run with several.
+    /// Rejects a comparison between a single run and a series of runs.
     pub(super) fn check_runs(&self, is_series: bool) -> Result<(), Failure> {
         if self.report.get("runs").is_some() == is_series {
             return Ok(());
         }
         let (there, here) =
             if is_series { ("one run", "several") } else { ("several runs", "one") };
-        let why = format!("--compare {}: it holds {there}, and this is {here}", self.file);
+        let why = format!("--compare {}: the file contains {there}, but this command performs {here}", self.file);
         Err(Failure::new(Exit::Usage, why).hint("both need the same --partitions and --rate"))
     }
 
@@ -149,8 +149,8 @@ impl Changes {
         let version = self.version.as_str().unwrap_or("of an unknown version");
         let mut text = format!("Compared with {} (ottla {version}):\n", self.file);
         for Setting { name, before, after } in &self.different_settings {
-            writeln!(text, "  not the same: {name} was {before}, and is {after}")
-                .expect("a string takes everything");
+            writeln!(text, "  setting differs: {name} was {before}, and is now {after}")
+                .expect("writing to a string cannot fail");
         }
         let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), digits);
         let mut table = Table::new(["FIGURE", "BEFORE", "AFTER", "RATIO"]).numbers([1, 2, 3]);
@@ -162,7 +162,7 @@ impl Changes {
     }
 }
 
-/// What stands at these places of two results; nothing is there where only one of them has the place.
+/// Returns the name and both values for each of the JSON paths. A value that one result lacks is `null`.
 fn both(before: &Value, after: &Value, places: &[&str]) -> Vec<(String, Value, Value)> {
     let mut found: Vec<(String, Value, Value)> = Vec::new();
     for place in places {
@@ -178,7 +178,7 @@ fn both(before: &Value, after: &Value, places: &[&str]) -> Vec<(String, Value, V
     found
 }
 
-/// The values at a place, each with its name.
+/// Returns the values that match a JSON path, each with its expanded path.
 fn at(value: &Value, place: &str) -> Vec<(String, Value)> {
     let (first, rest) = place.split_once('.').map_or((place, None), |(a, b)| (a, Some(b)));
     let (member, key) = first.split_once('[').map_or((first, None), |(a, b)| (a, Some(b)));
@@ -255,7 +255,7 @@ mod tests {
             ]
         );
         let shown = changes.shown();
-        assert!(shown.contains("not the same: load.partitions was 4, and is 16"), "{shown}");
+        assert!(shown.contains("setting differs: load.partitions was 4, and is now 16"), "{shown}");
         assert!(shown.contains("runs[a].rate     200    100   0.50"), "{shown}");
     }
 
@@ -263,8 +263,8 @@ mod tests {
     fn what_is_no_result_of_the_same_command_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, told) in [
-            ("", "not one JSON value"),
-            ("{}", "no result of `bench`"),
+            ("", "not a single JSON value"),
+            ("{}", "not a result of `bench`"),
             (r#"{"bench":"idle"}"#, "a result of `bench idle`, not of `produce`"),
         ] {
             std::fs::write(file.path(), text).unwrap();

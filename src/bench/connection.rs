@@ -1,6 +1,6 @@
-//! One connection, of HTTP/1.1 or of Kafka's protocol, that costs its process next to nothing, so that the
-//! cluster is measured and not its client: requests are ready bytes, of an answer the status and a few numbers
-//! are read and the body is kept as it came.
+//! A minimal connection for HTTP/1.1 or the Kafka protocol. It uses very little CPU, so that the benchmark measures the
+//! cluster rather than the client. Requests are pre-encoded bytes. Only the status and a few numeric headers of a
+//! response are parsed, and the body is kept as received.
 
 use super::login::Login;
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,44 +10,44 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const READ_BYTES: usize = 16 * 1024;
-/// A head that has not ended by then is no answer to us.
+/// The maximum size of a response's header section. A longer one is treated as invalid.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// An answer to a write, what an echo sends back, or a page: each is asked for with less.
+/// The maximum size of a response body. Write responses, echoed requests and pages are all smaller.
 const BODY_BYTES_MAX: usize = 72 << 20;
-/// Of the length of an answer by Kafka's protocol.
+/// The size of the length prefix of a Kafka protocol response.
 const LENGTH_BYTES: usize = 4;
-/// A chunk's size, with extensions that nobody uses.
+/// The maximum length of a chunk size line, including any chunk extensions.
 const CHUNK_LINE_BYTES_MAX: usize = 256;
 
-/// To one broker.
+/// A connection to one broker.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: Secured<TcpStream>,
     buffer: BytesMut,
 }
 
-/// What a broker answered.
+/// An HTTP response from a broker.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
-    /// Where the next fetch begins, and the first offset that can be read, if it was one.
+    /// The next offset to fetch and the log start offset, if this is a fetch response.
     pub(super) next_offset: Option<u64>,
     pub(super) log_start: Option<u64>,
     pub(super) body: Bytes,
 }
 
-/// What is read of an answer's head.
+/// The fields parsed from a response's status line and headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Head {
     status: u16,
     body: Length,
     next_offset: Option<u64>,
     log_start: Option<u64>,
-    /// The broker closes the connection behind it.
+    /// Whether the broker closes the connection after this response.
     is_last: bool,
 }
 
-/// How the end of a body is known.
+/// How the end of a response body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Length {
     Bytes(usize),
@@ -60,7 +60,7 @@ impl Connection {
         Ok(Self { stream, buffer: BytesMut::with_capacity(READ_BYTES) })
     }
 
-    /// Sends a request and waits for the answer; gives the connection back if it can be used again.
+    /// Sends an HTTP request and waits for the response. Also returns the connection if it can be reused.
     pub(super) async fn exchange(mut self, request: &[u8]) -> io::Result<(Answer, Option<Self>)> {
         self.send(request).await?;
         let head = self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?;
@@ -74,7 +74,7 @@ impl Connection {
         Ok((answer, (!is_last).then_some(self)))
     }
 
-    /// Sends a request whose answer does not end: it comes [by chunks](Self::chunk).
+    /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::chunk).
     pub(super) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
         self.send(request).await?;
         let head = Head::read(&self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?)?;
@@ -89,7 +89,8 @@ impl Connection {
         }
     }
 
-    /// The same of Kafka's protocol, where each side sends its length in front; the answer comes without it.
+    /// Sends a length-prefixed Kafka protocol request. Returns the response without its length prefix, and the
+    /// connection.
     pub(super) async fn exchange_frames(mut self, request: &[u8]) -> io::Result<(Bytes, Self)> {
         self.send(request).await?;
         let length = self.bytes(LENGTH_BYTES).await?.get_u32();
@@ -99,13 +100,13 @@ impl Connection {
 
     async fn send(&mut self, request: &[u8]) -> io::Result<()> {
         self.stream.write_all(request).await?;
-        // TLS may have kept the end of it.
+        // The TLS layer may still buffer the end of the request.
         self.stream.flush().await
     }
 
     async fn bytes(&mut self, bytes: usize) -> io::Result<Bytes> {
         if bytes > BODY_BYTES_MAX {
-            return Err(strange("an answer that is too long"));
+            return Err(strange("the response is too long"));
         }
         while self.buffer.remaining() < bytes {
             self.more(bytes - self.buffer.remaining()).await?;
@@ -117,36 +118,36 @@ impl Connection {
         let mut body = BytesMut::new();
         while let Some(chunk) = self.chunk().await? {
             if body.len().saturating_add(chunk.len()) > BODY_BYTES_MAX {
-                return Err(strange("an answer that is too long"));
+                return Err(strange("the response is too long"));
             }
             body.extend_from_slice(&chunk);
         }
         Ok(body.freeze())
     }
 
-    /// The next chunk of a body; none at its end. RFC 9112, 7.1: sizes in hexadecimal, each before its bytes,
-    /// until a size of nothing.
+    /// Reads the next chunk of a body, or returns `None` at its end. Per RFC 9112, section 7.1, each chunk is preceded
+    /// by its size in hexadecimal, and a size of zero ends the body.
     pub(super) async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
         let line = self.until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
-        let size = chunk_bytes(&line).ok_or_else(|| strange("a chunk without a size"))?;
+        let size = chunk_bytes(&line).ok_or_else(|| strange("a response chunk has no valid size"))?;
         if size > 0 {
             let chunk = self.bytes(size).await?;
             self.until(b"\r\n", 2).await?;
             return Ok(Some(chunk));
         }
-        // Trailers, which say nothing to us, up to an empty line.
+        // Skip the trailers, up to the empty line.
         while self.until(b"\r\n", HEAD_BYTES_MAX).await?.len() > 2 {}
         Ok(None)
     }
 
-    /// Takes everything up to the end of this mark.
+    /// Reads and returns everything up to and including the delimiter `mark`.
     async fn until(&mut self, mark: &[u8], bytes_max: usize) -> io::Result<BytesMut> {
         loop {
             if let Some(at) = self.buffer.windows(mark.len()).position(|bytes| bytes == mark) {
                 return Ok(self.buffer.split_to(at + mark.len()));
             }
             if self.buffer.len() >= bytes_max {
-                return Err(strange("an answer that does not end where it should"));
+                return Err(strange("the response lacks an expected line ending"));
             }
             self.more(READ_BYTES).await?;
         }
@@ -165,7 +166,7 @@ impl Head {
     fn read(head: &[u8]) -> io::Result<Self> {
         let text = str::from_utf8(head).map_err(io::Error::other)?;
         let status = text.get(9..12).and_then(|status| status.parse().ok());
-        let status = status.ok_or_else(|| strange("an answer without a status"))?;
+        let status = status.ok_or_else(|| strange("the response has no status code"))?;
         let mut body = matches!(status, 204 | 304).then_some(Length::Bytes(0));
         let mut head = Self {
             status,
@@ -188,7 +189,7 @@ impl Head {
                 head.is_last = value.eq_ignore_ascii_case("close");
             }
         }
-        head.body = body.ok_or_else(|| strange("an answer without a length"))?;
+        head.body = body.ok_or_else(|| strange("the response has no content length"))?;
         Ok(head)
     }
 }
@@ -230,7 +231,8 @@ mod tests {
         assert_eq!((head.next_offset, head.log_start, head.is_last), (Some(7), Some(3), true));
     }
 
-    /// What is read of these bytes, which come in two pieces, and whether the connection is left.
+    /// Serves `text` as a response in two pieces, split at `cut`. Returns the body and whether the connection is
+    /// reusable.
     async fn answered(text: &'static str, cut: usize) -> io::Result<(Vec<u8>, bool)> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();

@@ -1,5 +1,5 @@
-//! `ottla bench connections`: what connections cost that nobody uses, and how long others wait for their answers while many
-//! new ones come.
+//! `ottla bench connections`: measures the memory cost of idle connections, and the latency of producers while many new
+//! connections are being opened.
 
 use super::compare::Comparable;
 use super::connection::Connection;
@@ -30,32 +30,32 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
-/// Connections that are opened at the same time.
+/// The number of connections that are opened concurrently.
 const OPENED_AT_ONCE: usize = 32;
-/// Before memory is read: what was left to do is done.
+/// How long to let pending work finish before reading memory usage.
 const SETTLE: Duration = Duration::from_secs(3);
-/// How often the producers are measured alone, and with new connections beside them, by turns.
+/// The number of measurement pairs. Each pair measures the producers first without, then with new connections.
 const PAIRS: usize = 3;
-/// Before each measurement.
+/// The warm-up time before each measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The type of a TLS record that belongs to a handshake (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 
-/// The whole result.
+/// The result of the connections benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct ConnectionsReport {
     bench: &'static str,
     version: &'static str,
-    /// Whether they are with TLS, and those who write log in.
+    /// Whether connections use TLS and producers authenticate.
     encrypted: bool,
     handshakes: Handshakes,
     idle_connections: u32,
-    /// Of the node that they were opened to, without and with them.
+    /// The resident memory of the target node, without and with the idle connections.
     resident_bytes: [u64; 2],
     rounds: Vec<Round>,
 }
 
-/// Producers, alone or beside new connections.
+/// One measurement of the producers, with or without concurrent new connections.
 #[derive(Debug, Clone, Serialize)]
 struct Round {
     connections_per_second: f64,
@@ -63,7 +63,7 @@ struct Round {
     latency_ms: Option<Latency>,
 }
 
-/// Measures memory, then latency by turns.
+/// Measures the memory of idle connections, then producer latency alternately without and with new connections.
 pub(super) async fn run(
     args: &ConnectionsArgs,
     nodes: &Nodes,
@@ -89,7 +89,7 @@ pub(super) async fn run(
     drop(idle);
     let mut rounds = Vec::new();
     for each in [0, args.rate].repeat(PAIRS) {
-        output.note(format!("producing for {:?}, {each} new connections a second", args.duration));
+        output.note(format!("producing for {:?} with {each} new connections per second", args.duration));
         rounds.push(round(&target, &load, each, args).await?);
     }
     Ok(ConnectionsReport {
@@ -103,7 +103,7 @@ pub(super) async fn run(
     })
 }
 
-/// Opens so many, and has each answer once.
+/// Opens `count` connections and completes one request on each.
 async fn open(target: &Target, broker: &str, count: u32) -> io::Result<Vec<Connection>> {
     let request = request::get("/livez", "*/*", "");
     let one = async |_| {
@@ -114,7 +114,7 @@ async fn open(target: &Target, broker: &str, count: u32) -> io::Result<Vec<Conne
     stream::iter(0..count).map(one).buffer_unordered(OPENED_AT_ONCE).try_collect().await
 }
 
-/// Producers for a while, and so many new connections a second beside them.
+/// Runs the producers for the configured duration while opening `connections` new connections per second.
 async fn round(
     target: &Arc<Target>,
     load: &Arc<Load>,
@@ -128,7 +128,7 @@ async fn round(
     let mut workers = Workers::new(target, load, schedule);
     workers.produce((0, Goal::Time, None), &ledger, &recorder);
     let opened = Arc::<AtomicU64>::default();
-    // They stand for other machines: the producers must not wait for their half of the handshakes.
+    // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
     let mut opening = Vec::new();
     for number in 0..OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0)) {
         opening.push(in_background(open_over_and_over(
@@ -151,7 +151,7 @@ async fn round(
     })
 }
 
-/// Opens a connection each time that one is due, and closes it.
+/// Opens and immediately closes a connection once per interval `every`.
 async fn open_over_and_over(
     target: Arc<Target>,
     number: usize,
@@ -161,7 +161,7 @@ async fn open_over_and_over(
 ) {
     let broker = target.http.broker(number);
     let hello = target.login.client_hello().filter(|_| handshakes == Handshakes::Begun);
-    // One after the other, not all in the same moment.
+    // Stagger the tasks, so that they do not all connect at the same moment.
     let [number_of, all] = [number, OPENED_AT_ONCE].map(|it| u32::try_from(it).unwrap_or(1));
     let mut every = interval_at(Instant::now() + every * number_of / all, every);
     every.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -177,7 +177,8 @@ async fn open_over_and_over(
     }
 }
 
-/// Sends a `ClientHello`, and returns the first byte of the answer, which the broker sends in one piece with its signature.
+/// Sends a `ClientHello` and returns the first byte of the response, which the broker sends together with its
+/// signature.
 async fn begin(broker: &str, hello: &[u8]) -> io::Result<u8> {
     let mut stream = TcpStream::connect(broker).await?;
     stream.write_all(hello).await?;
@@ -215,8 +216,8 @@ impl Comparable for ConnectionsReport {
         }
         let kind = if self.encrypted { "with TLS" } else { "without TLS" };
         format!(
-            "connections {kind} to 3 nodes of its own\n\n\
-             {} idle ones take {} of a node's memory, {each:.0} KiB each\n\n{}",
+            "connections {kind} to 3 temporary nodes\n\n\
+             {} idle connections use {} of a node's memory, {each:.0} KiB each\n\n{}",
             self.idle_connections,
             Size(more),
             table.lines(),

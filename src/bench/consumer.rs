@@ -1,5 +1,5 @@
-//! One consumer. Either it stands at the ends of its partitions and takes what comes ([`Tail`]), or it reads
-//! what was there before from the beginning to the end, over and over ([`Scan`]).
+//! The benchmark's consumers. A [`Tail`] follows the ends of its partitions and reads records as they arrive. A
+//! [`Scan`] repeatedly reads preloaded records from start to end.
 
 use super::fetcher::Fetcher;
 use super::options::Path;
@@ -15,18 +15,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a broker may wait for a record: then the ends are looked at again.
+/// How long a broker may wait for a record. The consumer then checks the final end offsets again.
 const WAIT: Duration = Duration::from_millis(500);
-/// What comes waits in so many bytes over all partitions; each page has a part of it.
+/// The memory budget for pages across all partitions. Each partition's page gets an equal share.
 const TAILS_BYTES_MAX: u64 = 512 << 20;
-/// Of so many pages that are read again, one is summed byte by byte. Of the others the heads are compared,
-/// with the checksums that stand there: all of it is summed when everything is read back.
+/// A scan verifies the checksums of one page in this many. For the other pages it compares only the batch headers and
+/// their stored checksums. The final read-back verifies every byte.
 const SUMMED_EVERY: usize = 16;
 
-/// Where the partitions end, once nobody writes any more.
+/// The final end offset of each partition, available once all producers have stopped.
 pub(super) type Ends = watch::Receiver<Option<Arc<[u64]>>>;
 
-/// Takes what comes, each partition with a request that waits.
+/// A consumer that reads records as they arrive, with one long poll per partition.
 #[derive(Debug)]
 pub(super) struct Tail {
     pub(super) target: Arc<Target>,
@@ -37,30 +37,30 @@ pub(super) struct Tail {
     pub(super) recorder: Arc<Recorder>,
 }
 
-/// Reads what was there, one page after the other.
+/// A consumer that repeatedly reads the preloaded records, one page at a time.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) target: Arc<Target>,
     pub(super) partitions: Vec<u32>,
     pub(super) path: Path,
     pub(super) schedule: Schedule,
-    /// What each partition holds.
+    /// The expected contents of each partition.
     pub(super) shelves: Arc<[PartitionDigest]>,
     pub(super) recorder: Arc<Recorder>,
 }
 
-/// What a scan came to.
+/// The totals of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Scanned {
     pub(super) records: u64,
-    /// Partitions that were read from beginning to end, and those of them that held something else.
+    /// The number of complete passes over a partition, and how many of them found unexpected contents.
     pub(super) whole: u64,
     pub(super) different: u64,
     pages: usize,
 }
 
 impl Scanned {
-    /// Adds what another consumer read.
+    /// Adds the totals of another consumer's scan.
     pub(super) fn add(&mut self, other: Self) {
         self.records += other.records;
         self.whole += other.whole;
@@ -70,7 +70,7 @@ impl Scanned {
 }
 
 impl Tail {
-    /// Reads until the ends are known and reached; gives what it got.
+    /// Reads until the final end offsets are known and reached. Returns the tally of the records read.
     pub(super) async fn run(self) -> Result<Tally, Failure> {
         let partitions = self.partitions.iter().map(|&partition| self.partition(partition));
         let mut partitions: FuturesUnordered<_> = partitions.collect();
@@ -116,7 +116,7 @@ impl Tail {
 }
 
 impl Scan {
-    /// Reads until the schedule's end, or not at all if nothing was there.
+    /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded records.
     pub(super) async fn run(self) -> Result<Scanned, Failure> {
         let mut scanned = Scanned::default();
         let held = |&partition: &u32| {
@@ -157,7 +157,7 @@ impl Scan {
             let mut records = 0;
             for batch in page.heads() {
                 let batch = batch.map_err(damaged)?;
-                // What was written since is not part of it.
+                // Records written after the preload are not part of the digest.
                 if batch.base_offset() < held.end.cast_signed() {
                     sum.add(&batch);
                 }

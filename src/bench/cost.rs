@@ -1,8 +1,8 @@
-//! What a run took of the machine: processor, disk, flushes, memory. On a machine that is shared these tell
-//! more than throughput.
+//! The resource usage of a run: CPU, disk writes, flushes and memory. On a shared machine, these are more informative
+//! than throughput.
 //!
-//! Processor, disk and memory of brokers are read from `/proc`, so only of nodes that the run started
-//! itself; flushes from every broker's metrics. A sample each second shows whether memory stays flat.
+//! The CPU, disk and memory usage of brokers is read from `/proc`, so it is available only for nodes that the run
+//! started. Flush counts come from each broker's metrics. One sample per second shows whether memory usage is stable.
 
 use super::counts::{FLUSHES, counters};
 use super::nodes::Nodes;
@@ -13,55 +13,55 @@ use serde::Serialize;
 use server::process;
 use std::time::Duration;
 
-/// Counters at one time.
+/// A snapshot of the resource counters.
 #[derive(Debug, Clone)]
 pub(super) struct Reading {
     usage: Usage,
     flushes: Option<u64>,
 }
 
-/// What processes have used, which costs nothing to know.
+/// The cumulative resource usage of the processes, which is cheap to read.
 #[derive(Debug, Clone)]
 pub(super) struct Usage {
     own: Option<Own>,
     client_cpu: Duration,
 }
 
-/// Of our own nodes.
+/// The combined usage of the nodes that the benchmark started.
 #[derive(Debug, Clone, Copy)]
 struct Own {
     cpu: Duration,
     written: u64,
 }
 
-/// One second of the window.
+/// The resource usage during one second of the measurement window.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Sample {
-    /// From the beginning of the window to the end of this one.
+    /// The seconds from the start of the window to the end of this sample.
     pub(super) second: f64,
-    /// Of one core: 200 is two of them. All brokers together, and this process.
+    /// The CPU usage of all brokers combined and of this process, in percent of one core (200 is two cores).
     pub(super) broker_cpu_percent: Option<f64>,
     pub(super) client_cpu_percent: f64,
-    /// All brokers together.
+    /// The disk write rate of all brokers combined.
     pub(super) disk_megabytes_per_second: Option<f64>,
-    /// Of each broker, then: now, not the most it ever had.
+    /// The resident memory of each broker at the time of the sample, not its peak.
     pub(super) broker_resident_bytes: Vec<u64>,
     pub(super) client_resident_bytes: u64,
 }
 
-/// What was used between two readings. What cannot be known is `null`.
+/// The resources used between two readings. Values that cannot be measured are `null`.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Cost {
-    /// Of all brokers together.
+    /// The CPU seconds of all brokers combined per million records.
     pub(super) broker_cpu_seconds_per_million: Option<f64>,
     pub(super) client_cpu_seconds_per_million: Option<f64>,
-    /// Written to disks by all brokers, for each byte of a value that was acknowledged.
+    /// The bytes that all brokers wrote to disk per acknowledged value byte.
     pub(super) disk_bytes_per_payload_byte: Option<f64>,
-    /// The same for each copy of it: 1 is the least.
+    /// The bytes written to disk per acknowledged value byte and per replica. The minimum is 1.
     pub(super) disk_bytes_per_copied_byte: Option<f64>,
-    /// Of all brokers together.
+    /// The flush rate of all brokers combined.
     pub(super) flushes_per_second: Option<f64>,
-    /// The most that each broker ever had.
+    /// The peak resident memory of each broker.
     pub(super) broker_resident_bytes_max: Vec<u64>,
     pub(super) client_resident_bytes_max: u64,
     /// The cost of each second.
@@ -75,12 +75,12 @@ impl Reading {
         Self { usage: Usage::take(nodes), flushes }
     }
 
-    /// The processor time and memory that the nodes have used so far.
+    /// Returns the process usage at the time of this reading.
     pub(super) fn usage(&self) -> Usage {
         self.usage.clone()
     }
 
-    /// What was used since `before`, while this was done.
+    /// Returns the resources used since `before`, relative to the work in `done`.
     pub(super) fn since(
         &self,
         before: &Self,
@@ -98,7 +98,7 @@ impl Reading {
             .map(|written| rounded(written) / rounded(done.bytes));
         let flushes = self.flushes.zip(before.flushes);
         let pids = nodes.map(Nodes::pids).unwrap_or_default();
-        // The kernel's own maximum is a little behind what it says at each time.
+        // The kernel's peak value can lag slightly behind the current values that it reports.
         let most = |at: usize, pid| {
             let seen = timeline.iter().filter_map(|sample| sample.broker_resident_bytes.get(at));
             seen.copied().max().unwrap_or(0).max(process::resident_bytes_max(pid))
@@ -129,7 +129,7 @@ impl Usage {
         Self { own, client_cpu: process::cpu(std::process::id()) }
     }
 
-    /// What was used since `before`, and what memory is taken now.
+    /// Returns the CPU and disk usage since `before`, and the current memory usage.
     pub(super) fn sample(
         &self,
         before: &Self,
@@ -156,12 +156,12 @@ impl Usage {
 }
 
 impl Cost {
-    /// Of what was only read nothing goes to disk: there is nothing to compare with.
+    /// Removes the write amplification figures, which are meaningless for a read-only run.
     pub(super) fn of_reading(self) -> Self {
         Self { disk_bytes_per_payload_byte: None, disk_bytes_per_copied_byte: None, ..self }
     }
 
-    /// Memory of the broker that has most at the end: at the beginning of the window, and at its end.
+    /// Returns the first and last memory samples of the broker that uses the most memory at the end.
     pub(super) fn resident_bytes(&self) -> Option<(u64, u64)> {
         let (first, last) = (self.timeline.first()?, self.timeline.last()?);
         let pairs = first.broker_resident_bytes.iter().zip(&last.broker_resident_bytes);

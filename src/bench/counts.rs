@@ -1,14 +1,14 @@
-//! What brokers count about themselves, from their metrics.
+//! Reads counters from the brokers' metrics.
 
 use super::target::Target;
 use client::Call;
 
-/// Times that logs were flushed to disk.
+/// The number of times that logs were flushed to disk.
 pub(super) const FLUSHES: &str = "storage_flushes_total";
-/// What brokers sent to each other.
+/// The number of frames that brokers sent to each other.
 pub(super) const FRAMES: &str = "transport_frames_sent_total";
 
-/// Counters without labels, each summed over all brokers; none if a broker does not tell.
+/// Returns the sum of each unlabelled counter over all brokers, or `None` if a broker does not report one.
 pub(super) async fn counters<const N: usize>(
     target: &Target,
     names: [&str; N],
@@ -26,7 +26,7 @@ pub(super) async fn counters<const N: usize>(
     Some(sums)
 }
 
-/// A counter without labels, whatever its prefix.
+/// Returns the value of the unlabelled counter whose name ends with `name`.
 fn counter(metrics: &str, name: &str) -> Option<u64> {
     let mut lines = metrics.lines().filter_map(|line| line.split_once(' '));
     let (_, value) = lines.find(|(series, _)| series.ends_with(name))?;

@@ -1,7 +1,7 @@
-//! `ottla bench decommission`: how fast the replicas of a node go to another one, and how that affects producers.
+//! `ottla bench decommission`: measures how fast a node's replicas move to another node, and the effect on producers.
 //!
 //! ```text
-//!   nodes 1, 2 and 3 have the data, node 4 has nothing ── node 3 leaves ──> node 4 gets all that it had
+//!   nodes 1, 2 and 3 hold the data, node 4 is empty ── decommission node 3 ──> node 4 receives its replicas
 //! ```
 
 use super::baseline;
@@ -29,48 +29,48 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, interval_at, sleep};
 
-/// How many nodes there are.
+/// The number of nodes in the cluster.
 pub(super) const NODES: u16 = 4;
-/// The node that leaves, and the one that gets what it had.
+/// The node that is decommissioned, and the node that receives its replicas.
 const LEAVES: u64 = 3;
 const EMPTY: u64 = 4;
-/// The data is written in requests of so many records.
+/// The number of records per request when preloading the data.
 const RECORDS: usize = 32;
 const RECORD_BYTES: usize = 16 << 10;
 const PRODUCERS: u32 = 8;
-/// What others write meanwhile goes to so many partitions of a topic of its own.
+/// The partition count of the separate topic that receives the concurrent writes.
 const LIVE_PARTITIONS: u32 = 8;
 const LIVE_PRODUCERS: u32 = 32;
-/// Before a measurement: what was left to do is done.
+/// How long to let pending work finish before a measurement.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Between two looks.
+/// The interval between progress and disk space checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The writers are stopped long before.
+/// A schedule length that is effectively unlimited, because the producers are stopped much earlier.
 const FAR: Duration = Duration::from_hours(24);
 
-/// The whole result.
+/// The result of the decommission benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct DecommissionReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
     node: Leaver,
-    /// Bytes of values that the node had.
+    /// The total size of the record values on the decommissioned node.
     bytes: u64,
-    /// From the order until the node is gone and the cluster is healthy.
+    /// The time from the decommission request until the node is removed and the cluster is healthy.
     seconds: f64,
     megabytes_per_second: f64,
-    /// What new replicas may get, and what one file on this disk takes with `fdatasync`, which all nodes share.
+    /// The replica move throttle, and the throughput of one file with `fdatasync` on the disk that all nodes share.
     limit_megabytes_per_second: f64,
     file_megabytes_per_second: f64,
-    /// Of writes of one record each, so many a second.
+    /// The rate of the concurrent single-record writes.
     writes_per_second: u64,
     before_ms: Option<Latency>,
     meanwhile_ms: Option<Latency>,
     pub(super) comparison: Comparison,
 }
 
-/// Fills three nodes, has one of them leave, and reads everything back.
+/// Preloads three nodes, decommissions one of them, and reads all records back.
 pub(super) async fn run(
     args: &DecommissionArgs,
     nodes: &Nodes,
@@ -119,7 +119,7 @@ pub(super) async fn run(
     })
 }
 
-/// Writes so many bytes of values to a topic with a replica of each partition on each of three nodes.
+/// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
 async fn fill(
     (bytes, partitions): (u64, u32),
     ledger: &Arc<Ledger>,
@@ -155,14 +155,14 @@ async fn fill(
     }
 }
 
-/// What was measured while the node left.
+/// The duration of the decommission, and the write statistics before and during it.
 struct Measured {
     took: Duration,
     before: Interval,
     meanwhile: Interval,
 }
 
-/// Has others write single records, at first beside nothing, then while the node leaves.
+/// Measures single-record writes, first on an otherwise idle cluster and then during the decommission.
 async fn measure(
     args: &DecommissionArgs,
     nodes: &Nodes,
@@ -186,10 +186,10 @@ async fn measure(
     let leaving = async {
         sleep(SETTLE).await;
         drop(recorder.take());
-        output.note(format!("writing {} records a second for {:?}", args.rate, args.duration));
+        output.note(format!("writing {} records per second for {:?}", args.rate, args.duration));
         sleep(args.duration).await;
         let before = recorder.take();
-        output.note(format!("node {LEAVES} leaves"));
+        output.note(format!("decommissioning node {LEAVES}"));
         let (began, mut meanwhile) = (Instant::now(), Interval::default());
         client.decommission(LEAVES, None).await?;
         let mut looks = interval_at(began + LOOK_EVERY, LOOK_EVERY);
@@ -201,7 +201,7 @@ async fn measure(
             let brokers = client.cluster().await?.brokers;
             let has = brokers.iter().find(|view| view.id == LEAVES).map_or(0, |view| view.replicas);
             let seconds = began.elapsed().as_secs();
-            output.note(format!("{seconds:>6} s {has:>3} replicas are left  {shown}"));
+            output.note(format!("{seconds:>6} s {has:>3} replicas remaining  {shown}"));
             if brokers.iter().all(|view| view.id != LEAVES) && client.health().await?.healthy {
                 return Ok(Measured { took: began.elapsed(), before, meanwhile });
             }
@@ -230,10 +230,10 @@ impl Comparable for DecommissionReport {
     fn shown(&self) -> String {
         let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.shown());
         format!(
-            "decommission: node {LEAVES} of {NODES} of its own on one disk leaves, engine={}\n\n\
-             {} moved in {:.0} s: {:.1} MB/s; the limit is {:.1} MB/s, a file on this disk takes {:.1} MB/s\n\
-             {} writes a second, before: {}\n\
-             {} writes a second, meanwhile: {}\n{}",
+            "decommission: node {LEAVES} of {NODES} temporary nodes on one disk, engine={}\n\n\
+             {} moved in {:.0} s: {:.1} MB/s; the limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
+             {} writes per second, before the move: {}\n\
+             {} writes per second, during the move: {}\n{}",
             self.engine,
             Size(self.bytes),
             self.seconds,

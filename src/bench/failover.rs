@@ -1,8 +1,8 @@
-//! `ottla bench failover`: how long a producer waits when its partition's leader goes, again and again.
+//! `ottla bench failover`: repeatedly fails a partition's leader and measures how long a producer has to wait.
 //!
-//! One producer writes one record after the other, idempotently, so that what is sent again is there once.
-//! A gap goes from the last acknowledgement before to the first after. Each leader that comes back is
-//! given its partition back by the cluster: that is the planned transfer, and its gap is measured too.
+//! One idempotent producer writes one record at a time, so retries create no duplicates. A gap is the time from the
+//! last acknowledgement before a fault to the first one after it. When the failed leader returns, the cluster transfers
+//! leadership back to it. The gap of this planned transfer is measured too.
 
 use super::compare::Comparable;
 use super::nodes::Nodes;
@@ -27,20 +27,20 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
-/// Acknowledgements before each fault, and after it.
+/// How long writes must be acknowledged before and after each fault.
 const STEADY: Duration = Duration::from_millis(500);
-/// Between two looks at who leads.
+/// The interval between checks of the partition's leader.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// A broker that does not say by then who leads is asked again.
+/// The timeout of one leader check, after which the check is repeated.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-/// After each fault somebody else must lead by then.
+/// The time within which another node must become leader after a fault.
 const RECOVERY_MAX: Duration = Duration::from_mins(5);
-/// A leadership that has not come home by then is not waited for.
+/// How long to wait for leadership to return to the original leader.
 const HOME_MAX: Duration = Duration::from_mins(5);
-/// What was seen of a leader is so old at most.
+/// The maximum assumed delay between a leader change and its observation.
 const SEEN_LATE: Duration = Duration::from_millis(100);
 
-/// The whole result.
+/// The result of the failover benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct FailoverReport {
     bench: &'static str,
@@ -48,16 +48,16 @@ pub(super) struct FailoverReport {
     brokers: usize,
     engine: String,
     faults: Vec<Distribution>,
-    /// Of the requests in between.
+    /// The latency of all requests of the run.
     steady_ms: Option<Latency>,
     acknowledged: u64,
-    /// Acknowledged, and not there.
+    /// The number of acknowledged records that are missing from the log.
     pub(super) lost: u64,
-    /// There more than once.
+    /// The number of extra copies of records in the log.
     pub(super) duplicated: u64,
 }
 
-/// From the last acknowledgement before to the first after, in order of length.
+/// The acknowledgement gaps for one kind of fault, sorted by length.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Distribution {
     fault: Fault,
@@ -67,7 +67,7 @@ struct Distribution {
     gaps_ms: Vec<f64>,
 }
 
-/// What the rounds have in common.
+/// The state shared by all rounds.
 struct Rounds<'a> {
     nodes: &'a mut Nodes,
     target: &'a Target,
@@ -77,7 +77,7 @@ struct Rounds<'a> {
     gaps: BTreeMap<Fault, Vec<Duration>>,
 }
 
-/// Makes leaders go, and counts what is there in the end.
+/// Injects leader faults while producing, then counts the lost and duplicated records.
 pub(super) async fn run(
     args: &FailoverArgs,
     nodes: &mut Nodes,
@@ -144,7 +144,7 @@ pub(super) async fn run(
     })
 }
 
-/// The producer ends only when it is told, or has failed.
+/// Converts an unexpected exit of the producer into a failure. It should exit only when it is stopped.
 fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failure {
     match ended {
         Ok(Err(failure)) => failure,
@@ -154,7 +154,8 @@ fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failur
 }
 
 impl Rounds<'_> {
-    /// One fault of the leader, and its way back.
+    /// Injects one fault into the leader, restores the node, and waits for leadership to return. Returns a progress
+    /// line.
     async fn round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
         let leader =
             leader(client, self.target).await.ok_or_else(|| no_leader("before a fault"))?;
@@ -164,7 +165,7 @@ impl Rounds<'_> {
         self.acknowledged.after(Instant::now() + STEADY, RECOVERY_MAX).await?;
         let others: Vec<String> =
             self.nodes.addresses().into_iter().filter(|other| *other != address).collect();
-        // Only nodes that live are asked: one that hangs would not answer.
+        // Query only the healthy nodes, because a paused node would not respond.
         let others = Client::new(&others, LOOK_TIMEOUT);
         let at = Instant::now();
         self.nodes.signal(leader, fault.signal());
@@ -194,7 +195,7 @@ impl Rounds<'_> {
         let home = match home {
             Some(gap) => {
                 self.gaps.entry(Fault::Transfer).or_default().push(gap);
-                format!("; given back: {:.0} ms", ms(gap))
+                format!("; transfer back: {:.0} ms", ms(gap))
             }
             None => String::new(),
         };
@@ -205,7 +206,7 @@ impl Rounds<'_> {
         Ok(format!("{what} of node {leader}: {:.0} ms{home}", ms(gap)))
     }
 
-    /// Waits until the others say that the leadership is back; gives the gap that it made.
+    /// Waits until the other nodes report `home` as the leader again, and returns the gap that the transfer caused.
     async fn home(&self, home: u64, others: &Client) -> Result<Option<Duration>, Failure> {
         self.acknowledged.clear();
         let mut every = interval(LOOK_EVERY);
@@ -227,7 +228,7 @@ impl Rounds<'_> {
     }
 }
 
-/// Who leads the partition.
+/// Returns the ID of the partition's current leader.
 async fn leader(client: &Client, target: &Target) -> Option<u64> {
     client.describe(&target.topic).await.ok()?.partitions.first()?.leader
 }
@@ -236,7 +237,7 @@ fn no_leader(when: &str) -> Failure {
     Failure::new(Exit::Unavailable, format!("no other leader within {RECOVERY_MAX:?} {when}"))
 }
 
-/// Of the first `sent` records: how many are missing, and how many copies there are too many.
+/// Returns how many of the first `sent` records are missing, and the number of duplicates.
 async fn count(target: &Target, sent: u64) -> Result<(u64, u64), Failure> {
     let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
     readback::walk(target, 0, |item| {
@@ -297,16 +298,16 @@ impl Comparable for FailoverReport {
 }
 
 impl FailoverReport {
-    /// Two lines: what was done, and where.
+    /// Returns a two-line description of the load and the cluster.
     pub(super) fn title(&self) -> String {
         format!(
-            "failover: one partition, one producer, one record a request; from the last \
-             acknowledgement before to the first after\n{} nodes of its own, engine={}",
+            "failover: one partition, one producer, one record per request; time from the last \
+             acknowledgement before a fault to the first after it\n{} temporary nodes, engine={}",
             self.brokers, self.engine,
         )
     }
 
-    /// The table, and what is to be said of it.
+    /// Returns the result table and its notes.
     pub(super) fn figures(&self) -> String {
         let titles = ["THE LEADER GOES BY", "TIMES", "p50 ms", "p90", "max"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
@@ -317,7 +318,7 @@ impl FailoverReport {
         }
         let steady = self.steady_ms.map_or_else(String::new, |steady| steady.shown());
         format!(
-            "{}\n\nplanned transfer: the cluster gives a node that is back its partition again\n\
+            "{}\n\nplanned transfer: the cluster transfers leadership back to a recovered node\n\
              all requests: {steady}\n{} acknowledged, {} lost, {} duplicated",
             table.lines(),
             Count(self.acknowledged),
@@ -326,19 +327,19 @@ impl FailoverReport {
         )
     }
 
-    /// A record that is missing or there twice is a failure.
+    /// Fails if any record was lost or duplicated.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.lost == 0 && self.duplicated == 0 {
             return Ok(());
         }
         let Self { acknowledged, lost, duplicated, .. } = self;
         let why = format!(
-            "of {acknowledged} acknowledged records {lost} are lost, {duplicated} are double"
+            "of {acknowledged} acknowledged records, {lost} were lost and {duplicated} were duplicated"
         );
         Err(Failure::new(Exit::Failed, why))
     }
 
-    /// Bars of a plot: what, and its gaps.
+    /// Returns the name and the gaps of each kind of fault, for a bar chart.
     pub(super) fn bars(&self) -> impl Iterator<Item = (&'static str, &[f64])> {
         self.faults.iter().map(|gaps| (gaps.fault.name(), gaps.gaps_ms.as_slice()))
     }

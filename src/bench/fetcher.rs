@@ -1,5 +1,5 @@
-//! Reads pages of batches as they are stored, over the benchmark's own connections: what reading costs is
-//! the cluster's, not its client's.
+//! Fetches pages of record batches in their stored format. It uses the benchmark's minimal connections, so that reads
+//! measure the cluster rather than the client.
 
 use super::connection::{Answer, Connection};
 use super::kafka;
@@ -19,50 +19,51 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// A batch's length stands behind its base offset, and counts what comes after itself.
+/// The position of a batch's length field, which follows the base offset and counts the bytes after itself.
 const LENGTH: std::ops::Range<usize> = 8..12;
 
-/// For one reader: it asks one after the other.
+/// The connections of one reader, which sends one request at a time.
 #[derive(Debug)]
 pub(super) struct Fetcher<'a> {
     target: &'a Target,
     path: Path,
-    /// Of a page.
+    /// The maximum size of a page.
     bytes_max: u64,
     connections: HashMap<String, Connection>,
 }
 
-/// A piece of a partition.
+/// The batches returned by one fetch from a partition.
 #[derive(Debug, Clone)]
 pub(super) struct Page {
     /// The first offset that can be read.
     pub(super) log_start: u64,
-    /// Where the next one begins.
+    /// The offset at which the next page starts.
     pub(super) next: u64,
-    /// Whole batches one after the other; the first may begin before the offset that was wanted.
+    /// Complete record batches, concatenated. The first may start before the requested offset.
     pub(super) batches: Bytes,
 }
 
-/// Why there is no page.
+/// The reason why a fetch returned no page.
 #[derive(Debug, PartialEq, Eq)]
 enum Refusal {
-    /// There may be one soon.
+    /// A retriable error.
     Again(String),
     Never(String),
 }
 
 impl<'a> Fetcher<'a> {
-    /// Of pages of so many bytes at most, over HTTP.
+    /// Creates an HTTP fetcher for pages of at most `bytes_max` bytes.
     pub(super) fn new(target: &'a Target, bytes_max: u64) -> Self {
         Self { target, path: Path::Raw, bytes_max, connections: HashMap::new() }
     }
 
-    /// The same, by Kafka's protocol if records are written by it.
+    /// Makes the fetcher use the Kafka protocol if the producers use it.
     pub(super) fn like_writers(self, path: Path) -> Self {
         Self { path, ..self }
     }
 
-    /// A page from a partition's leader, or through whoever answers; again until the time is up.
+    /// Fetches a page from the partition's leader. After a retriable error, tries each broker in turn until the timeout
+    /// expires.
     pub(super) async fn page(
         &mut self,
         partition: u32,
@@ -84,7 +85,7 @@ impl<'a> Fetcher<'a> {
                 Ok(Ok(Err(Refusal::Again(why)))) => why,
                 Ok(Ok(Err(Refusal::Never(why)))) => return Err(failed(Exit::Failed, broker, &why)),
                 Ok(Err(error)) => error.to_string(),
-                Err(_elapsed) => "no answer in time".to_owned(),
+                Err(_elapsed) => "the request timed out".to_owned(),
             };
             let pause = backoff.next(None);
             if Instant::now() + pause >= deadline {
@@ -93,7 +94,7 @@ impl<'a> Fetcher<'a> {
             sleep(pause).await;
             broker = addresses.broker(turn);
         }
-        unreachable!("there is always another turn")
+        unreachable!("the loop over an unbounded range only exits by returning")
     }
 
     async fn ask(
@@ -128,9 +129,9 @@ impl<'a> Fetcher<'a> {
         Ok(page)
     }
 
-    /// A page that is not what a log holds.
+    /// Creates the failure for a page with corrupt data.
     pub(super) fn damaged(&self, partition: u32, offset: u64, error: &dyn Display) -> Failure {
-        let at = format!("{} partition {partition} from offset {offset} on", self.target.topic);
+        let at = format!("{} partition {partition} from offset {offset}", self.target.topic);
         Failure::new(Exit::Failed, format!("{at}: {error}"))
     }
 }
@@ -141,7 +142,7 @@ impl Page {
         if status == 200 {
             let offsets = next_offset.zip(log_start);
             let (next, log_start) =
-                offsets.ok_or_else(|| Refusal::Never("a page without its offsets".to_owned()))?;
+                offsets.ok_or_else(|| Refusal::Never("the response has no offset headers".to_owned()))?;
             return Ok(Self { log_start, next, batches: body });
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
@@ -151,7 +152,7 @@ impl Page {
         }
     }
 
-    /// The same of an answer by Kafka's protocol to a fetch from this offset on.
+    /// Converts the Kafka protocol response to a fetch from `offset` into a page.
     fn of_partition(answer: &PartitionData, offset: u64) -> Result<Self, Refusal> {
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {
@@ -165,17 +166,17 @@ impl Page {
                 let next = last.and_then(|last| u64::try_from(last.next_offset()).ok());
                 Ok(Self { next: next.unwrap_or(offset), ..page })
             }
-            ErrorCode::NOT_LEADER_OR_FOLLOWER => Err(Refusal::Again("another leads".to_owned())),
+            ErrorCode::NOT_LEADER_OR_FOLLOWER => Err(Refusal::Again("the broker is not the leader".to_owned())),
             error => Err(Refusal::Never(error.name().unwrap_or("an unknown error").to_owned())),
         }
     }
 
-    /// Its batches, each with its checksum made sure.
+    /// Splits the page into batches and verifies the checksum of each.
     pub(super) fn checked(self) -> Result<Vec<RecordBatch>, BatchError> {
         RecordBatch::split_stored(self.batches)
     }
 
-    /// Its batches by their heads alone: records are neither looked at nor summed.
+    /// Splits the page into batches using only their headers, without decoding records or verifying checksums.
     pub(super) fn heads(self) -> impl Iterator<Item = Result<RecordBatch, BatchError>> {
         let mut left = self.batches;
         std::iter::from_fn(move || {
@@ -185,7 +186,7 @@ impl Page {
             let length = left.get(LENGTH).and_then(|length| length.try_into().ok());
             let after = usize::try_from(i32::from_be_bytes(length.unwrap_or_default()));
             let need = after.unwrap_or(usize::MAX).saturating_add(LENGTH.end);
-            // What is too short ends here with what its head says of it.
+            // A truncated batch ends the iteration with the error from parsing its header.
             let batch = left.split_to(need.min(left.remaining()));
             Some(RecordBatch::stored(batch).inspect_err(|_| left.clear()))
         })

@@ -1,4 +1,4 @@
-//! The records of a run in one direction.
+//! The throughput and latency of a run's writes or reads.
 
 use super::meter::{Meter, Tick};
 use super::recorder::Latency;
@@ -6,25 +6,25 @@ use crate::size::rounded;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Records in one direction within the window.
+/// The statistics of either the writes or the reads within the measurement window.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Flow {
     pub(super) records: u64,
     pub(super) bytes: u64,
     pub(super) requests: u64,
     pub(super) refused_requests: u64,
-    /// What producers waited for the comparison to come after them (`--keep`), all together.
+    /// The total time that all producers waited for verification to catch up (`--keep`).
     pub(super) held_back_seconds: f64,
     pub(super) records_per_second: f64,
     pub(super) megabytes_per_second: f64,
     pub(super) latency_ms: Option<Latency>,
-    /// Percent of all, and the ms that they took at most.
+    /// The latency distribution, as pairs of percentile and milliseconds.
     pub(super) percentiles: Vec<(f64, f64)>,
     pub(super) timeline: Vec<Tick>,
 }
 
 impl Flow {
-    /// What a meter counted.
+    /// Summarizes a meter's counts over the measurement window.
     pub(super) fn of(meter: Meter, window: Duration) -> Self {
         let Meter { total, ticks, .. } = meter;
         let seconds = window.as_secs_f64();

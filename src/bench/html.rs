@@ -1,4 +1,4 @@
-//! A result as one page: tables and plots (SVG) in one file that needs no other and no script.
+//! Renders a result as one self-contained HTML page with tables and SVG plots, without scripts.
 
 use super::cost::Sample;
 use super::failover::FailoverReport;
@@ -29,7 +29,7 @@ svg { width: 100%; height: auto; display: block; } svg text { font: 11px system-
   fill: var(--faint); } .grid { stroke: var(--line); stroke-width: 1; }
 details { margin: 2rem 0; } .good { color: #1a7f4b; } .bad { color: #c0392b; font-weight: 600; }
 ";
-/// Whether it can be written, before hours are spent on it. Nothing is left of the attempt.
+/// Checks that the file is writable before a possibly long run starts. Leaves no file behind.
 pub(super) fn check(path: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
     let is_new = !path.exists();
@@ -38,7 +38,7 @@ pub(super) fn check(path: Option<&Path>) -> Result<(), Failure> {
     closed.map_err(|error| Failure::file(path, &error))
 }
 
-/// Writes the page of a run.
+/// Writes the HTML report of a run.
 pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
     let mut body = String::new();
     let flows = [("Written", &report.written), ("Read", &report.read)];
@@ -56,13 +56,13 @@ pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
     write(path, &page, report)
 }
 
-/// Writes the page of failovers.
+/// Writes the HTML report of the failover benchmark.
 pub(super) fn of_failover(report: &FailoverReport, path: &Path) -> Result<(), Failure> {
     let groups: Vec<(&str, &[f64])> = report.bars().collect();
     let bars =
-        Bars { title: "Gap between acknowledgements, each time", unit: "ms", groups: &groups };
+        Bars { title: "Gap between acknowledgements, per fault", unit: "ms", groups: &groups };
     let is_good = report.check().is_ok();
-    let verdict = if is_good { "nothing lost, nothing double" } else { "records lost or double" };
+    let verdict = if is_good { "no records lost or duplicated" } else { "records lost or duplicated" };
     let verdict = (is_good, verdict.to_owned());
     let (did, text) = (report.title(), report.figures());
     let page = Page { name: "failover", did, verdict, plots: bars.svg(), text };
@@ -77,7 +77,7 @@ fn throughput(flows: &[(&str, &Flow)]) -> String {
     };
     let lines = flows.iter().zip(COLOURS).map(line).collect();
     let plot =
-        Plot { title: "Records a second", x: "s", y: "records/s", scale: Scale::Linear, lines };
+        Plot { title: "Records per second", x: "s", y: "records/s", scale: Scale::Linear, lines };
     plot.svg()
 }
 
@@ -98,11 +98,11 @@ fn latency(name: &str, flow: &Flow) -> String {
     Plot { title: &title, x: "s", y: "ms", scale: Scale::Logarithmic, lines }.svg()
 }
 
-/// Over how many nines: 90 %, 99 %, 99.9 % are equally far apart.
+/// Plots latency by percentile. The x axis counts nines, so that 90 %, 99 % and 99.9 % are evenly spaced.
 fn percentiles(flows: &[(&str, &Flow)]) -> String {
     let nines = |percent: f64| (1.0 - percent / 100.0).max(1e-6).recip().log10();
     let line = |((name, flow), colour): (&(&str, &Flow), &'static str)| {
-        // The longest is at all nines there are: it stands where the last but it does.
+        // The 100th percentile has infinitely many nines, so it is drawn at the position of the preceding one.
         let below = flow.percentiles.iter().map(|at| at.0).filter(|percent| *percent < 100.0);
         let last = below.fold(0.0, f64::max);
         let points = flow.percentiles.iter();
@@ -121,7 +121,7 @@ fn percentiles(flows: &[(&str, &Flow)]) -> String {
     .svg()
 }
 
-/// What the machine gave over time.
+/// Plots memory, CPU and disk usage over time.
 fn usage(samples: &[Sample]) -> String {
     let [blue, orange, green, red] = COLOURS;
     let line = |name: &str, colour, value: &dyn Fn(&Sample) -> Option<f64>| {
@@ -143,20 +143,20 @@ fn usage(samples: &[Sample]) -> String {
     let disk = vec![line("brokers", blue, &|at| at.disk_megabytes_per_second)];
     let plots = [
         ("Memory", "MiB", memory),
-        ("Processor: 100 is one core", "%", processor),
-        ("Written to disk, all copies", "MB/s", disk),
+        ("CPU: 100 is one core", "%", processor),
+        ("Written to disk, all replicas", "MB/s", disk),
     ];
     let plots =
         plots.map(|(title, y, lines)| Plot { title, x: "s", y, scale: Scale::Linear, lines }.svg());
     plots.concat()
 }
 
-/// What stands on a page, from top to bottom.
+/// The contents of a report page, from top to bottom.
 struct Page<'a> {
     name: &'a str,
-    /// What was done, and where.
+    /// A description of the load and the cluster.
     did: String,
-    /// Whether the result is what it must be, and the sentence that says so.
+    /// Whether verification passed, and a sentence that states the result.
     verdict: (bool, String),
     plots: String,
     text: String,
@@ -182,6 +182,6 @@ fn write(path: &Path, page: &Page<'_>, report: &impl Serialize) -> Result<(), Fa
         escaped(&json),
         env!("CARGO_PKG_VERSION"),
     );
-    written.expect("a string takes everything");
+    written.expect("writing to a string cannot fail");
     std::fs::write(path, html).map_err(|error| Failure::file(path, &error))
 }

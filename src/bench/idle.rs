@@ -1,5 +1,5 @@
-//! `ottla bench idle`: what many partitions cost that nobody uses, and how long they are without a leader
-//! when a node is killed.
+//! `ottla bench idle`: measures the resource usage of many idle partitions, and how long they have no leader after a
+//! node is killed.
 
 use super::compare::Comparable;
 use super::nodes::Nodes;
@@ -17,32 +17,32 @@ use server::process;
 use std::time::Duration;
 use tokio::time::{Instant, interval, sleep};
 
-/// Before a measurement: what was left to do is done.
+/// How long to let pending work finish before a measurement.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Without partitions nodes are watched for so long.
+/// How long the nodes are measured before the partitions are created.
 const EMPTY_WINDOW: Duration = Duration::from_secs(5);
-/// Between two looks at all partitions.
+/// The interval between checks of the partitions' state.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// All partitions must be led, or in sync, by then.
+/// The time within which all partitions must have a leader, or be in sync.
 const PATIENCE: Duration = Duration::from_mins(5);
 
-/// The whole result.
+/// The result of the idle benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct IdleReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
     partitions: u32,
-    /// From the request to create them until each has a leader, and until each replica is in sync.
+    /// The time from the create request until every partition has a leader, and until every replica is in sync.
     all_led_seconds: f64,
     all_in_sync_seconds: f64,
     nodes: Vec<Node>,
-    /// Partitions that the killed node led, and from its kill until each has another leader.
+    /// The number of partitions that the killed node led, and the time from the kill until all have a new leader.
     killed_node_led: usize,
     all_led_again_seconds: f64,
 }
 
-/// Percent are of one core.
+/// The resource usage of one node. CPU usage is in percent of one core.
 #[derive(Debug, Clone, Serialize)]
 struct Node {
     id: u64,
@@ -53,7 +53,7 @@ struct Node {
     threads: usize,
 }
 
-/// Watches nodes without and with partitions, then kills one.
+/// Measures the nodes without and with partitions, then kills one node.
 pub(super) async fn run(
     args: &IdleArgs,
     nodes: &Nodes,
@@ -62,7 +62,7 @@ pub(super) async fn run(
 ) -> Result<IdleReport, Failure> {
     let pids = nodes.pids();
     let resident = || pids.iter().map(|&pid| process::resident_bytes(pid)).collect::<Vec<_>>();
-    output.note("watching the nodes without partitions");
+    output.note("measuring the nodes without partitions");
     sleep(SETTLE).await;
     let empty_cpu = cpu_percent(&pids, EMPTY_WINDOW).await;
     let empty_resident = resident();
@@ -76,7 +76,7 @@ pub(super) async fn run(
     let all_led = began.elapsed();
     until(client, &topics, Wanted::InSync).await?;
     let all_in_sync = began.elapsed();
-    output.note(format!("watching the nodes for {:?}", args.duration));
+    output.note(format!("measuring the nodes for {:?}", args.duration));
     sleep(SETTLE).await;
     let cpu = cpu_percent(&pids, args.duration).await;
     let (now, threads) = (resident(), pids.iter().map(|&pid| process::threads(pid)));
@@ -111,7 +111,7 @@ pub(super) async fn run(
     })
 }
 
-/// As many topics as it takes.
+/// Splits the partitions over as few topics as possible, and returns each topic's name and partition count.
 fn topics(partitions: u32) -> Vec<(TopicName, u32)> {
     let whole = (0..partitions.div_ceil(PARTITIONS_MAX)).map(|number| {
         let name = TopicName::new(&format!("idle-{number}")).expect("letters, a hyphen and digits");
@@ -127,7 +127,7 @@ enum Wanted {
     LedWithout(u64),
 }
 
-/// Waits until every partition is as wanted.
+/// Waits until every partition is in the `wanted` state.
 async fn until(
     client: &Client,
     topics: &[(TopicName, u32)],
@@ -150,7 +150,7 @@ async fn until(
             }
             if Instant::now() >= deadline {
                 let why =
-                    format!("topic {topic}: not all partitions are {wanted:?} in {PATIENCE:?}");
+                    format!("topic {topic}: not all partitions reached the state {wanted:?} within {PATIENCE:?}");
                 return Err(Failure::new(Exit::Unavailable, why));
             }
         }
@@ -210,8 +210,8 @@ impl Comparable for IdleReport {
             ]);
         }
         format!(
-            "idle: {} partitions × 3 replicas, 3 nodes of its own, engine={}\n\n{}\n\nall led after {:.2} s, in sync after {:.2} s; \
-             the {} partitions of a killed node led again after {:.2} s",
+            "idle: {} partitions × 3 replicas, 3 temporary nodes, engine={}\n\n{}\n\nall partitions had a leader after {:.2} s and were in sync after {:.2} s; \
+             the {} partitions of a killed node had a new leader after {:.2} s",
             self.partitions,
             self.engine,
             table.lines(),

@@ -1,4 +1,4 @@
-//! The same load by Kafka's protocol: batches go to the leader of their partition, and pages come from it.
+//! Produce and fetch requests over the Kafka protocol. Each request goes to the leader of its partition.
 
 use super::connection::Connection;
 use bytes::Bytes;
@@ -10,14 +10,14 @@ use protocol::kafka::{
 use std::io;
 use std::time::Duration;
 
-/// The last versions that know topics by name.
+/// The latest API versions that identify topics by name.
 const PRODUCE: i16 = 12;
 const FETCH: i16 = 12;
-/// The last ones.
+/// The latest versions of `SaslHandshake` and `SaslAuthenticate`.
 const HELLO: i16 = 1;
 const LOGIN: i16 = 2;
 
-/// A batch for a partition, as it is sent.
+/// Encodes a produce request with one batch for one partition.
 pub(super) fn produce(
     topic: &TopicName,
     partition: u32,
@@ -43,7 +43,7 @@ pub(super) fn produce(
     )
 }
 
-/// Logs in, as a connection begins.
+/// Authenticates a new connection with SASL/PLAIN.
 pub(super) async fn log_in(
     connection: Connection,
     (name, password): &(String, String),
@@ -60,7 +60,7 @@ pub(super) async fn log_in(
     }
 }
 
-/// Sends a batch; gives the answer about its partition.
+/// Sends an encoded produce request and returns the response for its partition.
 pub(super) async fn send(
     connection: Connection,
     frame: &[u8],
@@ -68,7 +68,7 @@ pub(super) async fn send(
     let (answer, connection) = connection.exchange_frames(frame).await?;
     let mut answer = read::<produce::Request>(&answer, PRODUCE)?;
     let partition = answer.responses.pop().and_then(|mut topic| topic.partition_responses.pop());
-    let partition = partition.ok_or_else(|| io::Error::other("an answer about nothing"))?;
+    let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
     Ok((partition, connection))
 }
 
@@ -101,22 +101,22 @@ pub(super) async fn fetch(
     let (answer, connection) = connection.exchange_frames(&frame(FETCH, &request)).await?;
     let mut answer = read::<fetch::Request>(&answer, FETCH)?;
     let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
-    let partition = partition.ok_or_else(|| io::Error::other("an answer about nothing"))?;
+    let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
     Ok((partition, connection))
 }
 
 fn frame<R: Request>(version: i16, request: &R) -> Bytes {
-    let api = find_api(R::KEY).expect("it is in the table");
+    let api = find_api(R::KEY).expect("the API key is in the table of supported APIs");
     let client_id = Some("ottla-bench".to_owned());
     let header = RequestHeader { key: R::KEY, version, correlation_id: 0, client_id };
     header.encode(api, encode(request, version, version >= api.flexible)).concat().into()
 }
 
-/// Reads what follows the length: the number of the request, no tagged fields, and the body.
+/// Decodes the response after the length prefix: the correlation ID, an empty set of tagged fields, and the body.
 fn read<R: Request>(answer: &Bytes, version: i16) -> io::Result<R::Response> {
     const HEAD_BYTES: usize = 5;
     if answer.len() < HEAD_BYTES {
-        return Err(io::Error::other("an answer without a head"));
+        return Err(io::Error::other("the response has no header"));
     }
     let answer = R::decode_response(answer.slice(HEAD_BYTES..), version);
     answer.map_err(|error| io::Error::other(error.to_string()))

@@ -1,7 +1,7 @@
-//! What was acknowledged, and of what the outcome is not known: it is compared with what is there.
+//! Tracks the acknowledged records and the requests with an unknown outcome, for comparison with the records read back.
 //!
-//! However long a run is, this takes the same memory: one sum, one number for each producer, and at most
-//! 100,000 requests without an outcome.
+//! Memory usage does not depend on the length of the run: one tally, one number per producer, and at most 100,000
+//! requests with an unknown outcome.
 
 use super::record::{self, Tally};
 use crate::exit::Exit;
@@ -13,68 +13,68 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Requests without an outcome that are remembered; a run with more proves nothing.
+/// The maximum number of tracked requests with an unknown outcome. A run with more fails, because it proves nothing.
 const UNKNOWN_MAX: usize = 100_000;
 
-/// Kept by all producers of a run.
+/// The request outcomes of a run, shared by all its producers.
 #[derive(Debug, Default)]
 pub(super) struct Ledger(Mutex<Pages>);
 
 #[derive(Debug, Default)]
 struct Pages {
     acknowledged: Tally,
-    /// Numbers of records, the first of a request to the one after its last.
+    /// The record numbers of each request with an unknown outcome, as a map from start to exclusive end.
     unknown: Arc<BTreeMap<u64, u64>>,
-    /// By producer: the number after its last request that has an outcome, or never will.
+    /// For each producer, the record number after its last completed request, whether acknowledged or unknown.
     settled: Vec<u64>,
-    /// Bytes of values that were compared already.
+    /// The number of value bytes that have been verified so far.
     compared_bytes: u64,
 }
 
-/// Records of which nobody knows whether they are there.
+/// The records whose write outcome is unknown.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unknown(Arc<BTreeMap<u64, u64>>);
 
-/// What is known at one time, while requests are under way.
+/// A snapshot of the request outcomes while the producers are still running.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SoFar {
     unknown: Unknown,
     settled: Vec<u64>,
 }
 
-/// What was read, apart.
+/// The tallies of the records read, split by the outcome of their write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub(super) struct Consumed {
-    /// What should be exactly what was acknowledged.
+    /// The records that must exactly match the acknowledged records.
     pub(super) expected: Tally,
-    /// What came though nobody knew that it would.
+    /// The records that were read although their write outcome was unknown.
     pub(super) unknown: Tally,
 }
 
-/// What was acknowledged beside what was read.
+/// The comparison of the acknowledged records with the records read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct Comparison {
     pub(super) acknowledged: Tally,
     pub(super) consumed: Tally,
-    /// Records of requests without an outcome: sent, and of these there.
+    /// The number of records sent in requests with an unknown outcome, and how many of them were read.
     pub(super) unknown_sent: u64,
     pub(super) unknown_consumed: u64,
-    /// Count and hash are the same.
+    /// Whether the counts and hashes match.
     pub(super) equal: bool,
 }
 
 impl Ledger {
-    /// These are there.
+    /// Records an acknowledged request.
     pub(super) fn acknowledged(&self, tally: Tally, numbers: &Range<u64>) {
         let mut pages = self.pages();
         pages.acknowledged += tally;
         pages.settle(numbers);
     }
 
-    /// These may be there.
+    /// Records a request with an unknown outcome.
     ///
     /// # Errors
-    /// There are too many of them.
+    /// Fails if more than `UNKNOWN_MAX` requests have an unknown outcome.
     pub(super) fn unknown(&self, numbers: &Range<u64>) -> Result<(), Failure> {
         let mut pages = self.pages();
         Arc::make_mut(&mut pages.unknown).insert(numbers.start, numbers.end);
@@ -86,24 +86,24 @@ impl Ledger {
         Err(Failure::new(Exit::Unavailable, why))
     }
 
-    /// The records that were acknowledged, and the requests whose outcome is unknown.
+    /// Returns the tally of the acknowledged records, and the requests whose outcome is unknown.
     pub(super) fn close(&self) -> (Tally, Unknown) {
         let pages = self.pages();
         (pages.acknowledged, Unknown(Arc::clone(&pages.unknown)))
     }
 
-    /// What is known now.
+    /// Returns a snapshot of the outcomes known so far.
     pub(super) fn so_far(&self) -> SoFar {
         let pages = self.pages();
         SoFar { unknown: Unknown(Arc::clone(&pages.unknown)), settled: pages.settled.clone() }
     }
 
-    /// So many bytes of values more were compared.
+    /// Adds to the number of verified value bytes.
     pub(super) fn compared(&self, bytes: u64) {
         self.pages().compared_bytes += bytes;
     }
 
-    /// Bytes of values that were acknowledged and not compared yet.
+    /// Returns the number of value bytes that are acknowledged but not yet verified.
     pub(super) fn ahead_bytes(&self) -> u64 {
         let pages = self.pages();
         pages.acknowledged.bytes.saturating_sub(pages.compared_bytes)
@@ -127,12 +127,12 @@ impl Pages {
 }
 
 impl SoFar {
-    /// Whether the request that this record came with is over.
+    /// Returns whether the request that contained this record has completed.
     pub(super) fn is_settled(&self, number: u64) -> bool {
         self.settled.get(record::producer(number)).is_some_and(|&settled| number < settled)
     }
 
-    /// Without an outcome.
+    /// Returns the records whose outcome is unknown.
     pub(super) fn unknown(&self) -> &Unknown {
         &self.unknown
     }
@@ -147,19 +147,19 @@ impl Unknown {
         self.0.iter().map(|(first, end)| end - first).sum()
     }
 
-    /// How many requests.
+    /// Returns the number of requests with an unknown outcome.
     pub(super) fn requests(&self) -> usize {
         self.0.len()
     }
 }
 
 impl Consumed {
-    /// One more record.
+    /// Counts one record, given its value.
     pub(super) fn take(&mut self, value: &[u8], unknown: &Unknown) {
         self.count(record::number(value), Tally::of(value), unknown);
     }
 
-    /// One more record, of this number if it says one.
+    /// Counts one record, given its tally and its number, if it has a valid one.
     pub(super) fn count(&mut self, number: Option<u64>, tally: Tally, unknown: &Unknown) {
         let is_unknown = number.is_some_and(|number| unknown.contains(number));
         let column = if is_unknown { &mut self.unknown } else { &mut self.expected };
@@ -174,35 +174,35 @@ impl Consumed {
 }
 
 impl Comparison {
-    /// Of what was acknowledged with what was read.
+    /// Compares the acknowledged records with the records read.
     pub(super) fn new(acknowledged: Tally, unknown: &Unknown, consumed: &Consumed) -> Self {
         Self {
             acknowledged,
             consumed: consumed.expected,
             unknown_sent: unknown.records(),
             unknown_consumed: consumed.unknown.records,
-            // No record of unknown outcome was sent twice, so more of them than were sent are copies.
+            // Records with an unknown outcome are never resent, so reading more than were sent means duplicates.
             equal: acknowledged == consumed.expected
                 && consumed.unknown.records <= unknown.records(),
         }
     }
 
-    /// A difference is a failure.
+    /// Fails if the records read differ from the acknowledged records.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.equal {
             return Ok(());
         }
-        let why = format!("not consumed as acknowledged: {}", self.shown());
+        let why = format!("the consumed records differ from the acknowledged records: {}", self.shown());
         Err(Failure::new(Exit::Failed, why))
     }
 
-    /// The result in one sentence.
+    /// Formats the result as one sentence.
     pub(super) fn shown(&self) -> String {
         let Self { acknowledged, consumed, .. } = self;
         let unknown = match self.unknown_sent {
             0 => String::new(),
             sent => format!(
-                "; of {sent} records of unknown outcome {} are there",
+                "; of {sent} records with an unknown outcome, {} were found",
                 self.unknown_consumed
             ),
         };
@@ -210,7 +210,7 @@ impl Comparison {
             let Tally { records, hash, .. } = acknowledged;
             let records = Count(*records);
             return format!(
-                "consumed what was acknowledged: {records} records, hash {hash:016x}{unknown}"
+                "the consumed records match the acknowledged records: {records} records, hash {hash:016x}{unknown}"
             );
         }
         let (a, c) = (acknowledged, consumed);
@@ -239,7 +239,7 @@ mod tests {
         let so_far = ledger.so_far();
         assert!(so_far.is_settled(number(0)) && so_far.is_settled(number(11)));
         assert!(!so_far.is_settled(number(12)));
-        assert!(!so_far.is_settled(0), "another producer's");
+        assert!(!so_far.is_settled(0), "the record belongs to another producer");
         assert!(so_far.unknown().contains(number(11)) && !so_far.unknown().contains(number(9)));
     }
 

@@ -1,4 +1,4 @@
-//! What a closed cluster asks of each connection: TLS, and a name with its password.
+//! TLS and password authentication for the benchmark's connections to a secured cluster.
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// What the client of a cluster shows and believes, for connections of the benchmark's own. An open cluster asks for nothing.
+/// The credentials and TLS configuration for the benchmark's connections. Both are empty for an unsecured cluster.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Login {
     tls: Option<Arc<ClientConfig>>,
@@ -25,7 +25,7 @@ pub(super) struct Login {
 }
 
 impl Login {
-    /// The same as that client's.
+    /// Copies the credentials and trusted CA certificates of `client`.
     pub(super) fn of(client: &Client) -> Result<Self, Failure> {
         let security = client.security().clone();
         let tls = security.authority.as_deref().map(believing).transpose();
@@ -33,12 +33,12 @@ impl Login {
         Ok(Self { tls, security })
     }
 
-    /// The name and the password.
+    /// Returns the user name and password.
     pub(super) fn user(&self) -> Option<&(String, String)> {
         self.security.user.as_ref()
     }
 
-    /// A line of each HTTP request's head; nothing where nobody logs in.
+    /// Returns the `authorization` header line for HTTP requests, or an empty string if there is no user.
     pub(super) fn header(&self) -> String {
         let line = |(name, password): &(String, String)| {
             let user = BASE64.encode(format!("{name}:{password}"));
@@ -47,7 +47,7 @@ impl Login {
         self.user().map_or_else(String::new, line)
     }
 
-    /// The first message of a handshake, which can be sent any number of times; none without TLS.
+    /// Returns a TLS `ClientHello` that can be replayed any number of times, or `None` without TLS.
     pub(super) fn client_hello(&self) -> Option<Vec<u8>> {
         let name = ServerName::from(Ipv4Addr::LOCALHOST);
         let mut hello = Vec::new();
@@ -55,7 +55,7 @@ impl Login {
         Some(hello)
     }
 
-    /// Connects, with a whole handshake if it is with TLS.
+    /// Connects to `address`, with a full handshake if TLS is configured.
     pub(super) async fn connect(&self, address: &str) -> io::Result<Secured<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -67,7 +67,7 @@ impl Login {
     }
 }
 
-/// TLS with whomever one of these certificates vouches for.
+/// Builds a TLS configuration that trusts the given CA certificates.
 fn believing(authority: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authority) {

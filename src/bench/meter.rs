@@ -13,20 +13,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Between two lines.
+/// The interval between progress lines.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Of the producers, or of the consumers.
+/// The counters of either the producers or the consumers.
 #[derive(Debug)]
 pub(super) struct Meter {
     pub(super) side: Side,
     pub(super) recorder: Arc<Recorder>,
-    /// Within the window.
+    /// The totals within the measurement window.
     pub(super) total: Interval,
     pub(super) ticks: Vec<Tick>,
 }
 
-/// Whose records are counted.
+/// Whether a meter counts writes or reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     /// Records that producers wrote.
@@ -38,7 +38,7 @@ pub(super) enum Side {
 /// The counts of one second.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Tick {
-    /// From the beginning of the window to the end of this one.
+    /// The seconds from the start of the window to the end of this tick.
     pub(super) second: f64,
     pub(super) records_per_second: f64,
     pub(super) megabytes_per_second: f64,
@@ -46,13 +46,13 @@ pub(super) struct Tick {
 }
 
 impl Meter {
-    /// Nothing counted yet.
+    /// Creates a meter with all counters at zero.
     pub(super) fn new(side: Side) -> Self {
         let (recorder, total) = (Arc::default(), Interval::default());
         Self { side, recorder, total, ticks: Vec::new() }
     }
 
-    /// A line for people.
+    /// Formats a progress line.
     fn shown(&self, interval: &Interval, took: Duration) -> String {
         let rate = whole_rate(interval.records, took);
         let megabytes = rounded(interval.bytes) / 1e6 / took.as_secs_f64().max(1e-6);
@@ -78,7 +78,7 @@ impl Meter {
     }
 }
 
-/// Watches a run from its beginning to its end; what it cost is of the first meter's records.
+/// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
 pub(super) async fn watch(
     schedule: &Schedule,
     (target, nodes): (&Target, Option<&Nodes>),
@@ -100,7 +100,7 @@ pub(super) async fn watch(
     for meter in &*meters {
         drop(meter.recorder.take());
     }
-    // The first second is as much shorter as it took to read the counters.
+    // The first second is shortened by the time that it took to read the counters.
     let (from, mut at) = (Instant::now().min(schedule.until), Instant::now());
     let mut ends = schedule.from;
     while ends < schedule.until {

@@ -1,21 +1,20 @@
-//! `ottla bench`: what a cluster does, measured so that it can be believed.
+//! `ottla bench`: measures the performance of a cluster and verifies the records that it wrote.
 //!
 //! ```text
-//!   options ── plan ──> run ── target (a topic of its own) ──> producers, consumers ──> ledger
-//!                        │                                        │ recorder              │
-//!                        ├── baseline: the machine without us         v                       v
-//!                        ├── nodes: three of our own    meter: a line a second    readback: compared
-//!                        └── report: text, JSON, one page with plots
+//!   options ── plan ──> run ── target (a temporary topic) ──> producers, consumers ──> ledger
+//!                        │                                            │ recorder         │
+//!                        ├── baseline: the machine without Ottla      v                  v
+//!                        ├── nodes: three temporary nodes   meter: a line per second   readback: verification
+//!                        └── report: text, JSON, or an HTML page with plots
 //! ```
 //!
-//! - Latency counts from when a request was due, not from when it could be sent.
-//! - What was acknowledged is read back and compared, by count and hash; a difference is a failure.
-//! - What the run cost stands beside what it did, and what the machine does without us beside both.
+//! - Latency is measured from when a request was scheduled, not from when it could be sent.
+//! - Acknowledged records are read back and compared by count and hash. Any difference fails the run.
+//! - Results include the run's resource usage, and baselines of the machine without Ottla.
+//! - An existing cluster is left unchanged, regardless of how a run ends.
 //!
-//! - A cluster that is somebody else's is left as it was, however a run ends.
-//!
-//! Memory is bounded: each producer holds one request, each consumer a page for each partition under
-//! way; latencies are histograms, and what was acknowledged is a sum.
+//! Memory is bounded. Each producer holds one request, and each consumer holds one page per partition with a fetch in
+//! flight. Latencies are stored in histograms, and acknowledged records in a running sum.
 
 mod auditor;
 mod baseline;
@@ -76,56 +75,56 @@ use run::{Job, Kind, Place};
 use series::{Run, SeriesReport};
 use std::path::PathBuf;
 
-/// What to measure, and what to compare it with.
+/// The arguments of `ottla bench`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  ottla bench suite --demo                                   the usual loads, a line each: about four minutes
-  ottla bench suite --demo --compare before.json             the same beside an earlier `--format json`
-  ottla bench produce --demo                                 three nodes of its own, as fast as they go
-  ottla bench produce --demo -p 1,16,256 --path single       how many partitions cost
-  ottla bench produce --demo --rate 50%                      latency at half of that
+  ottla bench suite --demo                                   run the standard loads (about four minutes)
+  ottla bench suite --demo --compare before.json             compare with a result saved by `--format json`
+  ottla bench produce --demo                                 maximum throughput of three temporary nodes
+  ottla bench produce --demo -p 1,16,256 --path single       compare several partition counts
+  ottla bench produce --demo --rate 50%                      latency at half the maximum throughput
   ottla bench e2e --demo --rate 1000 --path single --subscribers 200
   ottla bench produce --server a:8080 --duration 60s --format json
   ottla bench failover --demo --times 30 --fault kill
-  ottla bench work --demo                                    system calls, flushes and bytes of a request")]
+  ottla bench work --demo                                    system calls, flushes and bytes per request")]
 pub(super) struct BenchArgs {
     #[command(subcommand)]
     command: BenchCommand,
-    /// Also show each figure beside that of an earlier run: a file that `--format json` wrote
+    /// Compare each figure with an earlier result that was saved with `--format json`
     #[arg(long, global = true, value_name = "FILE", help_heading = "Result")]
     compare: Option<PathBuf>,
 }
 
-/// What to measure.
+/// The benchmark to run.
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// The usual loads one after the other, a line each: how fast is it here, and was it faster before?
+    /// Run the standard loads in sequence and print one line for each, to compare machines or versions
     Suite(SuiteArgs),
-    /// Write as fast as answers come, or at a rate
+    /// Measure write throughput and latency, at maximum speed or at a fixed rate
     Produce(Box<ProduceArgs>),
-    /// Read what was written before, over and over
+    /// Measure read throughput by repeatedly reading preloaded records
     Consume(Box<ScanArgs>),
-    /// Write, and read at the ends: how long a record takes from one to the other
+    /// Measure end-to-end latency, from producing a record to consuming it
     E2e(Box<EndToEndArgs>),
-    /// Write, while others read what was written before
+    /// Measure writes while consumers repeatedly read preloaded records
     Mixed(Box<ScanArgs>),
-    /// Count what one request makes the nodes do, which a busy machine hardly changes
+    /// Count the flushes, frames and system calls per request; machine load barely affects these counts
     Work(WorkArgs),
-    /// Kill, stop and pause leaders: how long nothing is acknowledged, and whether anything is lost
+    /// Kill, stop and pause leaders; measure the gap in acknowledgements and check for lost records
     Failover(FailoverArgs),
-    /// A node leaves: how fast its replicas go to another one, and how long writes take meanwhile
+    /// Decommission a node; measure how fast its replicas move and the write latency during the move
     Decommission(DecommissionArgs),
-    /// Many partitions that nobody uses: what they cost, and how long a killed node's have no leader
+    /// Measure the resource usage of many idle partitions, and their failover time after a node is killed
     Idle(IdleArgs),
-    /// Topics, groups, producers and idempotency keys that come and go: whether the memory of a node levels out
+    /// Check that node memory levels off while topics, groups, producers and idempotency keys are created and discarded
     Churn(ChurnArgs),
-    /// Many connections: what idle ones take of memory, and how long writers wait while new ones come
+    /// Measure the memory of idle connections, and write latency while many new connections are opened
     Connections(ConnectionsArgs),
 }
 
 impl BenchCommand {
-    /// As it is said, and as its results say.
+    /// Returns the name of the subcommand, which also appears in its results.
     const fn name(&self) -> &'static str {
         match self {
             Self::Suite(_) => "suite",
@@ -143,14 +142,14 @@ impl BenchCommand {
     }
 }
 
-/// Measures, tells, and fails if what was consumed is not what was acknowledged.
+/// Runs a benchmark and prints its result. Fails if the consumed records differ from the acknowledged records.
 pub(super) async fn run(
     args: BenchArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let BenchArgs { command, compare } = args;
-    // Before hours are spent on it.
+    // Validate the earlier result before starting a run that may take hours.
     let earlier = compare.map(|path| Earlier::read(&path, command.name())).transpose()?;
     let (results, stop) = (&mut Results { output, earlier }, &mut Stop::listen()?);
     match command {
@@ -194,7 +193,7 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// Does the runs of a plan one after the other, and tells what they came to, even if one of them fails.
+/// Executes the runs of a plan in sequence. Reports the completed runs even if a later one fails.
 async fn measure(
     plan: Plan,
     client: &Client,
@@ -218,7 +217,7 @@ async fn measure(
             runs.push(Run::new(step.name, step.percent, report));
             removed
         });
-        // What was measured before is told all the same.
+        // Stop here, but still report the runs that completed.
         if ended.is_err() {
             break;
         }
@@ -240,7 +239,7 @@ async fn measure(
     ended
 }
 
-/// One run, on nodes of its own or on the cluster that is there; gives whether its topic could be deleted too.
+/// Executes one run on temporary nodes or an existing cluster. Returns its report and the result of deleting its topic.
 async fn one(
     job: &Job,
     nodes: &NodesArgs,
@@ -255,24 +254,25 @@ async fn one(
     report
 }
 
-/// Runs on a topic of its own, which is deleted whatever happens; gives whether that could be done too.
+/// Executes a run on a temporary topic, which is deleted even if the run fails. Returns the report and the deletion
+/// result.
 async fn on_a_topic(
     job: &Job,
     place: &Place<'_>,
     stop: &mut Stop,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
     let client = place.client;
-    // Who does not reach the cluster has nothing to remove.
+    // Check connectivity first: if the cluster is unreachable, there is no topic to clean up.
     stop.unless(async { Ok(client.discover().await?) }).await?;
     let topic = target::name();
     if place.nodes.is_none() {
-        place.output.note(format!("topic {topic} is written, and deleted afterwards"));
+        place.output.note(format!("writing to topic {topic}, which will be deleted afterwards"));
     }
     let report = match stop.after(target::make(client, &topic, &job.load)).await {
         Ok(()) => stop.unless(run::run(job, topic.clone(), place)).await,
         Err(failure) => Err(failure),
     };
-    // Nodes of our own are removed with all that is on them.
+    // Temporary nodes are removed together with their data.
     let removed = match place.nodes {
         Some(_) => Ok(()),
         None => target::remove(client, &topic, stop).await,
@@ -322,7 +322,7 @@ async fn decommission(
     on_nodes(wanted, client, results, stop, measure).await?.comparison.check()
 }
 
-/// Starts nodes, measures something on them, stops them whatever came of it, and tells what came.
+/// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the result.
 async fn on_nodes<T: Comparable>(
     wanted: NodesWanted,
     client: &Client,
@@ -339,7 +339,7 @@ async fn on_nodes<T: Comparable>(
     Ok(report)
 }
 
-/// Our own nodes, or the cluster that is there.
+/// Starts temporary nodes if `--demo` is set. Returns them, if any, and a client for the cluster to measure.
 async fn begin(
     args: &NodesArgs,
     client: &Client,
@@ -355,7 +355,7 @@ async fn begin(
     Ok((Some(nodes), client))
 }
 
-/// Our own nodes, and a client of them.
+/// Starts temporary nodes and returns them with a client that is connected to them.
 async fn start(
     wanted: NodesWanted,
     client: &Client,

@@ -1,18 +1,18 @@
-//! Where a benchmark runs: a cluster that is there, or three nodes of its own in a temporary directory.
+//! Selects the cluster for a benchmark: an existing cluster, or three nodes started in a temporary directory.
 
 pub(super) use crate::demo::{Access, Nodes, NodesWanted};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use clap::Args;
 
-/// Less than this must not be left on the disk that our own nodes share with everybody.
+/// The minimum free space to leave on the disk that the temporary nodes share with other programs.
 const DISK_FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// Flags that say which cluster is measured.
+/// The flags that select the cluster to measure.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Cluster")]
 pub(super) struct NodesArgs {
-    /// Start three nodes in a temporary directory (below TMPDIR), and remove them afterwards
+    /// Start three nodes in a temporary directory under TMPDIR, and remove them afterwards
     #[arg(long)]
     pub(super) demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -22,22 +22,22 @@ pub(super) struct NodesArgs {
     pub(super) closed: Closed,
 }
 
-/// Its own struct, as each switch has one.
+/// The `--secure` flag, shared by several subcommands.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct Closed {
-    /// Close these nodes to strangers: encrypted connections, and a user who logs in
+    /// Secure these nodes with TLS and password authentication
     #[arg(long, requires = "demo")]
     secure: bool,
 }
 
 impl Closed {
-    /// Who may use the nodes.
+    /// Returns whether the nodes are secured or unsecured.
     pub(super) fn access(self) -> Access {
         if self.secure { Access::Closed } else { Access::Open }
     }
 }
 
-/// Refuses to go on where the disk is nearly full.
+/// Fails if the disk of the temporary nodes is nearly full.
 pub(super) fn check_disk(nodes: &Nodes) -> Result<(), Failure> {
     let Ok(disk) = rustix::fs::statvfs(nodes.data()) else { return Ok(()) };
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -45,9 +45,9 @@ pub(super) fn check_disk(nodes: &Nodes) -> Result<(), Failure> {
         return Ok(());
     }
     let at = nodes.data().display();
-    let why = format!("{at}: {free} B are free on this disk: {DISK_FREE_BYTES_MIN} are left alone");
+    let why = format!("{at}: only {free} B are free on this disk, below the reserve of {DISK_FREE_BYTES_MIN} B");
     Err(Failure::new(Exit::Failed, why).hint(
-        "measure for a shorter --duration or at a lower --rate, let `produce` --keep 4GiB, or set \
+        "use a shorter --duration or a lower --rate, pass --keep 4GiB to `produce`, or set \
          TMPDIR to another disk",
     ))
 }

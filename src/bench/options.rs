@@ -1,4 +1,4 @@
-//! What a benchmark can be told, and what it refuses.
+//! The command-line options of the benchmarks, and their validation.
 
 use super::batch::{self, Batch};
 use super::nodes::{Closed, NodesArgs};
@@ -14,99 +14,101 @@ use serde::Serialize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How the leader goes.
+/// A fault to inject into the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Fault {
-    /// SIGKILL, as by kill -9
+    /// SIGKILL, as with kill -9
     Kill,
-    /// SIGTERM: it hands over, flushes and ends
+    /// SIGTERM: the node transfers leadership, flushes and exits
     #[value(alias = "term")]
     Terminate,
-    /// SIGSTOP: it hangs, and comes back later
+    /// SIGSTOP: the node hangs and is resumed later
     Pause,
-    /// The cluster gives the leadership of a node that lives to another, as it does when that comes back
-    /// (after SIGTERM, whose own gap is not counted); it is measured after every other fault too
+    /// Planned leadership transfer back to a node restarted after SIGTERM (the gap of the SIGTERM is not counted); also
+    /// measured after every other fault
     Transfer,
 }
 
-/// A record holds its number and when it was to be sent, 28 digits.
+/// The minimum value size. A value starts with 28 digits that encode its number and its scheduled send time.
 pub(super) const RECORD_BYTES_MIN: usize = 32;
-/// Of each value.
+/// The default size of a record value.
 pub(super) const RECORD_BYTES: usize = 100;
 const RECORD_BYTES_MAX: usize = 1 << 20;
-/// A batch of a raw request must fit into what a topic can be set to take, 8 MiB.
+/// The maximum size of the values in one batch. A raw batch must fit within the 8 MiB that a topic can be configured to
+/// accept.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// What ready requests take in memory, over all producers.
+/// The memory limit for the encoded requests of all producers.
 const REQUESTS_BYTES_MAX: usize = 512 << 20;
-/// A request holds so much of records unless it is told otherwise.
+/// The default size of the values in one request.
 const BATCH_BYTES: usize = 64 << 10;
-/// The longest a run takes, 24 hours: its timeline has a point for each second.
+/// The maximum duration of a run, 24 hours. It bounds the timeline, which has one point per second.
 const SECONDS_MAX: u64 = 24 * 3600;
-/// A batch above it needs `max.message.bytes`, whose default is a little above 1 MiB.
+/// The batch size above which the topic needs a higher `max.message.bytes`, whose default is slightly above 1 MiB.
 const USUAL_BATCH_BYTES: usize = 900 << 10;
 
-/// What is written and how.
+/// The options that define the write load.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Load")]
 pub(super) struct LoadArgs {
-    /// Bytes of each record's value (32 to 1048576)
+    /// Size of each record's value in bytes (32 to 1048576)
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     record_size: usize,
-    /// What one request holds: a number of records (1000), or as many as fit into a size (64KiB)
+    /// Size of each request, as a record count (1000) or in bytes (64KiB)
     /// [default: 64KiB; with --path single: 1]
     #[arg(long, value_name = "RECORDS|SIZE")]
     batch: Option<Batch>,
-    /// Partitions of the topic (1 to 1000); several numbers (1,16,256) are measured one after the other
+    /// Number of partitions (1 to 1000); with a list (1,16,256), each count is measured in a separate run
     #[arg(long, short, value_name = "N", value_delimiter = ',', default_value = "16")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) partitions: Vec<u32>,
-    /// Replicas of each partition: 1, 3 or 5 [default: 3, or what the cluster has]
+    /// Number of replicas per partition: 1, 3 or 5. The default is 3, or fewer on a smaller cluster
     #[arg(long, value_name = "N")]
     pub(super) replication_factor: Option<u32>,
-    /// Producers, each with one request under way (1 to 1024)
+    /// Number of producers, each with one request in flight (1 to 1024)
     #[arg(long, value_name = "N", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) producers: u32,
-    /// When a request counts as done
+    /// Acknowledgement level that each request waits for
     #[arg(long, value_enum, default_value = "quorum")]
     acks: AcksArg,
-    /// When a replica counts a write as its own (`flush.policy` of the topic)
+    /// When a replica acknowledges a write (the topic's `flush.policy`)
     #[arg(long, value_enum, default_value = "always")]
     pub(super) flush: Flush,
-    /// Codec: of the batches with --path raw, else of the topic: none, gzip, snappy, lz4, zstd
+    /// Compression codec: none, gzip, snappy, lz4 or zstd; applied by the client with --path raw or kafka, otherwise by
+    /// the broker
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
     compression: Compression,
-    /// Records a second over all producers, sent when they are due whatever the answers do; latency
-    /// counts from then. 50% is half of what the cluster takes, which is measured before
-    /// [default: as fast as answers come]
+    /// Target records per second across all producers, sent on a fixed schedule; latency is measured from the scheduled
+    /// time. 50% means half the maximum throughput, which is measured first. By default, each request is sent as soon
+    /// as the previous response arrives
     #[arg(long, value_name = "N|N%")]
     pub(super) rate: Option<Rate>,
-    /// How records are written
+    /// Request format and route used to write records
     #[arg(long, value_enum, default_value = "raw")]
     pub(super) path: Path,
 }
 
-/// For how long.
+/// The options that set the length of a run.
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "Run")]
 pub(super) struct SpanArgs {
-    /// How long is measured (1s to 24h)
+    /// Length of the measurement (1s to 24h)
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
     pub(super) duration: Duration,
-    /// How long before that is not
+    /// Length of the unmeasured warm-up before the measurement
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = span::parse)]
     pub(super) warm_up: Duration,
 }
 
-/// What is left behind.
+/// The options that control the report.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Result")]
 pub(super) struct ResultArgs {
-    /// Also write the result as one page with plots
+    /// Also write the result as an HTML page with plots
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
-    /// Do not measure what this machine does without the cluster (up to 5 seconds)
+    /// Skip the disk and HTTP baseline measurements of this machine (up to 5 seconds)
     #[arg(long, alias = "no-roof")]
     pub(super) no_baseline: bool,
 }
@@ -116,14 +118,14 @@ pub(super) struct ResultArgs {
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     pub(super) write: WriteArgs,
-    /// For a long run: read and compare while it writes, and remove what was compared but for the last
-    /// so many bytes of the topic (4GiB); on disk there are as many again, and a segment of each
-    /// partition [default: everything is kept, and compared afterwards]
+    /// For long runs: verify records while writing, and trim verified records except for the last SIZE bytes of the
+    /// topic (such as 4GiB). The disk needs up to twice that size, plus one segment per partition. By default, all
+    /// records are kept and verified afterwards
     #[arg(long, value_name = "SIZE", value_parser = batch::size, help_heading = "Run")]
     pub(super) keep: Option<u64>,
 }
 
-/// Options of whatever writes.
+/// Options of every benchmark that writes a configurable load.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WriteArgs {
     #[command(flatten)]
@@ -136,12 +138,12 @@ pub(crate) struct WriteArgs {
     pub(super) result: ResultArgs,
 }
 
-/// Options of whatever reads too.
+/// Options of the benchmarks that both write and read.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReadArgs {
     #[command(flatten)]
     pub(super) write: WriteArgs,
-    /// Consumers, which share the partitions (1 to 1024)
+    /// Number of consumers, which share the partitions (1 to 1024)
     #[arg(long, value_name = "N", default_value_t = 4, help_heading = "Load")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) consumers: u32,
@@ -152,8 +154,8 @@ pub(crate) struct ReadArgs {
 pub(crate) struct EndToEndArgs {
     #[command(flatten)]
     pub(super) read: ReadArgs,
-    /// Subscribers in place of consumers: each gets every record of the topic, as server-sent events from
-    /// any broker (1 to 1024)
+    /// Use N subscribers instead of consumers; each receives every record of the topic as server-sent events from any
+    /// broker (1 to 1024)
     #[arg(
         long,
         value_name = "N",
@@ -170,7 +172,7 @@ pub(crate) struct EndToEndArgs {
 pub(crate) struct ScanArgs {
     #[command(flatten)]
     pub(super) read: ReadArgs,
-    /// Records that are written before, and read over and over (1 to 1000000000)
+    /// Number of records to preload and then read repeatedly (1 to 1000000000)
     #[arg(long, value_name = "N", default_value_t = 1_000_000, help_heading = "Load")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub(super) records: u64,
@@ -181,7 +183,7 @@ pub(crate) struct ScanArgs {
 pub(crate) struct SuiteArgs {
     #[command(flatten)]
     pub(super) nodes: NodesArgs,
-    /// How long each load is measured (1s to 24h)
+    /// Length of the measurement of each load (1s to 24h)
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = span::parse)]
     pub(super) duration: Duration,
 }
@@ -189,7 +191,7 @@ pub(crate) struct SuiteArgs {
 /// Options of `work`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkArgs {
-    /// Start three nodes in a temporary directory: it is their processes whose work is counted
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
@@ -200,20 +202,20 @@ pub(crate) struct WorkArgs {
 /// Options of `failover`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-After each fault the leader comes back, and the cluster gives it its partition back: that is the planned
-transfer, whose gap is measured too.")]
+After each fault the leader recovers, and the cluster transfers leadership of the partition back to it.
+The gap of this planned transfer is measured too.")]
 pub(crate) struct FailoverArgs {
-    /// Start three nodes in a temporary directory: leaders are killed, so nothing else will do
+    /// Start three nodes in a temporary directory (required, because the benchmark kills leaders)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
-    /// How often each (1 to 1000)
+    /// Number of times to inject each fault (1 to 1000)
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) times: u32,
-    /// How the leader goes
+    /// Faults to inject into the leader
     #[arg(
         long,
         visible_alias = "how",
@@ -222,7 +224,7 @@ pub(crate) struct FailoverArgs {
         default_value = "kill,terminate,pause"
     )]
     pub(super) fault: Vec<Fault>,
-    /// Also write the result as one page with plots
+    /// Also write the result as an HTML page with plots
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
 }
@@ -230,58 +232,58 @@ pub(crate) struct FailoverArgs {
 /// Options of `idle`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct IdleArgs {
-    /// Start three nodes in a temporary directory: it is their processes that are measured
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
-    /// Partitions, each with three replicas (1 to 10000; 1000 a topic)
+    /// Number of partitions, each with three replicas (1 to 10000; at most 1000 per topic)
     #[arg(long, short, value_name = "N", default_value_t = 300)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) partitions: u32,
-    /// How long the nodes are watched
+    /// How long to measure the idle nodes
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = span::parse)]
     pub(super) duration: Duration,
 }
 
-/// The state of a node that is taken out.
+/// The state of the node when it is decommissioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Leaver {
-    /// It hands over its leaderships, and deletes its files
+    /// The node is running; it transfers its leaderships and deletes its files
     Alive,
-    /// It was killed before, as if its disk were lost
+    /// The node is killed first, as if its disk were lost
     Dead,
 }
 
 /// Options of `decommission`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DecommissionArgs {
-    /// Start four nodes in a temporary directory: one of them leaves for good
+    /// Start four nodes in a temporary directory (required, because one of them is removed permanently)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
-    /// How the node is when it is taken out
+    /// State of the node when it is decommissioned
     #[arg(long, value_enum, default_value_t = Leaver::Alive)]
     pub(super) node: Leaver,
-    /// What the node has; on disk there are three times as many bytes, and some more while it leaves
+    /// Amount of data on the node; the disk needs three times as much, and some more during the move
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
-    /// Partitions that have these bytes (1 to 1000)
+    /// Number of partitions that hold the data (1 to 1000)
     #[arg(long, short, value_name = "N", default_value_t = 32)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) partitions: u32,
-    /// What new replicas get a second (`move-bytes-per-second`)
+    /// Throttle for replica moves, in bytes per second (`move-bytes-per-second`)
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = batch::size)]
     pub(super) limit: u64,
-    /// Records a second that others write meanwhile, each by itself
+    /// Records per second written concurrently, one per request
     #[arg(long, value_name = "N", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(super) rate: u64,
-    /// How long they are measured before
+    /// How long to measure these writes before the decommission starts
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = span::parse)]
     pub(super) duration: Duration,
 }
@@ -289,86 +291,86 @@ pub(crate) struct DecommissionArgs {
 /// Options of `churn`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ChurnArgs {
-    /// Start three nodes in a temporary directory: it is their processes that are measured
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
     #[arg(long, required = true)]
     demo: bool,
     /// Storage engine of these nodes: segment or sled [default: segment]
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
-    /// How long topics and the like come and go
+    /// How long to create and delete topics, groups and producers
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = span::parse)]
     pub(super) duration: Duration,
 }
 
-/// What the clients of a storm of connections do.
+/// How much of the TLS handshake the clients of a connection storm perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Handshakes {
-    /// To the end, which costs the client more than the broker
+    /// Complete the handshake, which costs the client more than the broker
     Whole,
-    /// Until the broker has agreed on a key and signed, as an attacker does it: that costs the client little
+    /// Stop once the broker has done the key exchange and signature, as an attacker would; this costs the client little
     Begun,
 }
 
 /// Options of `connections`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionsArgs {
-    /// Start three nodes in a temporary directory: it is their processes that are measured
+    /// Start three nodes in a temporary directory (required, because the benchmark inspects their processes)
     #[arg(long, required = true)]
     demo: bool,
     #[command(flatten)]
     pub(super) closed: Closed,
-    /// Connections that are opened to one node and not used (1 to 6000)
+    /// Number of idle connections to open to one node (1 to 6000)
     #[arg(long, value_name = "N", default_value_t = 2000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=6000))]
     pub(super) idle: u32,
-    /// New connections a second, each of which is closed at once (1 to 100000)
+    /// New connections per second, each closed immediately (1 to 100000)
     #[arg(long, value_name = "N", default_value_t = 2000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) rate: u32,
-    /// How far these connections take their TLS handshakes
+    /// How much of the TLS handshake the new connections perform
     #[arg(long, value_enum, default_value_t = Handshakes::Whole)]
     pub(super) handshakes: Handshakes,
-    /// Records a second that are written meanwhile, one a request (1 to 100000)
+    /// Records per second written concurrently, one per request (1 to 100000)
     #[arg(long, value_name = "N", default_value_t = 500)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(super) records: u64,
-    /// How long the records are watched each time: three times alone, three times beside new connections
+    /// Length of each of the six measurements: three without and three with new connections
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::parse)]
     pub(super) duration: Duration,
 }
 
-/// When a replica counts a write as its own.
+/// The flush policy, which determines when a replica acknowledges a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Flush {
-    /// Once it is on disk
+    /// After the write is flushed to disk
     Always,
-    /// Once it is written; on disk within a second
+    /// After the write reaches the operating system; it is flushed within a second
     Interval,
-    /// Once it is written; the operating system flushes
+    /// After the write reaches the operating system, which decides when to flush
     Os,
 }
 
-/// How records are written.
+/// The request format and route used to write records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Path {
-    /// A ready `RecordBatch` to a partition, at its leader
+    /// An encoded `RecordBatch` over HTTP, sent to the partition's leader
     Raw,
-    /// The same by Kafka's protocol
+    /// An encoded `RecordBatch` over the Kafka protocol, sent to the partition's leader
     Kafka,
-    /// `{"records":[…]}` to the topic, through any broker
+    /// A JSON body `{"records":[…]}` sent to the topic through any broker
     Json,
-    /// The same a line each
+    /// Newline-delimited JSON, one record per line, sent to the topic through any broker
     Ndjson,
-    /// JSON requests of one record, each to the next partition, through any broker
+    /// One JSON record per request, sent to the partitions in round-robin order through any broker
     Single,
-    /// The same to the topic: the broker chooses the partition
+    /// One JSON record per request, sent to the topic; the broker chooses the partition
     Keyless,
 }
 
-/// The load, checked.
+/// A validated write load.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Load {
     pub(super) path: Path,
@@ -383,36 +385,36 @@ pub(super) struct Load {
     pub(super) flush: Flush,
     #[serde(serialize_with = "codec_name")]
     pub(super) compression: Compression,
-    /// `None`: as fast as answers come.
+    /// The target rate, or `None` to send each request as soon as the previous response arrives.
     pub(super) records_per_second: Option<u64>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn acks_name<S: serde::Serializer>(acks: &Acks, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(acks.as_str())
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn codec_name<S: serde::Serializer>(codec: &Compression, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(codec.name())
 }
 
 impl LoadArgs {
-    /// What can be done of it, with the first number of partitions and without a share; the refusal names
-    /// the option and its bounds.
+    /// Validates the options and returns the load for the first partition count, ignoring a percentage `--rate`. An
+    /// error names the option and its bounds.
     pub(super) fn check(&self) -> Result<Load, Failure> {
         let refuse = |why: String| Err(Failure::new(Exit::Usage, why));
         let size = self.record_size;
         if !(RECORD_BYTES_MIN..=RECORD_BYTES_MAX).contains(&size) {
             return refuse(format!(
-                "--record-size {size}: {RECORD_BYTES_MIN} to {RECORD_BYTES_MAX}"
+                "--record-size {size}: must be {RECORD_BYTES_MIN} to {RECORD_BYTES_MAX}"
             ));
         }
         let batch = match (self.path, self.batch) {
             (Path::Single | Path::Keyless, None) => Batch::Records(1),
             (Path::Single | Path::Keyless, Some(batch)) if batch.records(size) != 1 => {
                 let path = self.path.name();
-                return refuse(format!("--batch {batch}: --path {path} is one record a request"));
+                return refuse(format!("--batch {batch}: --path {path} sends one record per request"));
             }
             (_, Some(batch)) => batch,
             (Path::Raw | Path::Kafka | Path::Json | Path::Ndjson, None) => {
@@ -423,20 +425,20 @@ impl LoadArgs {
         let bytes = records.saturating_mul(size);
         if bytes > BATCH_BYTES_MAX {
             return refuse(format!(
-                "--batch {batch} × --record-size {size} is {bytes} B: at most {BATCH_BYTES_MAX}"
+                "--batch {batch} × --record-size {size} is {bytes} B: must be at most {BATCH_BYTES_MAX}"
             ));
         }
         let producers = usize::try_from(self.producers).expect("at most 1024");
         if bytes * producers > REQUESTS_BYTES_MAX {
             return refuse(format!(
-                "--producers {producers} × {bytes} B a request: at most {REQUESTS_BYTES_MAX} B in all"
+                "--producers {producers} × {bytes} B per request: must be at most {REQUESTS_BYTES_MAX} B in total"
             ));
         }
         if self.path == Path::Kafka && self.acks.acks() == Acks::None {
-            return refuse("--acks none: there are no answers to measure with --path kafka".into());
+            return refuse("--acks none: there are no responses to measure with --path kafka".into());
         }
         if let Some(replicas @ (0 | 2 | 4 | 6..)) = self.replication_factor {
-            return refuse(format!("--replication-factor {replicas}: 1, 3 or 5"));
+            return refuse(format!("--replication-factor {replicas}: must be 1, 3 or 5"));
         }
         Ok(Load {
             path: self.path,
@@ -457,7 +459,7 @@ impl LoadArgs {
 }
 
 impl Load {
-    /// One record at a time into one partition.
+    /// Returns a load of one producer that writes one record at a time to one partition.
     pub(super) fn one_record() -> Self {
         Self {
             path: Path::Raw,
@@ -473,7 +475,7 @@ impl Load {
         }
     }
 
-    /// A record a request, so many a second.
+    /// Returns a load of single-record JSON requests at a fixed rate.
     pub(super) fn single(records_per_second: u64) -> Self {
         Self {
             path: Path::Single,
@@ -484,12 +486,12 @@ impl Load {
         }
     }
 
-    /// Bytes of values in one request.
+    /// Returns the total size of the values in one request.
     pub(super) fn request_bytes(&self) -> usize {
         self.record_bytes * self.records_per_request
     }
 
-    /// The topic's settings that differ from the default.
+    /// Returns the topic settings that this load needs.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![("flush.policy", self.flush.name().to_owned())];
         let by_broker = !matches!(self.path, Path::Raw | Path::Kafka);
@@ -504,11 +506,11 @@ impl Load {
 }
 
 impl SpanArgs {
-    /// Refuses a load that is out of bounds.
+    /// Rejects a duration or warm-up that is out of bounds.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let seconds = self.duration.as_secs();
         if !(1..=SECONDS_MAX).contains(&seconds) || self.warm_up.as_secs() > SECONDS_MAX {
-            let why = "--duration is 1s to 24h, --warm-up 0s to 24h";
+            let why = "--duration must be 1s to 24h, and --warm-up 0s to 24h";
             return Err(Failure::new(Exit::Usage, why));
         }
         Ok(())
@@ -526,7 +528,7 @@ impl Flush {
 }
 
 impl Path {
-    /// As it is said on the command line.
+    /// Returns the value of `--path` that selects this variant.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Raw => "raw",
@@ -571,12 +573,12 @@ mod tests {
     #[test]
     fn a_refusal_names_the_option_and_its_bounds() {
         for (line, told) in [
-            ("--record-size 31", "--record-size 31: 32 to 1048576"),
-            ("--path single --batch 2", "--batch 2: --path single is one record a request"),
+            ("--record-size 31", "--record-size 31: must be 32 to 1048576"),
+            ("--path single --batch 2", "--batch 2: --path single sends one record per request"),
             ("--batch 5MiB", "at most 4194304"),
-            ("--batch 4MiB --record-size 1024 --producers 129", "at most 536870912 B in all"),
-            ("--replication-factor 2", "--replication-factor 2: 1, 3 or 5"),
-            ("--path kafka --acks none", "--acks none: there are no answers"),
+            ("--batch 4MiB --record-size 1024 --producers 129", "at most 536870912 B in total"),
+            ("--replication-factor 2", "--replication-factor 2: must be 1, 3 or 5"),
+            ("--path kafka --acks none", "--acks none: there are no responses"),
         ] {
             let failure = check(line).unwrap_err();
             assert_eq!(failure.exit, Exit::Usage);

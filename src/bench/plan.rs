@@ -1,4 +1,4 @@
-//! Which runs a command comes to: one, or one after the other for each number of partitions and each rate.
+//! Expands a command into its runs: a single run, or a series with one run for each partition count and rate.
 
 use super::nodes::NodesArgs;
 use super::options::{EndToEndArgs, Load, ProduceArgs, ScanArgs, WriteArgs};
@@ -11,36 +11,36 @@ use crate::size::counted;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// What a command measures, and where.
+/// The runs of a command and the cluster that they use.
 #[derive(Debug)]
 pub(super) struct Plan {
     /// The name of the benchmark's subcommand.
     pub(super) bench: &'static str,
     pub(super) nodes: NodesArgs,
     pub(super) steps: Vec<Step>,
-    /// Whether the result is a table with a line for each run, and not all that is known of one.
+    /// Whether the result is a summary table with one line per run, instead of the full report of a single run.
     pub(super) is_series: bool,
-    /// The page that is written of a single run.
+    /// The path of the HTML report of a single run.
     pub(super) html: Option<PathBuf>,
 }
 
 /// One run of a plan.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
-    /// Tells it apart from the others, in this result and in earlier ones.
+    /// The unique name of the run, which also matches it with runs in earlier results.
     pub(super) name: String,
     pub(super) job: Job,
-    /// It writes so many percent of what the run before it reached.
+    /// The write rate as a percentage of the throughput of the preceding run.
     pub(super) percent: Option<u32>,
 }
 
 impl Plan {
-    /// What `produce` measures.
+    /// Builds the plan for `produce`.
     pub(super) fn produce(args: &ProduceArgs) -> Result<Self, Failure> {
         Self::of(&args.write, Kind::Produce { keep: args.keep }, 0)
     }
 
-    /// What `e2e` measures.
+    /// Builds the plan for `e2e`.
     pub(super) fn end_to_end(args: &EndToEndArgs) -> Result<Self, Failure> {
         let EndToEndArgs { read, subscribers } = args;
         match subscribers {
@@ -49,7 +49,7 @@ impl Plan {
         }
     }
 
-    /// What `consume` and `mixed` measure.
+    /// Builds the plan for `consume` or `mixed`.
     pub(super) fn scan(args: &ScanArgs, kind: fn(u64) -> Kind) -> Result<Self, Failure> {
         Self::of(&args.read.write, kind(args.records), args.read.consumers)
     }
@@ -60,7 +60,7 @@ impl Plan {
         args.span.check()?;
         let partitions = &args.load.partitions;
         if partitions.iter().collect::<BTreeSet<_>>().len() < partitions.len() {
-            return refuse("--partitions: each number once");
+            return refuse("--partitions: each number may appear only once");
         }
         let percent = match args.load.rate {
             Some(Rate::Percent(percent)) => Some(percent),
@@ -68,12 +68,12 @@ impl Plan {
         };
         if let (Some(_), Kind::Consume(_) | Kind::Subscribe) = (percent, kind) {
             return refuse(
-                "--rate N%: only of what is written as fast as answers come; say a number",
+                "--rate N% is not supported by consume or with --subscribers; specify records per second",
             );
         }
         let is_series = partitions.len() > 1 || percent.is_some();
         if is_series && args.result.html.is_some() {
-            return refuse("--html: a page is of one run, and these are several");
+            return refuse("--html requires a single run, but these options specify several");
         }
         let mut steps = Vec::new();
         for &partitions in partitions {
@@ -82,7 +82,7 @@ impl Plan {
                 load: Load { partitions, ..load.clone() },
                 readers,
                 span: args.span,
-                // Of the machine it is enough to know it once.
+                // The machine's baseline needs to be measured only once.
                 baseline: !args.result.no_baseline && steps.is_empty(),
             };
             let step = Step { name: counted(partitions, "partition"), job, percent: None };
@@ -95,13 +95,13 @@ impl Plan {
 }
 
 impl Step {
-    /// The same load at so many percent of what this run reaches.
+    /// Returns a step with the same load at `percent` of the throughput that this step reaches.
     pub(super) fn at(&self, percent: u32) -> Self {
         let job = Job { baseline: false, ..self.job.clone() };
         Self { name: format!("{}, at {percent} %", self.name), job, percent: Some(percent) }
     }
 
-    /// What is to be run, once it is known what the run before it reached.
+    /// Returns the job to run, resolving a percentage rate against the report of the preceding run.
     pub(super) fn job(&self, before: Option<&Report>) -> Result<Job, Failure> {
         let Some(percent) = self.percent else { return Ok(self.job.clone()) };
         let reached = before.and_then(|report| report.written.as_ref());
@@ -109,7 +109,7 @@ impl Step {
         let each_second = reached * u128::from(percent) * 10 / self.job.span.duration.as_millis();
         let records = u64::try_from(each_second).unwrap_or(u64::MAX);
         if records == 0 {
-            let why = format!("{}: {reached} records were written before: too few", self.name);
+            let why = format!("{}: the preceding run wrote {reached} records, too few to derive a rate", self.name);
             return Err(Failure::new(Exit::Failed, why));
         }
         let load = Load { records_per_second: Some(records), ..self.job.load.clone() };

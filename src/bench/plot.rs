@@ -1,30 +1,30 @@
-//! Plots as SVG: lines over a grid, and bars.
+//! Line charts and bar charts, rendered as SVG.
 
 use crate::size::rounded;
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 260.0;
-/// Room for what stands on the axes: left, right, top, bottom.
+/// The margins for the axis labels: left, right, top and bottom.
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = 30.0;
-/// Grid lines on each axis, about.
+/// The approximate number of grid lines per axis.
 const STEPS: f64 = 5.0;
-/// More points than this cannot be seen: the largest of neighbours stays.
+/// The maximum number of points per line. Longer lines are downsampled, keeping the largest of neighbouring points.
 const POINTS_MAX: usize = 1000;
 
-/// Blue, orange, green, red: told apart by most eyes, on light and dark.
+/// Blue, orange, green and red, which most viewers can distinguish on both light and dark backgrounds.
 pub(super) const COLOURS: [&str; 4] = ["#3b7dd8", "#e08a1e", "#2f9e6e", "#d64550"];
 
-/// Lines over the same axes.
+/// A line chart whose lines share the same axes.
 pub(super) struct Plot<'a> {
     pub(super) title: &'a str,
     /// The units of the axes.
     pub(super) x: &'a str,
     pub(super) y: &'a str,
-    /// Of the upward axis.
+    /// The scale of the y axis.
     pub(super) scale: Scale,
     pub(super) lines: Vec<Line>,
 }
@@ -36,23 +36,23 @@ pub(super) struct Line {
     pub(super) points: Vec<(f64, f64)>,
 }
 
-/// Of the upward axis.
+/// The scale of a y axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scale {
     /// A linear axis that begins at zero.
     Linear,
-    /// Each power of ten as high as the next.
+    /// A logarithmic axis, on which powers of ten are evenly spaced.
     Logarithmic,
 }
 
-/// Bars in groups, each bar one time.
+/// A bar chart with groups of bars, one bar per measurement.
 pub(super) struct Bars<'a> {
     pub(super) title: &'a str,
     pub(super) unit: &'a str,
     pub(super) groups: &'a [(&'a str, &'a [f64])],
 }
 
-/// From values to places on the paper.
+/// The mapping from data values to SVG coordinates.
 struct Axes {
     scale: Scale,
     x: (f64, f64),
@@ -60,7 +60,7 @@ struct Axes {
 }
 
 impl Plot<'_> {
-    /// With its title and its legend.
+    /// Renders the chart with its title and legend.
     pub(super) fn svg(&self) -> String {
         let points = || self.lines.iter().flat_map(|line| &line.points);
         if points().next().is_none() {
@@ -91,7 +91,7 @@ impl Plot<'_> {
 }
 
 impl Bars<'_> {
-    /// With its title, a colour for each group.
+    /// Renders the chart with its title, using one colour per group.
     pub(super) fn svg(&self) -> String {
         let all: Vec<(usize, f64)> = self
             .groups
@@ -226,10 +226,10 @@ fn legend<'a>(svg: &mut String, names: impl Iterator<Item = (&'a str, &'a str)>)
 }
 
 fn put(svg: &mut String, what: std::fmt::Arguments<'_>) {
-    svg.write_fmt(what).expect("a string takes everything");
+    svg.write_fmt(what).expect("writing to a string cannot fail");
 }
 
-/// Round numbers between two others.
+/// Returns evenly spaced round numbers between `low` and `high`.
 fn steps(low: f64, high: f64) -> Vec<f64> {
     let rough = ((high - low) / STEPS).max(1e-9);
     let power = 10_f64.powf(rough.log10().floor());
@@ -239,14 +239,14 @@ fn steps(low: f64, high: f64) -> Vec<f64> {
     std::iter::successors(Some(first), |at| Some(at + step)).take_while(|at| *at <= high).collect()
 }
 
-/// Powers of ten between two others, themselves among them.
+/// Returns the powers of ten from `low` to `high`, inclusive.
 fn powers(low: f64, high: f64) -> Vec<f64> {
     std::iter::successors(Some(low), |at| Some(at * 10.0))
         .take_while(|at| *at <= high * 1.001)
         .collect()
 }
 
-/// `1500` as `1.5k`.
+/// Formats an axis label compactly, for example `1500` as `1.5k`.
 fn shown(value: f64) -> String {
     let text = match value.abs() {
         large if large >= 1e6 => format!("{:.2}M", value / 1e6),
@@ -261,14 +261,14 @@ fn shown(value: f64) -> String {
     format!("{}{unit}", digits.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Few enough points: of neighbours the largest.
+/// Downsamples to at most `POINTS_MAX` points, keeping the largest of each group of neighbours.
 fn thinned(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     let each = points.len().div_ceil(POINTS_MAX).max(1);
     let largest = |chunk: &[(f64, f64)]| chunk.iter().copied().max_by(|a, b| a.1.total_cmp(&b.1));
     points.chunks(each).filter_map(largest).collect()
 }
 
-/// Text between tags.
+/// Escapes text for use in HTML.
 pub(super) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

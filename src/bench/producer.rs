@@ -1,11 +1,11 @@
-//! One producer: one request under way, the next one when it is due.
+//! A benchmark producer. It has one request in flight, and sends the next one at its scheduled time.
 //!
-//! | answer | then |
+//! | response | action |
 //! |---|---|
-//! | 200, 202 | acknowledged |
-//! | 207, outcome `unknown`, none, or the connection broke | unknown; goes on with the next records |
-//! | retriable, `not_appended` | the same request again, soon; its time goes on |
-//! | anything else | the run ends: it cannot succeed |
+//! | 200, 202 | count the records as acknowledged |
+//! | 207, outcome `unknown`, timeout, or broken connection | count them as unknown and continue with the next records |
+//! | retriable, `not_appended` | retry shortly; the latency includes the retries |
+//! | any other error | fail the run |
 
 use super::connection::{Answer, Connection};
 use super::kafka;
@@ -27,25 +27,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Before a producer that was turned away comes again.
+/// The delay before retrying a rejected request.
 const TURNED_AWAY: Duration = Duration::from_millis(5);
-/// Before another broker is asked when one is gone.
+/// The delay before trying the next broker after a failed connection attempt.
 const NEXT_BROKER: Duration = Duration::from_millis(10);
-/// Before a producer that is too far ahead of the comparison looks again.
+/// The interval at which a producer that is too far ahead of verification checks again.
 const FAR_AHEAD: Duration = Duration::from_millis(20);
-/// The broker gives up so much earlier than we do, so that it is the one who says what happened.
+/// How much longer than the broker's timeout the producer waits, so that it receives the broker's error.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// How far it goes.
+/// The condition under which a producer stops.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Goal {
-    /// No request begins after the schedule's end.
+    /// Start no request after the end of the schedule.
     Time,
-    /// So many requests.
+    /// Stop after this many requests.
     Requests(u64),
 }
 
-/// What it works with.
+/// The configuration and state of one producer.
 #[derive(Debug)]
 pub(super) struct Producer {
     /// The number of the producer, from 0.
@@ -56,26 +56,26 @@ pub(super) struct Producer {
     pub(super) pace: Pace,
     pub(super) schedule: Schedule,
     pub(super) goal: Goal,
-    /// It waits while more than this was acknowledged and not yet compared.
+    /// The producer pauses while more than this many bytes are acknowledged but not yet verified.
     pub(super) ahead_bytes_max: Option<u64>,
-    /// The partitions it writes to, in turn.
+    /// The partitions that the producer writes to, in round-robin order.
     pub(super) partitions: Vec<u32>,
     pub(super) ledger: Arc<Ledger>,
     pub(super) recorder: Arc<Recorder>,
 }
 
-/// What became of a request.
+/// The outcome of a write request.
 pub(super) enum RequestOutcome {
-    /// It is done.
+    /// The records were acknowledged.
     Acknowledged,
     /// Whether the records were appended is not known.
     Unknown,
-    /// It certainly is not, and may be sent again.
+    /// The records were certainly not appended, and the request may be retried.
     Refused,
 }
 
 impl Producer {
-    /// Sends until its goal; gives how many records were due and not sent.
+    /// Sends requests until the goal is reached. Returns the number of records that were scheduled but not sent.
     pub(super) async fn run(mut self) -> Result<u64, Failure> {
         let mut connections = HashMap::new();
         let mut sent = 0;
@@ -94,7 +94,7 @@ impl Producer {
             if is_over {
                 break;
             }
-            // A timer takes up to a millisecond even if it is due.
+            // Skip the sleep if the time has passed, because even an expired timer can take up to a millisecond.
             if due > Instant::now() {
                 sleep_until(due).await;
             }
@@ -164,7 +164,7 @@ impl Producer {
                     self.recorder.refusal();
                     sleep(TURNED_AWAY).await;
                     if self.path == Path::Kafka {
-                        // Another broker leads, and this one passes nothing on.
+                        // Another broker is the leader, and brokers do not forward Kafka protocol requests.
                         turn += 1;
                         broker = addresses.broker(turn);
                     }
@@ -172,11 +172,11 @@ impl Producer {
             }
         }
         let seconds = self.target.client.timeout().as_secs();
-        let why = format!("producer {}: no broker took a request for {seconds} s", self.number);
+        let why = format!("producer {}: no broker accepted a request for {seconds} s", self.number);
         Err(Failure::new(Exit::Unavailable, why))
     }
 
-    /// Sends a request; gives what became of it, or why it cannot succeed, and the connection if it can be used again.
+    /// Sends a request. Returns its outcome or a fatal error message, and the connection if it can be reused.
     async fn exchange(
         &self,
         connection: Connection,
@@ -190,13 +190,14 @@ impl Producer {
         Ok((judge(&answer), connection))
     }
 
-    /// What a broker is told to take at most for a request.
+    /// Returns the request timeout to pass to the broker, given the client's timeout.
     pub(super) fn broker_timeout(patience: Duration) -> Duration {
         patience.min(Duration::from_mins(2)).max(SLACK)
     }
 }
 
-/// By the table above; the error of what cannot succeed.
+/// Classifies an HTTP response according to the table in the module documentation. A fatal error is returned as its
+/// message.
 pub(super) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
     match answer.status {
         200 | 202 => return Ok(RequestOutcome::Acknowledged),
@@ -215,7 +216,7 @@ pub(super) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
     }
 }
 
-/// The same of an answer by Kafka's protocol.
+/// Classifies a Kafka protocol produce response. A fatal error is returned as its message.
 fn judge_partition(answer: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
     match ErrorCode(answer.error_code) {
         ErrorCode::NONE => Ok(RequestOutcome::Acknowledged),

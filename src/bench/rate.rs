@@ -1,16 +1,16 @@
-//! How many records a second are written, as it is said: a number, or a share of what the cluster takes.
+//! Parses the `--rate` option, which is a number of records per second or a percentage of the maximum throughput.
 
 use std::fmt;
 use std::str::FromStr;
 
 const RECORDS_MAX: u64 = 100_000_000;
 
-/// `3000`, or `50%`.
+/// A target write rate, such as `3000` or `50%`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rate {
-    /// So many records a second.
+    /// A number of records per second.
     Records(u64),
-    /// So many percent of what was written as fast as answers came, which is measured before.
+    /// A percentage of the maximum throughput, which an unthrottled run measures first.
     Percent(u32),
 }
 
@@ -28,7 +28,7 @@ impl FromStr for Rate {
         };
         rate.ok_or_else(|| {
             format!(
-                "{text:?} is neither records a second (1 to {RECORDS_MAX}) nor a share (1% to 100%)"
+                "{text:?} is neither records per second (1 to {RECORDS_MAX}) nor a percentage (1% to 100%)"
             )
         })
     }

@@ -1,4 +1,4 @@
-//! Everything of a topic, read back record by record and compared with what was acknowledged.
+//! Reads an entire topic back, record by record, for comparison with the acknowledged records.
 
 use super::fetcher::Fetcher;
 use super::ledger::{Consumed, Unknown};
@@ -15,48 +15,48 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
-/// Between two lines that tell how far it is.
+/// The interval between progress lines.
 const TELL_EVERY: Duration = Duration::from_secs(5);
-/// Partitions that are read at once, each with a page in memory.
+/// The number of partitions that are read concurrently, each with one page in memory.
 const AT_ONCE: usize = 4;
-/// Of a page.
+/// The maximum size of a fetched page.
 pub(super) const PAGE_BYTES_MAX: u64 = 4 << 20;
-/// What a batch may inflate to: a batch holds 4 MiB of values at most.
+/// The maximum decompressed size of a batch. A batch holds at most 4 MiB of values.
 pub(super) const INFLATED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a batch that hold its checksum.
+/// The position of the checksum in a batch.
 const CRC: std::ops::Range<usize> = 17..21;
 
-/// What a partition held, as it was read.
+/// A digest of a partition's contents at the time it was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct PartitionDigest {
-    /// The offset after its last record.
+    /// The offset after the partition's last record.
     pub(super) end: u64,
-    /// Over all batches below the end.
+    /// The combined checksum of all batches before `end`.
     pub(super) sum: Sum,
 }
 
-/// A sum over batches, from their checksums: who reads the same again need not decode records.
+/// A checksum over batches, derived from their CRCs, so that a later read can be verified without decoding records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Sum(u64);
 
-/// What is shown of a partition.
+/// An item that `walk` passes to its visitor.
 pub(super) enum Item<'a> {
-    /// A batch; its records come next.
+    /// A batch, which is followed by its records.
     Batch(&'a RecordBatch),
     /// A record's value.
     Record(&'a [u8]),
 }
 
-/// A topic, read.
+/// The result of reading an entire topic.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Readback {
     pub(super) consumed: Consumed,
-    /// What was read of each partition.
+    /// The digest of each partition.
     pub(super) shelves: Vec<PartitionDigest>,
 }
 
 impl Sum {
-    /// One batch more. Where it begins counts too.
+    /// Adds a batch's CRC and base offset to the checksum.
     pub(super) fn add(&mut self, batch: &RecordBatch) {
         let crc =
             batch.bytes().get(CRC).and_then(|crc| crc.try_into().ok()).map(u32::from_be_bytes);
@@ -65,7 +65,7 @@ impl Sum {
     }
 }
 
-/// Reads all partitions from their beginning to their end now, and tells how far it is now and then.
+/// Reads every partition from its start to its current end, and periodically prints the progress.
 pub(super) async fn read(
     target: &Target,
     unknown: &Unknown,
@@ -111,7 +111,7 @@ async fn partition_of(
     Ok((consumed, PartitionDigest { end, sum }))
 }
 
-/// Shows everything of a partition, from its beginning to its end now, which it gives.
+/// Visits every batch and record of a partition up to its current high watermark, which it returns.
 pub(super) async fn walk(
     target: &Target,
     partition: u32,

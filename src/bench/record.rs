@@ -1,13 +1,13 @@
-//! A record of a benchmark: it says which one it is, so that what was read can be compared with what was
-//! acknowledged.
+//! The benchmark's record format. Each value identifies itself, so that the records read can be compared with the
+//! acknowledged records.
 //!
 //! ```text
-//!   0003000000000001 0000000f4240 qwjx…      16 digits: its number, the producer's in front
-//!                                            12 digits: µs from the beginning to when it was to be sent
+//!   0003000000000001 0000000f4240 qwjx…      16 digits: the record number, prefixed by the producer's number
+//!                                            12 digits: the scheduled send time, in µs from the start
 //! ```
 //!
-//! A [`Tally`] adds up the fingerprints of records: two tallies are equal if they are of the same records,
-//! in whatever order, none twice and none damaged (but for a chance in 2⁶⁴).
+//! A [`Tally`] sums the fingerprints of records. Two tallies are equal only if they cover the same records, in any
+//! order, with none duplicated or corrupted (except with a probability of 1 in 2⁶⁴).
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -15,14 +15,14 @@ use serde::{Serialize, Serializer};
 use std::ops::{Add, AddAssign};
 use std::sync::Arc;
 
-/// Of a record's number the producer has these bits, what it counts the ones below.
+/// The number of low bits of a record number that hold the counter. The remaining bits hold the producer's number.
 const COUNT_BITS: u32 = 40;
 const NUMBER_DIGITS: usize = 16;
 const HEAD_DIGITS: usize = 28;
-/// What fills records up begins somewhere in so much random text.
+/// The range of start positions in the random text that pads the values.
 const FILLER_BYTES: usize = 1 << 16;
 
-/// Writes the records of one producer.
+/// A generator for the record values of one producer.
 #[derive(Debug, Clone)]
 pub(super) struct RecordWriter {
     filler: Arc<[u8]>,
@@ -30,39 +30,39 @@ pub(super) struct RecordWriter {
     next: u64,
 }
 
-/// How many records, and which.
+/// The count, size and order-independent hash of a set of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub(super) struct Tally {
     pub(super) records: u64,
-    /// Of their values.
+    /// The total size of the values.
     pub(super) bytes: u64,
     #[serde(serialize_with = "hexadecimal")]
     pub(super) hash: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn hexadecimal<S: Serializer>(hash: &u64, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(&format_args!("{hash:016x}"))
 }
 
 impl RecordWriter {
-    /// Random text to fill records up, for any number of pens.
+    /// Generates random text for padding values, which any number of writers can share.
     pub(super) fn filler(record_bytes: usize) -> Arc<[u8]> {
         let mut random = SmallRng::seed_from_u64(1);
         (0..FILLER_BYTES + record_bytes).map(|_| random.random_range(b'a'..=b'z')).collect()
     }
 
-    /// The records of one producer.
+    /// Creates the writer for one producer.
     pub(super) fn new(producer: u32, record_bytes: usize, filler: Arc<[u8]>) -> Self {
         Self { filler, record_bytes, next: u64::from(producer) << COUNT_BITS }
     }
 
-    /// The number of the record that comes next.
+    /// Returns the number of the next record.
     pub(super) fn next(&self) -> u64 {
         self.next
     }
 
-    /// Appends the value of the next record, and counts it.
+    /// Appends the value of the next record to `to`, and returns its tally.
     pub(super) fn write(&mut self, due_us: u64, to: &mut Vec<u8>) -> Tally {
         let begin = to.len();
         digits(self.next, NUMBER_DIGITS, to);
@@ -76,7 +76,7 @@ impl RecordWriter {
 }
 
 impl Tally {
-    /// Of one record.
+    /// Returns the tally of a single record.
     pub(super) fn of(value: &[u8]) -> Self {
         Self::of_number(number(value).unwrap_or(u64::MAX), value)
     }
@@ -106,17 +106,17 @@ impl AddAssign for Tally {
     }
 }
 
-/// The number that a record says.
+/// Parses the record number from a value.
 pub(super) fn number(value: &[u8]) -> Option<u64> {
     read(value.get(..NUMBER_DIGITS)?)
 }
 
-/// Whose number it is.
+/// Returns the producer's number that is encoded in a record number.
 pub(super) fn producer(number: u64) -> usize {
     usize::try_from(number >> COUNT_BITS).unwrap_or(usize::MAX)
 }
 
-/// When a record was to be sent, as it says: µs from the beginning.
+/// Parses the scheduled send time from a value, in µs from the start of the run.
 pub(super) fn due_us(value: &[u8]) -> Option<u64> {
     read(value.get(NUMBER_DIGITS..HEAD_DIGITS)?)
 }
@@ -138,7 +138,7 @@ fn digit(nibble: u8) -> u8 {
     if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 }
 }
 
-/// Spreads a number over all bits (the finalizer of `SplitMix64`).
+/// Mixes the bits of a number, using the finalizer of `SplitMix64`.
 const fn mixed(number: u64) -> u64 {
     let a = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let b = (a ^ (a >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -178,7 +178,7 @@ mod tests {
         let [a, b, c] = [&values[0], &values[1], &values[2]];
         let all = tally(&[a, b, c]);
         assert_eq!(all, tally(&[c, a, b]));
-        assert_ne!(all, tally(&[a, b, b]), "one twice, one missing");
+        assert_ne!(all, tally(&[a, b, b]), "one record is duplicated and one is missing");
         let mut damaged = c.clone();
         damaged[99] ^= 1;
         assert_ne!(all, tally(&[a, b, &damaged]));

@@ -1,32 +1,32 @@
-//! What is counted while it happens: records, bytes, and how long each request (or record) took.
+//! Live counters for records and bytes, and a latency histogram of requests or records.
 
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Latencies are kept in µs up to this, with three digits: about 200 KiB.
+/// The largest latency in the histogram, in µs. With three significant digits, a histogram takes about 200 KiB.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 const DIGITS: u8 = 3;
 
-/// Counted by all producers, or all consumers, and taken by whoever reports.
+/// The counters shared by all producers or by all consumers. The reporting task periodically takes and resets them.
 #[derive(Debug, Default)]
 pub(super) struct Recorder(Mutex<Interval>);
 
-/// What was counted since it was taken last.
+/// The counts accumulated since the recorder was last reset.
 #[derive(Debug, Clone)]
 pub(super) struct Interval {
     pub(super) records: u64,
     pub(super) bytes: u64,
     pub(super) requests: u64,
-    /// Requests that were certainly not done, and sent again.
+    /// The number of requests that were rejected without being appended, and then retried.
     pub(super) refused: u64,
-    /// What producers waited for the comparison, all together.
+    /// The total time that all producers waited for verification.
     pub(super) held_back: Duration,
     latency_us: Histogram<u64>,
 }
 
-/// A distribution, in ms.
+/// A summary of a latency distribution, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Latency {
     pub(super) mean: f64,
@@ -38,7 +38,7 @@ pub(super) struct Latency {
 }
 
 impl Recorder {
-    /// A request was answered after this time, with so many records and bytes.
+    /// Records a completed request with its latency, record count and size.
     pub(super) fn request(&self, latency: Duration, records: u64, bytes: u64) {
         self.with(|interval| {
             interval.requests += 1;
@@ -48,7 +48,7 @@ impl Recorder {
         });
     }
 
-    /// A page of records came, each of which took its own time.
+    /// Records a received page, with the latency of each of its records.
     pub(super) fn page(&self, bytes: u64, latencies: impl IntoIterator<Item = Duration>) {
         self.with(|interval| {
             interval.requests += 1;
@@ -60,17 +60,17 @@ impl Recorder {
         });
     }
 
-    /// A request is to be sent again.
+    /// Counts a rejected request that will be retried.
     pub(super) fn refusal(&self) {
         self.with(|interval| interval.refused += 1);
     }
 
-    /// A producer waits for the comparison.
+    /// Adds time that a producer spent waiting for verification.
     pub(super) fn held_back(&self, time: Duration) {
         self.with(|interval| interval.held_back += time);
     }
 
-    /// What was counted since the last time.
+    /// Returns the counts since the previous call, and resets them.
     pub(super) fn take(&self) -> Interval {
         self.with(std::mem::take)
     }
@@ -81,7 +81,7 @@ impl Recorder {
 }
 
 impl Interval {
-    /// Adds the latencies of another recorder.
+    /// Adds the counts and latencies of another interval.
     pub(super) fn add(&mut self, other: &Self) {
         self.records += other.records;
         self.bytes += other.bytes;
@@ -91,7 +91,7 @@ impl Interval {
         self.latency_us.add(&other.latency_us).expect("both have the same bounds");
     }
 
-    /// The distribution; `None` of nothing.
+    /// Returns the latency summary, or `None` if nothing was recorded.
     pub(super) fn latency(&self) -> Option<Latency> {
         let us = &self.latency_us;
         if us.is_empty() {
@@ -108,7 +108,7 @@ impl Interval {
         })
     }
 
-    /// Which part of all took how many ms at most: points of a plot, denser towards the end.
+    /// Returns pairs of percentile and latency in milliseconds for plotting, with more points towards the tail.
     pub(super) fn percentiles(&self) -> Vec<(f64, f64)> {
         let quantiles = self.latency_us.iter_quantiles(5);
         quantiles
@@ -127,7 +127,7 @@ impl Default for Interval {
 }
 
 impl Latency {
-    /// `p50 1.2  p99 3.4  p99.9 5.6 ms`, for people.
+    /// Formats the latencies for display, as in `p50 1.2  p99 3.4  p99.9 5.6 ms`.
     pub(super) fn shown(&self) -> String {
         let Self { p50, p99, p999, .. } = self;
         format!("p50 {p50:.2}  p99 {p99:.2}  p99.9 {p999:.2} ms")
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!((all.records, all.refused), (12, 1));
         let latency = all.latency().unwrap();
         assert!((3.9..4.1).contains(&latency.p50), "{latency:?}");
-        assert!(latency.max >= 3.5e6, "what is too long is the longest: {latency:?}");
+        assert!(latency.max >= 3.5e6, "an excessive latency is clamped to the maximum: {latency:?}");
         assert_eq!(recorder.take().latency(), None);
     }
 }

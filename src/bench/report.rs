@@ -1,4 +1,4 @@
-//! What a run came to: for programs one JSON object, for people a few lines.
+//! The result of a run, as a JSON object or as human-readable text.
 
 use super::baseline::{Baseline, FractionOf};
 use super::compare::Comparable;
@@ -13,46 +13,46 @@ use crate::size::{Count, Size, whole};
 use crate::table::Table;
 use serde::Serialize;
 
-/// The whole result.
+/// The full result of one run.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Report {
-    /// The subcommand that made the report.
+    /// The subcommand that produced the report.
     pub(super) bench: &'static str,
     pub(super) version: &'static str,
     pub(super) brokers: usize,
     pub(super) replicas: u32,
-    /// Of the nodes that the run started itself.
+    /// The storage engine, if the run started the nodes itself.
     pub(super) engine: Option<String>,
     pub(super) load: Load,
     pub(super) consumers: u32,
-    /// Those that each got every record.
+    /// The number of subscribers, each of which received every record.
     pub(super) subscribers: u32,
-    /// What was written before, to be read over and over.
+    /// The number of records that were preloaded for repeated reading.
     pub(super) records_before: u64,
-    /// What was compared while it was written was removed but for so many bytes.
+    /// The number of bytes retained, if records were verified and trimmed during the run.
     pub(super) keep_bytes: Option<u64>,
-    /// How long was measured.
+    /// The length of the measurement window.
     pub(super) seconds: f64,
-    /// What was acknowledged, latency from when a request was due.
+    /// The acknowledged writes. Latency is measured from the scheduled time of each request.
     pub(super) written: Option<Flow>,
-    /// What was read; latency of a record from when it was due, or of a page where there is no such time.
+    /// The reads. Latency is measured per record from its scheduled send time, or per page for preloaded records.
     pub(super) read: Option<Flow>,
-    /// Requests without an outcome, from the first to the last.
+    /// The number of requests with an unknown outcome during the entire run.
     pub(super) unknown_requests: usize,
-    /// Records that were due within the run and not sent, as the cluster was too slow.
+    /// The number of records that were scheduled but not sent, because the cluster was too slow.
     pub(super) unsent_records: u64,
     pub(super) comparison: Comparison,
-    /// What the consumers that ran beside got, compared too.
+    /// The verification result for the consumers that ran during the measurement.
     pub(super) delivered: Option<Delivered>,
     pub(super) cost: Cost,
     pub(super) baseline: Option<Baseline>,
 }
 
-/// What the consumers of the run itself got.
+/// The records received by the consumers that ran during the measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct Delivered {
     pub(super) records: u64,
-    /// The same as was read back afterwards.
+    /// Whether the records match those that were read back for verification.
     pub(super) equal: bool,
 }
 
@@ -100,25 +100,25 @@ impl Comparable for Report {
 }
 
 impl Report {
-    /// Two lines: what was done, and where.
+    /// Returns a two-line description of the load and the cluster.
     pub(super) fn title(&self) -> String {
         let load = &self.load;
         let mut did = Vec::new();
         if self.written.is_some() {
             let rate = match load.records_per_second {
-                Some(rate) => format!("{} records/s asked for", Count(rate)),
-                None => "as fast as answers come".to_owned(),
+                Some(rate) => format!("target rate {} records/s", Count(rate)),
+                None => "unthrottled".to_owned(),
             };
             did.push(format!("{}, {rate}", self.producers()));
         }
         did.push(match (self.consumers, self.records_before) {
             (0, _) if self.subscribers > 0 => {
-                format!("{} subscribers that each get every record", self.subscribers)
+                format!("{} subscribers that each receive every record", self.subscribers)
             }
             (0, _) => String::new(),
-            (consumers, 0) => format!("{consumers} consumers at the ends"),
+            (consumers, 0) => format!("{consumers} tailing consumers"),
             (consumers, records) => {
-                format!("{consumers} consumers read {} records over and over", Count(records))
+                format!("{consumers} consumers read {} records repeatedly", Count(records))
             }
         });
         did.retain(|part| !part.is_empty());
@@ -135,52 +135,52 @@ impl Report {
         )
     }
 
-    /// Who writes, and what.
+    /// Describes the producers and their requests.
     pub(super) fn producers(&self) -> String {
         let Load { path, record_bytes, records_per_request, producers, acks, .. } = &self.load;
         format!(
-            "{producers} producers, {}, {records_per_request} × {record_bytes} B a request, acks={}",
+            "{producers} producers, {}, {records_per_request} × {record_bytes} B per request, acks={}",
             path.name(),
             acks.as_str(),
         )
     }
 
-    /// The cluster that was measured.
+    /// Describes the cluster that was measured.
     pub(super) fn place(&self) -> String {
         match &self.engine {
-            Some(engine) => format!("{} nodes of its own, engine={engine}", self.brokers),
-            None => format!("a cluster of {} that was there", self.brokers),
+            Some(engine) => format!("{} temporary nodes, engine={engine}", self.brokers),
+            None => format!("an existing {}-node cluster", self.brokers),
         }
     }
 
-    /// Fails if what was read is not what was acknowledged.
+    /// Fails if the records read differ from the acknowledged records.
     pub(super) fn check(&self) -> Result<(), Failure> {
         self.comparison.check()?;
         match self.delivered {
             Some(Delivered { records, equal: false }) => {
-                let why = format!("the {records} records that consumers got are not what is there");
+                let why = format!("the {records} records that the consumers received do not match the log");
                 Err(Failure::new(Exit::Failed, why))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// The tables, and what is to be said of them.
+    /// Returns the result tables and their notes.
     pub(super) fn figures(&self) -> String {
         let mut parts = vec![self.flows()];
         parts.extend(self.baselines());
         parts.push(self.costs());
         if self.unsent_records > 0 {
-            parts.push(format!("{} records were due and not sent", Count(self.unsent_records)));
+            parts.push(format!("{} records were scheduled but not sent", Count(self.unsent_records)));
         }
         if let Some(Delivered { records, equal }) = self.delivered {
-            let word = if equal { "the same" } else { "not the same" };
-            parts.push(format!("the consumers got {}: {word} as was read back", Count(records)));
+            let word = if equal { "match" } else { "do not match" };
+            parts.push(format!("the consumers received {} records, which {word} the records read back", Count(records)));
         }
         parts.push(match self.keep_bytes {
             None => self.comparison.shown(),
             Some(bytes) => format!(
-                "{}; compared while it was written, by this client; then removed but for {}",
+                "{}; this client verified the records during the run and trimmed all but {}",
                 self.comparison.shown(),
                 Size(bytes),
             ),
@@ -188,8 +188,8 @@ impl Report {
         let held_back = self.written.as_ref().map_or(0.0, |written| written.held_back_seconds);
         if held_back > 0.0 {
             parts.push(format!(
-                "producers waited {held_back:.1} s, all together, for the comparison to come after \
-                 them: throughput is what both can do"
+                "producers waited {held_back:.1} s in total for verification to catch up, so \
+                 verification also limited the throughput"
             ));
         }
         parts.join("\n\n")
@@ -234,7 +234,7 @@ impl Report {
         table.lines()
     }
 
-    /// What the machine does without us, and which part of it the result is.
+    /// Formats the table of baselines, with the result as a fraction of each.
     fn baselines(&self) -> Option<String> {
         let baseline = self.baseline.as_ref()?;
         let (written, read) = (&baseline.written_as_fraction_of, &baseline.read_as_fraction_of);
@@ -260,7 +260,7 @@ impl Report {
         );
         let of_each = |of| part(of, |of| Some(of.file_each_copy));
         row(
-            format!("of it for each of {} copies, if they share the disk", self.replicas),
+            format!("the file's share for each of {} replicas, if they share the disk", self.replicas),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second_each_copy),
@@ -271,7 +271,7 @@ impl Report {
         if let Some(echo) = baseline.echo_records_per_second {
             let of_http = part(written, |of| of.http);
             row(
-                "bare HTTP server: the same requests, sent back".to_owned(),
+                "bare HTTP server: the same requests, echoed".to_owned(),
                 [whole(echo), dash(), of_http, dash()],
             );
         }
@@ -294,8 +294,8 @@ impl Report {
         let mut table = Table::new(["COST", ""]).numbers([1]);
         let done = if self.written.is_some() { "written" } else { "read" };
         let disk = [
-            ("disk bytes per payload byte, all copies", cost.disk_bytes_per_payload_byte),
-            ("disk bytes per payload byte, each copy", cost.disk_bytes_per_copied_byte),
+            ("disk bytes per payload byte, all replicas", cost.disk_bytes_per_payload_byte),
+            ("disk bytes per payload byte, each replica", cost.disk_bytes_per_copied_byte),
         ];
         let (brokers, client) =
             (cost.broker_cpu_seconds_per_million, cost.client_cpu_seconds_per_million);
@@ -312,8 +312,8 @@ impl Report {
                     "memory, largest broker, at the start and the end",
                     over_time.unwrap_or_else(dash),
                 ),
-                ("memory, largest broker, the most", resident.map_or_else(dash, size)),
-                ("memory, client, the most", size(cost.client_resident_bytes_max)),
+                ("memory, largest broker, peak", resident.map_or_else(dash, size)),
+                ("memory, client, peak", size(cost.client_resident_bytes_max)),
             ]
             .map(|(name, value)| (name.to_owned(), value)),
         );
@@ -323,7 +323,7 @@ impl Report {
         }
         match self.engine {
             Some(_) => table.lines(),
-            None => format!("{}\n(more is known of nodes of its own: --demo)", table.lines()),
+            None => format!("{}\n(use --demo to also measure broker CPU, disk and memory)", table.lines()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One request to write records, as bytes: its head and its body in one piece.
+//! Encodes write requests, each with its headers and body in a single buffer.
 
 use super::kafka;
 use super::options::{Load, Path};
@@ -12,37 +12,37 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A record of a batch takes a few bytes beside its value.
+/// The estimated framing overhead of a record, in addition to its value.
 const FRAME_BYTES: usize = 16;
 
-/// The media type of record batches that the client made.
+/// The media type of record batches encoded by the client.
 pub(super) const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 
-/// A request, and what it holds.
+/// An encoded request and a description of its records.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) bytes: Bytes,
     pub(super) tally: Tally,
-    /// The numbers of its records.
+    /// The range of record numbers in the request.
     pub(super) numbers: Range<u64>,
 }
 
-/// Makes the requests of one producer.
+/// An encoder for the requests of one producer.
 #[derive(Debug)]
 pub(super) struct Writer {
     load: Arc<Load>,
     topic: TopicName,
     query: String,
-    /// The line of each request that says who makes it.
+    /// The `authorization` header line of each request.
     login: String,
-    /// The broker gives up within this time.
+    /// The request timeout that is passed to the broker.
     timeout: Duration,
     pen: RecordWriter,
     value: Vec<u8>,
 }
 
 impl Writer {
-    /// A producer's. The broker is told to give up within `timeout`.
+    /// Creates the encoder for one producer. `timeout` is the request timeout to pass to the broker.
     pub(super) fn new(
         load: Arc<Load>,
         target: &Target,
@@ -55,7 +55,7 @@ impl Writer {
         Self { load, topic, query, login, timeout, pen, value: Vec::new() }
     }
 
-    /// The next one: to this partition if the path goes to one.
+    /// Encodes the next request. `partition` is ignored if the path writes to the topic rather than to a partition.
     pub(super) fn request(&mut self, partition: u32, due_us: u64) -> Request {
         let first = self.pen.next();
         let (media, body, tally) = match self.load.path {
@@ -122,12 +122,12 @@ impl Writer {
     }
 }
 
-/// A whole request of HTTP/1.1 without a body, ready to be written.
+/// Encodes a complete HTTP/1.1 `GET` request.
 pub(super) fn get(target: &str, media: &str, login: &str) -> Bytes {
     format!("GET {target} HTTP/1.1\r\nhost: localhost\r\naccept: {media}\r\n{login}\r\n").into()
 }
 
-/// A whole request of HTTP/1.1, ready to be written.
+/// Encodes a complete HTTP/1.1 `POST` request.
 pub(super) fn post(target: &str, media: &str, body: &[u8], login: &str) -> Bytes {
     let head = format!(
         "POST {target} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {media}\r\ncontent-length: {}\r\n{login}\r\n",

@@ -1,12 +1,13 @@
-//! One run: topic, baseline, what must be there before, the load, the comparison.
+//! Executes one run: opens the topic, measures the baseline, preloads records, applies the load, and verifies the
+//! records.
 //!
-//! | | before | within the window | latency |
+//! | benchmark | preloaded | active during the window | latency |
 //! |---|---|---|---|
-//! | `produce` | | producers (and who compares, with `--keep`) | of a request, from when it was due |
-//! | `consume` | records | consumers read them over and over | of a page |
-//! | `e2e` | | producers, and consumers at the ends | of a record, from when it was due until it was read |
-//! | `e2e --subscribers` | | producers, and subscribers that each get every record | of a record, from when it was due until it was read |
-//! | `mixed` | records | producers, and consumers that read what was there before | of both |
+//! | `produce` | | producers, and verifiers with `--keep` | per request, from its scheduled time |
+//! | `consume` | records | consumers that read them repeatedly | per page |
+//! | `e2e` | | producers and tailing consumers | per record, from its scheduled time until it is read |
+//! | `e2e --subscribers` | | producers, and subscribers that each receive every record | as for `e2e` |
+//! | `mixed` | records | producers, and consumers that read the preloaded records | per request and per page |
 
 use super::baseline::{Baseline, Under};
 use super::cost::Cost;
@@ -35,30 +36,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval_at};
 
-/// Between two looks at what is written before a run, and at the disk.
+/// The interval between progress and disk space checks while records are preloaded.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Where it runs.
+/// The environment of a run.
 pub(super) struct Place<'a> {
     pub(super) client: &'a Client,
-    /// Our own nodes, if they are.
+    /// The temporary nodes, or `None` for an existing cluster.
     pub(super) nodes: Option<&'a Nodes>,
     pub(super) output: &'a Output,
 }
 
-/// What is to be measured.
+/// The kind of workload to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Produce {
-        /// What is compared while it is written is removed but for so many bytes.
+        /// If set, records are verified during the run and trimmed except for this many bytes.
         keep: Option<u64>,
     },
-    /// Of so many records.
+    /// Repeated reads of this many preloaded records.
     Consume(u64),
     EndToEnd,
-    /// The same with readers that each get everything.
+    /// End-to-end latency with subscribers that each receive every record.
     Subscribe,
-    /// Beside so many records that are read.
+    /// Writes concurrent with repeated reads of this many preloaded records.
     Mixed(u64),
 }
 
@@ -67,19 +68,19 @@ pub(super) enum Kind {
 pub(super) struct Job {
     pub(super) kind: Kind,
     pub(super) load: Load,
-    /// Consumers, or subscribers.
+    /// The number of consumers or subscribers.
     pub(super) readers: u32,
     pub(super) span: SpanArgs,
-    /// Whether it is measured too what the machine does without the cluster.
+    /// Whether to also measure the machine's baseline without the cluster.
     pub(super) baseline: bool,
 }
 
-/// What a run works with.
+/// The shared state of a run.
 struct Stage {
     target: Arc<Target>,
     load: Arc<Load>,
     ledger: Arc<Ledger>,
-    /// What was there before, by partition.
+    /// The digest of the preloaded records of each partition.
     shelves: Arc<[PartitionDigest]>,
 }
 
@@ -115,12 +116,12 @@ impl Kind {
     }
 }
 
-/// Runs it on a topic that is there and empty, and compares.
+/// Runs a job on an existing, empty topic and verifies the records.
 pub(super) async fn run(job: &Job, topic: TopicName, place: &Place<'_>) -> Result<Report, Failure> {
     let load = Arc::new(job.load.clone());
     let target = Arc::new(Target::open(place.client, topic).await?);
     if load.path == Path::Kafka && target.kafka.is_none() {
-        let why = "--path kafka: not every broker listens for Kafka's protocol";
+        let why = "--path kafka: not every broker has a Kafka protocol listener";
         return Err(Failure::new(Exit::Usage, why).hint("start the brokers with --kafka HOST:PORT"));
     }
     let baseline = baseline(job, place, &target, &load).await?;
@@ -168,9 +169,9 @@ pub(super) async fn run(job: &Job, topic: TopicName, place: &Place<'_>) -> Resul
 }
 
 impl Stage {
-    /// Writes what is to be there before, and reads it back.
+    /// Preloads records, then reads them back to verify them and compute their digests.
     async fn fill(&mut self, records: u64, place: &Place<'_>) -> Result<(), Failure> {
-        place.output.note(format!("writing {} records to be read", Count(records)));
+        place.output.note(format!("preloading {} records", Count(records)));
         let each = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
         let requests = records.div_ceil(each * u64::from(self.load.producers));
         let mut workers = Workers::new(&self.target, &self.load, Schedule::now());
@@ -201,7 +202,7 @@ impl Stage {
         Ok(())
     }
 
-    /// The part that is measured.
+    /// Runs the producers and consumers through the warm-up and the measurement window.
     async fn drive(
         &self,
         job: &Job,
@@ -239,7 +240,7 @@ impl Stage {
         Ok((workers.ended().await?, cost))
     }
 
-    /// Where each partition ends now.
+    /// Returns the current high watermark of each partition.
     async fn ends(&self) -> Result<Arc<[u64]>, Failure> {
         let mut ends = Vec::new();
         for partition in (0..self.load.partitions).map(PartitionId) {
@@ -249,7 +250,7 @@ impl Stage {
     }
 }
 
-/// What the consumers of the run itself got, beside what was read back.
+/// Compares the records that the run's consumers received with the records read back.
 fn delivered(job: &Job, came_to: &CameTo, back: &Readback) -> Option<Delivered> {
     match job.kind {
         Kind::Produce { .. } => None,
@@ -266,7 +267,7 @@ fn delivered(job: &Job, came_to: &CameTo, back: &Readback) -> Option<Delivered> 
     }
 }
 
-/// What the machine does without us, unless nobody wants to know.
+/// Measures the machine's baseline, if the job requires it.
 async fn baseline(
     job: &Job,
     place: &Place<'_>,

@@ -1,53 +1,53 @@
-//! When what happens: the warm-up, the window that counts, and when each request is due.
+//! The timing of a run: the warm-up, the measurement window, and the scheduled time of each request.
 
 use super::options::{Load, SpanArgs};
 use crate::size::rounded;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Of one run. `began <= from < until`.
+/// The start, the end of the warm-up, and the end of a run. `began <= from < until`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Schedule {
     pub(super) began: Instant,
-    /// The warm-up's end.
+    /// The end of the warm-up.
     pub(super) from: Instant,
     pub(super) until: Instant,
 }
 
-/// When the requests of one producer are due.
+/// The pacing of one producer's requests.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Pace {
-    /// Each once the one before it is answered.
+    /// Closed loop: each request is sent when the previous response arrives.
     Closed,
-    /// At fixed times, whatever the answers do: what is late because of others counts as late.
+    /// Open loop: requests are scheduled at fixed times, so a delay caused by earlier requests counts as latency.
     Open {
-        /// From the beginning to the first.
+        /// The time from the start of the run to the first request.
         first: Duration,
-        /// From each to the next.
+        /// The interval between requests.
         every: Duration,
     },
 }
 
 impl Schedule {
-    /// A schedule that begins now.
+    /// Creates a schedule that starts now.
     pub(super) fn begin(span: &SpanArgs) -> Self {
         let began = Instant::now();
         let from = began + span.warm_up;
         Self { began, from, until: from + span.duration }
     }
 
-    /// Over already: for what has no time to keep.
+    /// Creates a schedule that has already ended, for work that is not timed.
     pub(super) fn now() -> Self {
         let now = Instant::now();
         Self { began: now, from: now, until: now }
     }
 
-    /// How long is measured.
+    /// Returns the length of the measurement window.
     pub(super) fn window(&self) -> Duration {
         self.until - self.from
     }
 
-    /// µs from the beginning.
+    /// Returns the microseconds from the start of the run to `at`.
     pub(super) fn us(&self, at: Instant) -> u64 {
         let since = at.saturating_duration_since(self.began);
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
@@ -55,7 +55,7 @@ impl Schedule {
 }
 
 impl Pace {
-    /// Producers take turns, evenly over time.
+    /// Returns the pacing of one producer. Producers are staggered, so that their requests are evenly spaced.
     pub(super) fn new(load: &Load, producer: u32) -> Self {
         let Some(rate) = load.records_per_second else { return Self::Closed };
         let records = u64::try_from(load.records_per_request).unwrap_or(u64::MAX);
@@ -64,7 +64,7 @@ impl Pace {
         Self::Open { first: Duration::from_secs_f64(between * f64::from(producer)), every }
     }
 
-    /// From the beginning to when a request is due; `None`: once it can be sent.
+    /// Returns a request's scheduled time relative to the start of the run, or `None` in a closed loop.
     pub(super) fn due(self, request: u64) -> Option<Duration> {
         match self {
             Self::Closed => None,
@@ -76,7 +76,7 @@ impl Pace {
         }
     }
 
-    /// How many requests are due within this time.
+    /// Returns the number of requests that are scheduled within `time` of the start.
     pub(super) fn due_within(self, time: Duration) -> u64 {
         match self {
             Self::Closed => 0,

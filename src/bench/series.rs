@@ -1,4 +1,4 @@
-//! What several runs came to, with a line for each: all of them in the same units, so that they can be compared.
+//! The result of a series of runs, with one line per run. All lines use the same units, so that they can be compared.
 
 use super::baseline::Baseline;
 use super::compare::Comparable;
@@ -9,7 +9,7 @@ use crate::size::{digits, rounded, whole};
 use crate::table::Table;
 use serde::Serialize;
 
-/// The whole result.
+/// The results of all runs of a series.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct SeriesReport {
     pub(super) bench: &'static str,
@@ -17,14 +17,15 @@ pub(super) struct SeriesReport {
     pub(super) runs: Vec<Run>,
 }
 
-/// One of the runs.
+/// The result of one run of a series.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Run {
-    /// Tells it apart from the others.
+    /// The unique name of the run.
     pub(super) name: String,
-    /// It wrote so many percent of what the run before it reached.
+    /// The write rate as a percentage of the throughput of the preceding run.
     pub(super) percent: Option<u32>,
-    /// Of all brokers together, for each record that was written, or delivered if anybody read: µs, and flushes.
+    /// The CPU time in µs and the flushes of all brokers combined, per record written, or per record delivered if the
+    /// run reads.
     broker_cpu_us_per_record: Option<f64>,
     flushes_per_record: Option<f64>,
     #[serde(flatten)]
@@ -32,12 +33,12 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// What a run came to, with what each record cost.
+    /// Wraps a run's report and computes its cost per record.
     pub(super) fn new(name: String, percent: Option<u32>, report: Report) -> Self {
         let (written, read) = (&report.written, &report.read);
         let first = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
         let last = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
-        // Costs are told of the first; a record may be delivered many times.
+        // The report's cost is per record written, if any. Rescale it, because a record may be delivered many times.
         let each = (last > 0).then(|| rounded(first) / rounded(last));
         let cpu =
             report.cost.broker_cpu_seconds_per_million.zip(each).map(|(cpu, each)| cpu * each);
@@ -46,7 +47,7 @@ impl Run {
         Self { name, percent, broker_cpu_us_per_record: cpu, flushes_per_record: flushes, report }
     }
 
-    /// The figures of the run, as cells of the table.
+    /// Formats the figures of the run as table cells.
     fn cells(&self) -> [String; 6] {
         let flow = self.report.read.as_ref().or(self.report.written.as_ref());
         let latency = flow.and_then(|flow| flow.latency_ms.as_ref());
@@ -66,7 +67,7 @@ impl Run {
 }
 
 impl SeriesReport {
-    /// Fails if a run read something else than was acknowledged.
+    /// Fails if any run read records that differ from the acknowledged records.
     pub(super) fn check(&self) -> Result<(), Failure> {
         self.runs.iter().try_for_each(|run| run.report.check())
     }
@@ -77,21 +78,21 @@ impl SeriesReport {
         let what = if self.bench == report.bench {
             report.producers()
         } else {
-            "100 B a record, acks=quorum, three replicas".to_owned()
+            "100 B per record, acks=quorum, three replicas".to_owned()
         };
         format!("{}: {what}\n{runs} runs of {seconds:.0} s, each on {place}", self.bench)
     }
 
-    /// What the machine does without the cluster, as it was before the first run.
+    /// Describes the machine's baseline, as measured before the first run.
     fn machine(&self) -> Option<String> {
         let Baseline { file_megabytes_per_second: file, echo_records_per_second: echo, .. } =
             self.runs.first()?.report.baseline.as_ref()?;
         let echo = echo.map_or_else(String::new, |echo| {
-            format!(", and a bare HTTP server sends {} records/s back", whole(echo))
+            format!(", and a bare HTTP server echoes {} records/s", whole(echo))
         });
         let load = &self.runs.first()?.name;
         Some(format!(
-            "This machine without the cluster, under the load of “{load}”: a file takes {file:.2} MB/s with fdatasync{echo}."
+            "Baseline of this machine under the load of “{load}”: a file reaches {file:.2} MB/s with fdatasync{echo}."
         ))
     }
 }
@@ -134,13 +135,13 @@ impl Comparable for SeriesReport {
             table.row([run.name.clone(), records, p50, p99, p999, cpu, flushes]);
         }
         let mut parts = vec![self.title(), table.lines()];
-        parts.push("CPU and flushes are those of all brokers together.".to_owned());
+        parts.push("CPU and flushes are summed over all brokers.".to_owned());
         parts.extend(self.machine());
         let same = self.runs.iter().all(|run| run.report.check().is_ok());
         parts.push(if same {
-            "Everything that was acknowledged was read back, and is the same.".to_owned()
+            "All acknowledged records were read back and verified.".to_owned()
         } else {
-            "What was read back is not what was acknowledged.".to_owned()
+            "The records read back differ from the acknowledged records.".to_owned()
         });
         parts.join("\n\n")
     }

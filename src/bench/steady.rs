@@ -1,5 +1,5 @@
-//! A producer that never gives up on a record: it sends it again, through another broker if need be, until
-//! it is acknowledged. Idempotent, so each record is there once.
+//! The producer of the failover benchmark. It retries each record, through other brokers if necessary, until the record
+//! is acknowledged or the client's timeout expires. It is idempotent, so retries create no duplicates.
 
 use super::connection::Connection;
 use super::options::{Path, RECORD_BYTES};
@@ -18,16 +18,17 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// A broker that does not answer by then is left for the next one: it may hang. No gap is measured more exactly than this.
+/// The timeout after which the producer tries the next broker, in case this one hangs. It limits the precision of
+/// measured gaps.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Before another broker is asked when one is gone.
+/// The delay before trying the next broker after a failure.
 const NEXT_BROKER: Duration = Duration::from_millis(2);
 
-/// What it works with.
+/// The configuration and state of the producer.
 #[derive(Debug)]
 pub(super) struct Writing {
     pub(super) target: Target,
-    /// Its id and epoch.
+    /// The producer ID and epoch.
     pub(super) identity: (i64, i16),
     /// The broker to write to, until it fails.
     pub(super) targets: watch::Receiver<String>,
@@ -36,14 +37,14 @@ pub(super) struct Writing {
     pub(super) recorder: Arc<Recorder>,
 }
 
-/// When records were acknowledged, since it was cleared last.
+/// The times of the acknowledgements since the list was last cleared.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged {
     times: Mutex<Vec<Instant>>,
     more: Notify,
 }
 
-/// The broker that is written to.
+/// The broker that the producer currently writes to, and the connection to it.
 struct Line {
     broker: String,
     connection: Option<Connection>,
@@ -51,7 +52,7 @@ struct Line {
 }
 
 impl Writing {
-    /// Writes until it is told to stop; gives how many records were acknowledged.
+    /// Writes records until it is stopped. Returns the number of acknowledged records.
     pub(super) async fn run(mut self) -> Result<u64, Failure> {
         let mut pen = RecordWriter::new(0, RECORD_BYTES, RecordWriter::filler(RECORD_BYTES));
         let broker = self.targets.borrow_and_update().clone();
@@ -131,14 +132,14 @@ impl Acknowledged {
         self.more.notify_waiters();
     }
 
-    /// Forgets all but the last.
+    /// Removes all times except the latest.
     pub(super) fn clear(&self) {
         let mut times = self.times();
         let keep = times.len().saturating_sub(1);
         times.drain(..keep);
     }
 
-    /// Waits for an acknowledgement after this time.
+    /// Waits for an acknowledgement later than `at`. Fails if none arrives within `patience` after that time.
     pub(super) async fn after(&self, at: Instant, patience: Duration) -> Result<(), Failure> {
         let came = async {
             loop {
@@ -156,7 +157,7 @@ impl Acknowledged {
         })
     }
 
-    /// The longest time between two acknowledgements that reaches into this span.
+    /// Returns the longest gap between consecutive acknowledgements that overlaps the period from `from` to `to`.
     pub(super) fn gap(&self, from: Instant, to: Instant) -> Option<Duration> {
         let times = self.times();
         let pairs = times.iter().zip(times.iter().skip(1));
@@ -181,11 +182,11 @@ mod tests {
             log.push(at(ms));
         }
         let gap = |from, to| log.gap(at(from), at(to)).map(|gap| gap.as_millis());
-        assert_eq!(gap(105, 120), Some(50), "reaches in from both sides");
+        assert_eq!(gap(105, 120), Some(50), "the gap contains the whole period");
         assert_eq!(gap(95, 152), Some(50));
         assert_eq!(gap(95, 299), Some(145));
         assert_eq!(gap(300, 400), None);
         log.clear();
-        assert_eq!(gap(0, 400), None, "the last alone makes no gap");
+        assert_eq!(gap(0, 400), None, "a single acknowledgement has no gap");
     }
 }

@@ -1,4 +1,4 @@
-//! A subscriber: it gets every record of the topic as a server-sent event, over one connection that stays open.
+//! A subscriber that receives every record of the topic as a server-sent event, over one long-lived connection.
 
 use super::connection::Connection;
 use super::consumer::Ends;
@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const EVENTS: &str = "text/event-stream";
-/// What stands before a record's value in its event. Values of a benchmark are letters and digits: none of them is
-/// written otherwise in JSON.
+/// The text that precedes a record's value in its event. Benchmark values contain only letters and digits, which JSON
+/// does not escape.
 const VALUE: &str = "\"value\":\"";
 const FAILED: &str = "event: error\n";
 
-/// What it works with.
+/// The configuration and state of one subscriber.
 #[derive(Debug)]
 pub(super) struct Subscriber {
-    /// The number of the subscriber: they go to the brokers by turns.
+    /// The number of the subscriber, which assigns it to a broker in round-robin order.
     pub(super) number: u32,
     pub(super) target: Arc<Target>,
     pub(super) record_bytes: usize,
@@ -34,7 +34,7 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Reads until it has as many records as there are, once that is known; gives what it got.
+    /// Reads until the final record count is known and reached. Returns the tally of the records received.
     pub(super) async fn run(mut self) -> Result<Tally, Failure> {
         let broker = usize::try_from(self.number).unwrap_or_default();
         let broker = self.target.http.broker(broker).to_owned();
@@ -65,7 +65,7 @@ impl Subscriber {
             if got.records > 0 {
                 last = Instant::now();
             } else if self.ends.borrow().is_some() && last.elapsed() > patience {
-                return Err(failed(sum, "nothing more comes, and that is not all"));
+                return Err(failed(sum, "timed out waiting for the remaining records"));
             }
         }
     }
@@ -81,7 +81,7 @@ impl Subscriber {
         timeout(self.target.client.timeout(), opening).await?
     }
 
-    /// Counts the records of a chunk: a broker writes whole events into each.
+    /// Counts the records in a chunk. A broker writes only complete events into each chunk.
     fn take(&self, events: &Bytes) -> Result<Tally, String> {
         let came = Instant::now();
         let text = str::from_utf8(events).map_err(|error| error.to_string())?;
@@ -101,7 +101,8 @@ impl Subscriber {
     }
 }
 
-/// The values of the records in some events. One that is cut off counts as another value than that which was written.
+/// Extracts the record values from a sequence of events. A truncated value is returned as is, and so fails
+/// verification.
 fn values(events: &str, record_bytes: usize) -> impl Iterator<Item = &[u8]> {
     let after = events.split(VALUE).skip(1).map(str::as_bytes);
     after.map(move |rest| rest.get(..record_bytes).unwrap_or(rest))

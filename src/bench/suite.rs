@@ -1,4 +1,4 @@
-//! `ottla bench suite`: the same loads everywhere, so that machines and versions can be compared.
+//! `ottla bench suite`: runs a fixed set of loads, so that machines and versions can be compared.
 
 use super::options::{Load, Path, SpanArgs, SuiteArgs};
 use super::plan::{Plan, Step};
@@ -7,11 +7,11 @@ use crate::failure::Failure;
 use crate::size::counted;
 use std::time::Duration;
 
-/// Before each measurement.
+/// The warm-up time before each measurement.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// Over which the same load is spread.
+/// The partition counts at which each load is measured.
 const PARTITIONS: [u32; 5] = [1, 16, 64, 256, 1000];
-/// Those of the load that is measured at a share too.
+/// The partition count at which each load is also measured at `SHARE_PERCENT` of its throughput.
 const SHARED_PARTITIONS: u32 = 16;
 const SHARE_PERCENT: u32 = 50;
 const CALLERS: u32 = 64;
@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 64 << 10;
 const SUBSCRIBERS: [u32; 2] = [50, 200];
 const SUBSCRIBED_PER_SECOND: u64 = 1000;
 
-/// Every load, in the order in which they are measured.
+/// Builds the plan with every load of the suite, in the order of measurement.
 pub(super) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
     let span = SpanArgs { duration: args.duration, warm_up: WARM_UP };
     span.check()?;
@@ -55,17 +55,17 @@ pub(super) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
     Ok(Plan { bench: "suite", nodes: args.nodes.clone(), steps, is_series: true, html: None })
 }
 
-/// Each has a round of its group for itself.
+/// Returns a load of sequential single records, each of which takes its own Raft replication round.
 fn alone() -> Load {
     Load::one_record()
 }
 
-/// Records that come at the same time.
+/// Returns a load of many concurrent single-record requests.
 fn callers() -> Load {
     Load { path: Path::Single, producers: CALLERS, ..alone() }
 }
 
-/// Records that were gathered before they came.
+/// Returns a load of records that the producers have already batched.
 fn batches() -> Load {
     let records_per_request = BATCH_BYTES / alone().record_bytes;
     Load { records_per_request, producers: BATCH_PRODUCERS, ..alone() }

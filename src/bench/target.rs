@@ -1,7 +1,7 @@
-//! The topic that a run writes to: its own, made before and deleted afterwards, however the run ends.
+//! The temporary topic that a run writes to. It is created before the run and deleted afterwards, even if the run
+//! fails.
 //!
-//! A cluster that is somebody else's is left as it was found: the topic has a name that nobody else has,
-//! and nothing but this topic is made, written or deleted.
+//! An existing cluster is left unchanged: the topic has a unique name, and nothing else is created, written or deleted.
 
 use super::connection::Connection;
 use super::kafka;
@@ -17,27 +17,27 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
-/// Between two looks at whether all replicas are there.
+/// The interval between checks that all replicas are in sync.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How much longer that may take for each partition.
+/// The additional time allowed per partition for the replicas to get in sync.
 const OPEN_PARTITION: Duration = Duration::from_millis(100);
 
-/// A topic, and where its partitions are led.
+/// A topic and the addresses of its partitions' leaders.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     pub(super) client: Client,
     pub(super) topic: TopicName,
-    /// Where HTTP is spoken.
+    /// The brokers' HTTP addresses.
     pub(super) http: Addresses,
-    /// Where Kafka's protocol is; none, if that of a node is not there.
+    /// The brokers' Kafka protocol addresses, or `None` if any broker lacks one.
     pub(super) kafka: Option<Addresses>,
-    /// What its connections begin with.
+    /// The TLS configuration and credentials for new connections.
     pub(super) login: Login,
-    /// How many replicas each partition has.
+    /// The number of replicas per partition.
     pub(super) replicas: u32,
 }
 
-/// Where brokers are, by one protocol.
+/// The addresses of the brokers for one protocol.
 #[derive(Debug, Clone)]
 pub(super) struct Addresses {
     /// `host:port` of every broker.
@@ -46,13 +46,13 @@ pub(super) struct Addresses {
     pub(super) leaders: Vec<String>,
 }
 
-/// A name that no topic has.
+/// Generates a unique topic name.
 pub(super) fn name() -> TopicName {
     let name = format!("bench-{}", uuid::Uuid::new_v4().simple());
     TopicName::new(&name).expect("letters, digits and a hyphen")
 }
 
-/// Makes the topic.
+/// Creates the topic with the partitions and settings that the load needs.
 pub(super) async fn make(client: &Client, topic: &TopicName, load: &Load) -> Result<(), Failure> {
     let settings = load.settings().into_iter();
     let new = NewTopic {
@@ -64,7 +64,7 @@ pub(super) async fn make(client: &Client, topic: &TopicName, load: &Load) -> Res
     Ok(())
 }
 
-/// Deletes the topic if it is there. Who cannot wait for that is told what is left.
+/// Deletes the topic if it exists. If that fails or is interrupted, the error names the topic and how to delete it.
 pub(super) async fn remove(
     client: &Client,
     topic: &TopicName,
@@ -77,7 +77,7 @@ pub(super) async fn remove(
         }
     });
     deleted.await.map_err(|failure| {
-        let why = if failure.message.is_empty() { "told to stop again" } else { &failure.message };
+        let why = if failure.message.is_empty() { "interrupted again" } else { &failure.message };
         let message = format!("topic {topic} is left behind: {why}");
         Failure::new(failure.exit, message).hint(format!("ottla topic delete {topic}"))
     })
@@ -103,7 +103,7 @@ impl Target {
                     })
                 };
                 let http = addresses(|broker| Some(broker.http.clone()));
-                let http = http.expect("each has one");
+                let http = http.expect("every broker has an HTTP address");
                 let kafka = addresses(|broker| broker.kafka.values().next().cloned());
                 let (client, replicas) = (client.clone(), view.replication_factor);
                 return Ok(Self { client, topic, http, kafka, login, replicas });
@@ -119,7 +119,8 @@ impl Target {
         }
     }
 
-    /// Connects to a broker; by HTTP each request says who makes it.
+    /// Connects to a broker. A Kafka protocol connection authenticates here, whereas each HTTP request carries its own
+    /// credentials.
     pub(super) async fn connect(&self, broker: &str, path: Path) -> io::Result<Connection> {
         let connection = Connection::open(broker, &self.login).await?;
         match self.login.user() {
@@ -128,7 +129,7 @@ impl Target {
         }
     }
 
-    /// Where the requests of a path go.
+    /// Returns the addresses for the protocol that `path` uses.
     pub(super) fn addresses(&self, path: Path) -> &Addresses {
         match (path, &self.kafka) {
             (Path::Kafka, Some(kafka)) => kafka,
@@ -141,13 +142,13 @@ impl Target {
 }
 
 impl Addresses {
-    /// The broker to begin with: of a partition its leader, else by turns.
+    /// Returns the address of the partition's leader at the start of the run.
     pub(super) fn leader(&self, partition: u32) -> &str {
         let at = usize::try_from(partition).unwrap_or(usize::MAX);
         self.leaders.get(at).map_or("", String::as_str)
     }
 
-    /// Any broker, by turns.
+    /// Returns a broker's address, selected round-robin by the counter `turn`.
     pub(super) fn broker(&self, turn: usize) -> &str {
         self.brokers.iter().cycle().nth(turn % self.brokers.len().max(1)).map_or("", String::as_str)
     }
@@ -163,7 +164,7 @@ mod tests {
         let (topic, mut stop) = (name(), Stop::listen().unwrap());
         let failure = remove(&client, &topic, &mut stop).await.unwrap_err();
         assert_eq!(failure.exit, Exit::Unavailable);
-        let said = format!("topic {topic} is left behind: no broker answers");
+        let said = format!("topic {topic} is left behind: no broker is reachable");
         assert!(failure.message.starts_with(&said), "{}", failure.message);
         assert_eq!(failure.hint, Some(format!("ottla topic delete {topic}")));
     }

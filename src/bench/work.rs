@@ -1,8 +1,8 @@
-//! `ottla bench work`: what one request makes three nodes do. It is counted, not timed, so that a machine that is busy
-//! with other things hardly changes it: if a count doubles, the program is the cause.
+//! `ottla bench work`: counts the operations that one request causes on three nodes. Counts, unlike timings, barely
+//! depend on other load on the machine, so a count that doubles indicates a change in Ottla.
 //!
-//! Requests of each case are sent in a fixed number. What the nodes do by themselves meanwhile (heartbeats, timers) is
-//! measured before, while nobody asks for anything, and taken off.
+//! Each case sends a fixed number of requests. The nodes' background activity (heartbeats, timers) is measured
+//! beforehand while they are idle, and subtracted.
 
 use super::compare::Comparable;
 use super::counts::{FLUSHES, FRAMES, counters};
@@ -25,55 +25,55 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long nodes are watched that nobody asks for anything.
+/// How long the idle nodes are measured to determine their background activity.
 const IDLE: Duration = Duration::from_secs(3);
-/// Of each case, not counted: connections are opened, and files begun.
+/// The number of uncounted warm-up requests per producer in each case, which open connections and create files.
 const REQUESTS_BEFORE: u64 = 20;
-/// Records of 100 bytes that a batch of 64 KiB holds.
+/// The number of 100-byte records in a batch of 64 KiB.
 const BATCH_RECORDS: usize = 655;
 
-/// The whole result.
+/// The result of the work benchmark.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct WorkReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
-    /// Of each request.
+    /// The work per request for each case.
     cases: Vec<Case>,
 }
 
-/// One way to send records.
+/// One way of sending records, and the work that it causes.
 #[derive(Debug, Clone, Serialize)]
 struct Case {
     name: &'static str,
     #[serde(skip)]
     load: Load,
-    /// Of all producers together.
+    /// The number of requests of all producers combined.
     requests: u64,
-    /// Whether it goes to a broker that does not lead the partition.
+    /// Whether requests go to a broker that does not lead the partition.
     #[serde(skip)]
     is_forwarded: bool,
     #[serde(flatten)]
     work: Work,
 }
 
-/// Of all nodes together: as they count it so far, or what one request adds.
+/// Operation counts summed over all nodes, either cumulative or per request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 struct Work {
-    /// Times that a log was flushed.
+    /// The number of log flushes.
     flushes: f64,
     /// Frames that nodes sent to each other.
     frames: f64,
     /// Bytes that were written to disks, in whole pages.
     disk_bytes: f64,
-    /// Calls of the kernel to read and to write, but for `recv` and `send`.
+    /// The number of read and write system calls, excluding `recv` and `send`.
     reads: f64,
     writes: f64,
-    /// Times that a thread stopped to wait.
+    /// The number of times that a thread blocked.
     waits: f64,
 }
 
-/// Sends the requests of each case to one partition, and counts.
+/// Sends the requests of each case to one partition, and counts the resulting work.
 pub(super) async fn run(
     nodes: &Nodes,
     client: &Client,
@@ -125,7 +125,7 @@ fn cases() -> Vec<Case> {
     ]
 }
 
-/// Sends so many requests by each producer.
+/// Sends `requests` requests from each producer.
 async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
     let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::now());
     let ledger: Arc<Ledger> = Arc::default();
@@ -136,7 +136,7 @@ async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Fa
         0 => Ok(()),
         lost => {
             let why =
-                format!("{}: {lost} requests have no outcome: they cannot be counted", case.name);
+                format!("{}: cannot count the work, because {lost} requests have an unknown outcome", case.name);
             Err(Failure::new(Exit::Unavailable, why))
         }
     }
@@ -146,7 +146,7 @@ impl Work {
     async fn so_far(target: &Target, nodes: &Nodes) -> Result<Self, Failure> {
         let counted = counters(target, [FLUSHES, FRAMES]).await;
         let [flushes, frames] = counted.ok_or_else(|| {
-            Failure::new(Exit::Unavailable, "not every node tells its metrics".to_owned())
+            Failure::new(Exit::Unavailable, "not every node reports its metrics".to_owned())
         })?;
         let pids = nodes.pids();
         let sum = |of: fn(u32) -> u64| rounded(pids.iter().map(|&pid| of(pid)).sum());
@@ -198,9 +198,9 @@ impl Comparable for WorkReport {
             ]);
         }
         format!(
-            "work: what one request makes 3 nodes of its own do, all together, engine={}\n\n{}\n\n\
-             Frames are those between nodes; reads and writes are calls of the kernel, but for recv and send; a wait\n\
-             is a thread that stopped until something came.",
+            "work: operations per request, summed over 3 temporary nodes, engine={}\n\n{}\n\n\
+             Frames are messages between nodes. Reads and writes are system calls, excluding recv and send.\n\
+             Waits are the times that a thread blocked.",
             self.engine,
             table.lines(),
         )

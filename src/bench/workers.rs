@@ -1,4 +1,4 @@
-//! The producers and consumers of a run, from their start to their end.
+//! Starts and joins the producer and consumer tasks of a run.
 
 use super::auditor::Auditor;
 use super::consumer::{Ends, Scan, Scanned, Tail};
@@ -17,10 +17,10 @@ use crate::failure::Failure;
 use std::sync::Arc;
 use tokio::task::{JoinError, JoinSet};
 
-/// What is compared while it is written is shared by so many.
+/// The number of tasks that verify records during a run with `--keep`.
 const AUDITORS: u32 = 2;
 
-/// At work; whoever is left is stopped when this is dropped.
+/// The running tasks of a run. Dropping this aborts any that remain.
 #[derive(Debug)]
 pub(super) struct Workers {
     target: Arc<Target>,
@@ -28,14 +28,14 @@ pub(super) struct Workers {
     schedule: Schedule,
     tasks: JoinSet<Result<Ended, Failure>>,
     producing: u32,
-    /// What those that have ended came to.
+    /// The combined results of the tasks that have finished.
     pub(super) came_to: CameTo,
 }
 
-/// What all came to.
+/// The combined results of a run's tasks.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CameTo {
-    /// Records that were due and not sent.
+    /// The number of records that were scheduled but not sent.
     pub(super) unsent: u64,
     pub(super) tailed: Tally,
     pub(super) scanned: Scanned,
@@ -51,7 +51,7 @@ enum Ended {
 }
 
 impl Workers {
-    /// Workers that are not started yet.
+    /// Creates an empty set of tasks.
     pub(super) fn new(target: &Arc<Target>, load: &Arc<Load>, schedule: Schedule) -> Self {
         let (target, load) = (Arc::clone(target), Arc::clone(load));
         Self {
@@ -64,7 +64,7 @@ impl Workers {
         }
     }
 
-    /// Starts the producers; their records are numbered as those of producers from `first` on.
+    /// Starts the producers. Their record numbers use producer numbers starting at `first`.
     pub(super) fn produce(
         &mut self,
         (first, goal, ahead_bytes_max): (u32, Goal, Option<u64>),
@@ -99,7 +99,7 @@ impl Workers {
         }
     }
 
-    /// Starts those who compare while it is written, and keep so many bytes of all.
+    /// Starts the tasks that verify records during the run. They retain `keep_bytes` across all partitions.
     pub(super) fn audit(&mut self, keep_bytes: u64, ends: &Ends, ledger: &Arc<Ledger>) {
         let partitions = self.load.partitions;
         for number in 0..AUDITORS.min(partitions) {
@@ -114,7 +114,7 @@ impl Workers {
         }
     }
 
-    /// Starts consumers that take what comes.
+    /// Starts consumers that read records as they arrive.
     pub(super) fn tail(&mut self, consumers: u32, ends: &Ends, recorder: &Arc<Recorder>) {
         for number in 0..consumers.min(self.load.partitions) {
             let tail = Tail {
@@ -129,7 +129,7 @@ impl Workers {
         }
     }
 
-    /// Starts subscribers, which all get every record.
+    /// Starts subscribers that each receive every record.
     pub(super) fn subscribe(&mut self, subscribers: u32, ends: &Ends, recorder: &Arc<Recorder>) {
         for number in 0..subscribers {
             let subscriber = Subscriber {
@@ -144,7 +144,7 @@ impl Workers {
         }
     }
 
-    /// Starts consumers that read what is there, over and over.
+    /// Starts consumers that repeatedly read the preloaded records.
     pub(super) fn scan(
         &mut self,
         consumers: u32,
@@ -164,7 +164,7 @@ impl Workers {
         }
     }
 
-    /// Resolves when somebody fails.
+    /// Completes when any task fails.
     pub(super) async fn failure(&mut self) -> Failure {
         while let Some(ended) = self.tasks.join_next().await {
             if let Err(failure) = self.end(ended) {
@@ -185,7 +185,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Waits until all have ended.
+    /// Waits until all tasks have finished, and returns their combined results.
     pub(super) async fn ended(mut self) -> Result<CameTo, Failure> {
         while let Some(ended) = self.tasks.join_next().await {
             self.end(ended)?;
@@ -208,7 +208,8 @@ impl Workers {
     }
 }
 
-/// The partitions that a producer writes to in turn. With single records these are all, each producer from another one on.
+/// Returns the partitions that a producer cycles through. With `Path::Single`, each producer uses all of them, from a
+/// staggered start.
 fn turns_of(number: u32, load: &Load) -> Vec<u32> {
     let Load { path, producers, partitions, .. } = *load;
     if path != Path::Single {
@@ -218,7 +219,8 @@ fn turns_of(number: u32, load: &Load) -> Vec<u32> {
     (first..partitions).chain(0..first).collect()
 }
 
-/// Which partitions one of so many has: where there are more of them than partitions, they share.
+/// Returns the partitions of worker `number` out of `all`. If there are more workers than partitions, workers share
+/// partitions.
 fn share(number: u32, all: u32, partitions: u32) -> Vec<u32> {
     let own: Vec<u32> = (0..partitions).filter(|partition| partition % all == number).collect();
     if own.is_empty() { vec![number % partitions] } else { own }
