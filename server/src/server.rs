@@ -1,9 +1,9 @@
-//! One node, started and stopped in order. Also the way to run a broker inside another program.
+//! Starts and stops one node in the correct order. This is also the API for embedding a broker in another program.
 //!
 //! ```text
 //!   start  listeners → store → broker (peers, metadata, tasks) → HTTP, Kafka
-//!   stop   not ready, leaderships handed over, still serving for a while → HTTP lets its requests finish
-//!          → calls of other nodes are answered → store flushes and closes
+//!   stop   report not ready, transfer leaderships, keep serving for the drain time → finish HTTP requests
+//!          → finish requests from other nodes → flush and close the store
 //! ```
 
 mod contact;
@@ -39,35 +39,35 @@ use storage::{EngineKind, Fault, SpaceOptions, Store, StoreOptions, fault};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// How often the disk is asked whether it still works.
+/// The interval between checks for a failed disk or metadata group.
 const DISK_EVERY: Duration = Duration::from_millis(250);
-/// How long the HTTP interface may take to close, beyond the grace of the requests in flight.
+/// The time that the HTTP interface may take to close, in addition to the grace period for in-flight requests.
 const HTTP_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a node alone may take to be ready, and how often it is asked.
+/// The timeout for a single-node cluster to become ready. Readiness is polled every `READY_EVERY`.
 const READY_PATIENCE: Duration = Duration::from_secs(10);
 const READY_EVERY: Duration = Duration::from_millis(5);
 
-/// Why a node cannot go on.
+/// A fatal failure of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// In one sentence.
+    /// A one-sentence description of the failure.
     pub why: String,
-    /// What sort of trouble it is.
+    /// The category of the failure.
     pub cause: Cause,
 }
 
-/// What a node cannot live with.
+/// The category of a fatal failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// A fault of the node's disk.
     Disk(Fault),
-    /// Its cluster does not take it, and will not after a restart either.
+    /// The cluster rejects the node, and a restart will not change that.
     Refused,
-    /// Something else, which the words say.
+    /// Any other failure, described by the message.
     Other,
 }
 
-/// A node that runs.
+/// A running node.
 #[derive(Clone)]
 pub struct Server {
     broker: Broker,
@@ -75,16 +75,17 @@ pub struct Server {
     http: SocketAddr,
     peer: SocketAddr,
     kafka: Vec<SocketAddr>,
-    /// Its settings, some of which can change.
+    /// The node's configuration, including the dynamic settings.
     live: LiveConfig,
-    /// Has the certificates read again.
+    /// Triggers a reload of the certificates.
     reload: Arc<Notify>,
-    /// The interfaces to clients.
+    /// The tasks that serve clients.
     tasks: Tasks,
 }
 
 impl Server {
-    /// Starts a node. It serves at once, and says so on `/readyz` once it has joined its cluster.
+    /// Starts a node. It accepts requests immediately, and `/readyz` reports it as ready once it has joined its
+    /// cluster.
     pub async fn start(config: Config) -> io::Result<Self> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.0))?;
         let endpoints = Endpoints::bind(&config).await?;
@@ -92,8 +93,8 @@ impl Server {
         Box::pin(Self::start_on(config, endpoints, store)).await
     }
 
-    /// The same where the connections come from elsewhere than this machine's ports, or the disk is another one than this
-    /// machine's: in a simulation. The store is opened once nothing else speaks against the settings.
+    /// Starts a node on the given endpoints and store, such as those of a simulation, instead of real ports and disks.
+    /// `store` is awaited only after the listener and security settings have been validated.
     pub async fn start_on(
         config: Config,
         endpoints: Endpoints,
@@ -114,7 +115,7 @@ impl Server {
         let advertise_http = advertised("http", config.advertise_http.as_deref(), http_address)?;
         let said_peer = advertised_peer(&config, peer_address)?;
         let advertise_peer = advertised("peer", said_peer, peer_address)?;
-        // First: on a full disk this gives the reserve back.
+        // Open the store before writing any file, because on a full disk this releases the reserved space.
         let store = store.await?;
         if let Some(path) = &config.addresses_file {
             write_addresses(path, config.node_id, (http_address, peer_address), &kafka)?;
@@ -128,7 +129,7 @@ impl Server {
         } else {
             secret::find(config.cluster_secret_file.as_deref(), &config.data)?
         };
-        // Peers that were known before there was a secret may be of a version that has none.
+        // Peers that were known before this node had a secret may run a version without one.
         let takes_unproven = is_older && !identity::peers(store.state())?.is_empty();
         if !takes_unproven && let Some(secret) = unkept.take() {
             secret.keep_if_possible();
@@ -162,8 +163,8 @@ impl Server {
         Ok(Self { broker, store, http, peer, kafka, live, reload, tasks })
     }
 
-    /// Starts a cluster of this node alone, on free ports of the loopback, and waits until it can be
-    /// used: for tests of what stands on Ottla, and to try it.
+    /// Starts a single-node cluster on free loopback ports and waits until it is ready. Intended for trying Ottla and
+    /// for testing applications that use it.
     pub async fn start_alone(data: &Path) -> io::Result<Self> {
         let any = || "127.0.0.1:0".to_owned();
         let config = Config {
@@ -188,43 +189,43 @@ impl Server {
         }
     }
 
-    /// The broker that this server runs.
+    /// Returns the broker that this server runs.
     pub fn broker(&self) -> &Broker {
         &self.broker
     }
 
-    /// Its settings as they are now.
+    /// Returns the node's current configuration.
     pub fn live(&self) -> &LiveConfig {
         &self.live
     }
 
-    /// Has the files of `--secure` read again now, and not at the next look at them.
+    /// Reloads the `--secure` files now instead of at the next periodic check.
     pub fn reload_certificates(&self) {
         self.reload.notify_one();
     }
 
-    /// Where HTTP is bound.
+    /// Returns the bound address of the HTTP listener.
     pub fn http_address(&self) -> SocketAddr {
         self.http
     }
 
-    /// Where clients of Kafka's protocol are listened to.
+    /// Returns the bound addresses of the Kafka listeners.
     pub fn kafka_addresses(&self) -> &[SocketAddr] {
         &self.kafka
     }
 
-    /// Where peers are listened to.
+    /// Returns the bound address of the peer listener.
     pub fn peer_address(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Waits until the node cannot go on, and says why.
+    /// Waits for a fatal failure and returns its description.
     pub async fn failed(&self) -> String {
         self.failure().await.why
     }
 
-    /// Waits until the node cannot go on: its votes or its metadata cannot be kept, or its cluster refuses it.
-    /// Other logs stop alone.
+    /// Waits for a fatal failure: the node cannot persist its votes or metadata, or its cluster rejects it. A failure
+    /// of any other log stops only that replica.
     pub async fn failure(&self) -> Failure {
         let mut looks = interval(DISK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -232,11 +233,11 @@ impl Server {
             loop {
                 looks.tick().await;
                 if let Some((fault, why)) = self.store.failure() {
-                    let why = format!("the state of this node cannot be kept: {why}");
+                    let why = format!("the state of this node cannot be persisted: {why}");
                     return Failure { why, cause: Cause::Disk(fault) };
                 }
                 if let Some((fault, why)) = self.broker.cluster().metadata_failure() {
-                    let why = format!("the metadata cannot be kept: {why}");
+                    let why = format!("the metadata cannot be persisted: {why}");
                     return Failure { why, cause: fault.map_or(Cause::Other, Cause::Disk) };
                 }
             }
@@ -247,7 +248,7 @@ impl Server {
         }
     }
 
-    /// Stops in an order in which no request is lost: see above.
+    /// Shuts the node down without losing requests, in the order described in the module documentation.
     pub async fn shutdown(self) -> io::Result<()> {
         self.broker.drain(self.live.now().drain).await;
         let grace = Limits::DEFAULT.shutdown_grace + HTTP_PATIENCE;
@@ -258,8 +259,8 @@ impl Server {
     }
 }
 
-/// What the broker is told: where clients and peers reach it, the cluster's secret and whether peers are
-/// heard without it.
+/// Builds the broker's options from the configuration, the advertised addresses, the cluster secret, and whether peers
+/// are accepted without proof of that secret.
 fn broker_options(
     live: &LiveConfig,
     store: Store,
@@ -305,7 +306,7 @@ fn broker_options(
     }
 }
 
-/// A node that founds a cluster of its own is the first of it: others have forgotten to say whom they join.
+/// Allows only node 1 to bootstrap a cluster implicitly. For any other id, the operator probably forgot `--join`.
 fn check_alone(config: &Config) -> io::Result<()> {
     let alone = config.initial.is_empty() && config.join.is_empty();
     if !alone || config.node_id == Config::default().node_id {
@@ -313,8 +314,8 @@ fn check_alone(config: &Config) -> io::Result<()> {
     }
     let id = config.node_id;
     let message = format!(
-        "node {id} would found a cluster of its own: say with --join HOST:PORT whose it joins, or with \
-         --initial {id}=HOST:PORT that it founds one"
+        "node {id} would bootstrap a new cluster: pass --join HOST:PORT to join an existing one, or \
+         --initial {id}=HOST:PORT to bootstrap one"
     );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
@@ -345,7 +346,7 @@ fn engine_kind(engine: Engine) -> EngineKind {
     }
 }
 
-/// Serves clients by HTTP and by Kafka's protocol until the tasks are ended.
+/// Serves HTTP and Kafka clients until the returned tasks are closed.
 fn serve_clients(
     config: &Config,
     broker: &Broker,
@@ -372,7 +373,7 @@ fn serve_clients(
     let serving = http::serve(http, broker.clone(), options, stopping);
     tasks.spawn_to_end("http", async move {
         if let Err(error) = serving.await {
-            tracing::error!(%error, "the HTTP interface ended");
+            tracing::error!(%error, "the HTTP server failed");
         }
     });
     let options = KafkaOptions {

@@ -1,7 +1,7 @@
-//! The one owner of spawned tasks: each has a name, all are told to stop by one token and joined at
-//! shutdown. What still runs after the deadline is named in the log.
+//! The owner of all spawned tasks. Each task has a name, and at shutdown all are cancelled by one token and joined.
+//! Tasks that are still running after the deadline are logged by name.
 //!
-//! Work is boxed before tokio gets it, which compiles its machinery for tasks anew for each type.
+//! Work is boxed before it is passed to tokio, which would otherwise instantiate its task machinery for every type.
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -17,22 +17,22 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// The nice value of background threads: beside a busy thread they get a tenth of a core.
+/// The nice value of background threads. When competing with a busy thread, they get about a tenth of a core.
 const BACKGROUND_NICE: i32 = 10;
 
-/// What blocking work returns, without its type.
+/// The type-erased result of blocking work.
 type AnyResult = Box<dyn Any + Send>;
 
-/// Runs what takes long, or waits for a disk, off the async threads. A runtime of one thread is that of a simulation, where
-/// other threads would make chance of the order of things, or of a test: there it runs as a task like any other.
+/// Runs CPU-heavy or disk-bound work off the async threads. On a current-thread runtime, which tests and simulations
+/// use, it runs as an ordinary task, because extra threads would make a simulation nondeterministic.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let running = spawn_blocking(Box::new(|| Box::new(work())));
-    running.map_ok(|result| *result.downcast().expect("it is what the work returned"))
+    running.map_ok(|result| *result.downcast().expect("the result has the type that the work returns"))
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is where such work goes")]
+#[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]
 fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return tokio::spawn(async move { work() });
@@ -40,16 +40,16 @@ fn spawn_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<Any
     tokio::task::spawn_blocking(work)
 }
 
-/// Runs work on threads of a lower priority, which are started when they are first needed. The work ends with its handle. A runtime
-/// of one thread does it itself, as with [`blocking`].
+/// Runs a future on low-priority threads, which are started on first use. Dropping the handle aborts the work. A
+/// current-thread runtime runs the future itself, as with [`blocking`].
 pub fn in_background<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
     static THREADS: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         let lower_priority = || {
-            // On Linux it is that of the calling thread.
+            // On Linux, `nice` affects only the calling thread.
             if let Err(error) = rustix::process::nice(BACKGROUND_NICE) {
-                tracing::debug!(%error, "a background thread keeps its priority");
+                tracing::debug!(%error, "cannot lower the priority of a background thread");
             }
         };
         let mut builder = Builder::new_multi_thread();
@@ -59,12 +59,12 @@ pub fn in_background<T: Send + 'static>(
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return AbortOnDropHandle::new(Handle::current().spawn(work));
     }
-    // Without descriptors for another runtime the work is done all the same.
+    // If the background runtime could not be created, for lack of file descriptors, use the current one.
     let threads = THREADS.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
     AbortOnDropHandle::new(threads.spawn(work))
 }
 
-/// The tasks of a process; clones own the same tasks.
+/// The set of tasks of a process. Clones share the same set.
 #[derive(Debug, Clone, Default)]
 pub struct Tasks {
     tracker: TaskTracker,
@@ -79,24 +79,24 @@ struct Running {
 }
 
 impl Tasks {
-    /// No tasks yet.
+    /// Creates an empty set of tasks.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Cancelled when tasks are to end.
+    /// Returns the token that is cancelled when the tasks must stop.
     pub fn stopping(&self) -> &CancellationToken {
         &self.stop
     }
 
-    /// Runs a task until it ends by itself or, once the tasks are told to stop, at its next await.
+    /// Spawns a task that runs until it completes, or until its next await point after shutdown begins.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let task: BoxFuture<'static, ()> = Box::pin(task);
         let until_stop = self.stop.clone().run_until_cancelled_owned(task);
         self.spawn_to_end(name, until_stop.map(drop));
     }
 
-    /// Runs a task to its own end: it watches [`Tasks::stopping`] itself, or is short.
+    /// Spawns a task that is not cancelled at shutdown. It must watch [`Tasks::stopping`] itself or be short.
     pub fn spawn_to_end(
         &self,
         name: &'static str,
@@ -114,16 +114,17 @@ impl Tasks {
         }));
     }
 
-    /// Tells every task to stop and waits for all; names in the log those that did not end in time.
+    /// Signals every task to stop and waits up to `patience` for them. Logs the names of the tasks that are still
+    /// running.
     pub async fn close(&self, patience: Duration) {
         self.stop.cancel();
         self.tracker.close();
         if tokio::time::timeout(patience, self.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = ?self.running(), "tasks still run after {patience:?}");
+            tracing::warn!(tasks = ?self.running(), "tasks are still running after {patience:?}");
         }
     }
 
-    /// The names of the tasks that run, each once.
+    /// Returns the distinct names of the running tasks.
     pub fn running(&self) -> Vec<&'static str> {
         let running = self.running.lock();
         running.keys().copied().collect()

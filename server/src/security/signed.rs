@@ -1,7 +1,7 @@
-//! Signed tokens of another identity provider (JWT, RFC 7519), checked with its published keys (RFC 7517).
+//! Validates JWTs (RFC 7519) from an external identity provider against its published keys (RFC 7517).
 //!
-//! Only signatures of public keys count, and only where the key is of the kind that the algorithm needs: a token cannot choose
-//! how it is checked. Whatever is malformed is refused, never left out.
+//! Only public-key signatures are accepted, and only with a key of the type that the algorithm requires, so a token
+//! cannot choose how it is verified. Malformed input is rejected, never ignored.
 
 use super::user::UserName;
 use base64::Engine as _;
@@ -15,42 +15,42 @@ use ring::signature::{
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// The longest token.
+/// The maximum length of a token, in bytes.
 const BYTES_MAX: usize = 16 << 10;
-/// How much the clock of the provider may differ, in seconds.
+/// The maximum clock skew between the provider and this node, in seconds.
 const SKEW_MAX: i64 = 30;
 /// The values of the `typ` header that an access token may have (RFC 7519 section 5.1, RFC 9068 section 2.1).
 const ACCESS_TOKEN_TYPES: [&str; 3] = ["jwt", "at+jwt", "jose"];
 /// The values of the `typ` claim by which Keycloak marks tokens that grant no access.
 const OTHER_KEYCLOAK_TYPES: [&str; 3] = ["Refresh", "Offline", "Logout"];
 
-/// What a token has to say.
+/// The claims that a token must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expected {
-    /// Who signs: the claim `iss`.
+    /// The required value of the `iss` claim.
     pub issuer: String,
-    /// For whom: one of the claim `aud`.
+    /// The value that the `aud` claim must contain.
     pub audience: String,
-    /// The claim that has the name of the user.
+    /// The name of the claim that holds the user name.
     pub user_claim: String,
 }
 
-/// Who a token is of, and until when.
+/// The user and expiry of a validated token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signed {
     /// The user that the token was issued to.
     pub user: UserName,
-    /// The last second in which it counts, from 1970 on.
+    /// The last second in which the token is valid, in seconds since the Unix epoch.
     pub until: i64,
 }
 
-/// The published keys of a provider.
+/// The published keys of a provider (a JWK set).
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct KeySet {
     keys: Vec<Key>,
 }
 
-/// One key. Members that are not named here say nothing that counts.
+/// A JSON Web Key. Members that are not listed here are ignored.
 #[derive(Debug, Clone, Deserialize)]
 struct Key {
     kty: String,
@@ -70,16 +70,16 @@ struct Header {
     alg: String,
     kid: Option<String>,
     typ: Option<String>,
-    /// Extensions that have to be understood: none is.
+    /// Critical extensions. None is supported, so a token with this header is rejected.
     crit: Option<Value>,
 }
 
-/// Why a token does not count.
+/// The reason why a token is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Invalid {
-    /// It is signed with a key that is not among the known ones: there may be newer ones.
+    /// No known key matches the token. The provider may have published newer keys.
     UnknownKey,
-    /// It never counts.
+    /// The token is invalid for this reason, and refreshing the keys will not help.
     Refused(String),
 }
 
@@ -87,7 +87,7 @@ fn refuse<T>(why: impl Into<String>) -> Result<T, Invalid> {
     Err(Invalid::Refused(why.into()))
 }
 
-/// Checks a token at a second.
+/// Validates a token at time `now`, in seconds since the Unix epoch.
 pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result<Signed, Invalid> {
     if text.len() > BYTES_MAX {
         return refuse(format!("it is longer than {BYTES_MAX} bytes"));
@@ -101,7 +101,7 @@ pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result
     let message = text.get(..header.len() + 1 + claims.len()).unwrap_or_default();
     let header: Header = decoded(header)?;
     if header.crit.is_some() {
-        return refuse("it needs extensions");
+        return refuse("its crit header requires unsupported extensions");
     }
     if let Some(kind) = &header.typ {
         let media_type = kind.to_ascii_lowercase();
@@ -115,7 +115,7 @@ pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result
         return Err(Invalid::UnknownKey);
     }
     if !of_name.any(|key| key.has_signed(&header.alg, message.as_bytes(), &signature)) {
-        return refuse("the signature is wrong");
+        return refuse("its signature is invalid");
     }
     claimed(&decoded(claims)?, expected, now)
 }
@@ -128,7 +128,7 @@ fn decoded<T: for<'a> Deserialize<'a>>(text: &str) -> Result<T, Invalid> {
     serde_json::from_slice(&bytes(text)?).or_else(|error| refuse(error.to_string()))
 }
 
-/// Reads what a token says whose signature is right.
+/// Validates the claims of a token whose signature has been verified.
 fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result<Signed, Invalid> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     if text("iss") != Some(&expected.issuer) {
@@ -153,11 +153,11 @@ fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result
         // Fractions are allowed (RFC 7519, section 2).
         Some(value) => match value.as_i64().or_else(|| whole(value.as_f64()?)) {
             Some(second) => Ok(Some(second)),
-            None => refuse(format!("{name} is no time")),
+            None => refuse(format!("its {name} claim is not a valid time")),
         },
     };
     let Some(expires) = second("exp")? else { return refuse("it has no exp claim") };
-    // A token that is accepted only because clocks may differ needs that allowance for its session too.
+    // A token that is accepted only thanks to the clock skew allowance needs the same allowance for its session.
     let until = if now < expires { expires } else { expires.saturating_add(SKEW_MAX) };
     if now > until {
         return refuse("it has expired");
@@ -174,16 +174,16 @@ fn claimed(claims: &Map<String, Value>, expected: &Expected, now: i64) -> Result
     Ok(Signed { user, until })
 }
 
-/// The second that a time with a fraction is in.
+/// Rounds a fractional time down to whole seconds.
 fn whole(time: f64) -> Option<i64> {
-    /// Beyond it a number is no time, and not every whole one can be told.
+    /// The largest accepted time. Above it, an `f64` cannot represent every integer.
     const MOST: f64 = 9e15;
     let text = (time.abs() < MOST).then(|| format!("{:.0}", time.floor()))?;
     text.parse().ok()
 }
 
 impl Key {
-    /// Whether a token may be signed with it.
+    /// Returns whether this key may have signed a token with this header.
     fn fits(&self, header: &Header) -> bool {
         let is_named = header.kid.is_none() || self.kid == header.kid;
         let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig");
@@ -231,7 +231,7 @@ impl Key {
                     && self.crv.as_deref() == Some("Ed25519")
                     && key.is_some_and(|key| key.verify(message, signature).is_ok())
             }
-            // Among them `none`, and those whose key both sides know.
+            // This includes `none` and the symmetric algorithms.
             _ => false,
         }
     }
@@ -258,7 +258,7 @@ mod tests {
         }
     }
 
-    /// A provider with one key of each kind, and how it signs.
+    /// A test identity provider with an ECDSA key and an Ed25519 key.
     struct Provider {
         curve: EcdsaKeyPair,
         edwards: Ed25519KeyPair,

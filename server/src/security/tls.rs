@@ -1,5 +1,5 @@
-//! A node's certificate, key and trusted authorities, and the TLS configuration built from them. The files are reloaded
-//! when they change, for new connections.
+//! A node's certificate, key and trusted CAs, and the TLS configuration built from them. The files are reloaded when
+//! they change, and new connections use the new configuration.
 
 use super::certificate::{self, Holder};
 use super::folder::{
@@ -41,24 +41,24 @@ const FILES: [&str; 6] =
     [AUTHORITY, CERTIFICATE, KEY, REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
 /// The files that may be missing.
 const OPTIONAL: [&str; 3] = [REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY];
-/// Handshakes of clients that are made beside the requests, which is about 2 % of a core.
+/// The rate of client handshakes that run on the request threads, about 2 % of a core. The rest run in the background.
 const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
 
 /// The contents of [`FILES`].
 type Files = [Vec<u8>; FILES.len()];
 
-/// The least that a connection has to have.
+/// The minimum security level of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Required {
-    /// Connections without TLS are taken as well, while a cluster changes over.
+    /// Plaintext connections are also accepted, while a cluster migrates to TLS.
     Nothing,
-    /// TLS; clients may show a certificate.
+    /// TLS is required, and client certificates are optional.
     Encryption,
-    /// TLS, and a certificate of each client.
+    /// TLS and a client certificate are required.
     Certificate,
 }
 
-/// The files of a node, and what follows from them.
+/// A node's TLS files and the configuration derived from them.
 #[derive(Debug)]
 pub struct Tls {
     folder: PathBuf,
@@ -70,7 +70,7 @@ pub struct Tls {
     handshakes: Mutex<Bucket>,
 }
 
-/// What new connections get.
+/// The TLS configuration for new connections.
 #[derive(Debug)]
 struct Current {
     files: Files,
@@ -84,7 +84,7 @@ struct Current {
 }
 
 impl Tls {
-    /// Reads the folder of a node.
+    /// Loads the TLS files from a node's directory.
     pub fn load(folder: &Path, node: NodeId, required: Required) -> io::Result<Self> {
         let files = read(folder)?;
         let (cluster, current) =
@@ -95,28 +95,29 @@ impl Tls {
         Ok(Self { folder, node, cluster, required, names, current, handshakes })
     }
 
-    /// Has users of other authorities called by these rules.
+    /// Sets the rules that map certificates from external CAs to user names.
     #[must_use]
     pub fn with_names(self, names: NameMapping) -> Self {
         Self { names, ..self }
     }
 
-    /// The cluster that the certificate is for.
+    /// Returns the id of the cluster that the node's certificate was issued for.
     pub fn cluster(&self) -> Uuid {
         self.cluster
     }
 
-    /// Whether connections without TLS are taken as well.
+    /// Returns whether plaintext connections are also accepted.
     pub fn takes_plain(&self) -> bool {
         self.required == Required::Nothing
     }
 
-    /// The last second in which the certificate is valid, from 1970 on.
+    /// Returns the earliest expiry of the node's certificates, in seconds since the Unix epoch.
     pub fn expires(&self) -> i64 {
         self.current().expires
     }
 
-    /// Takes the files as they are now; whether they are others. With one that is wrong, what was there stays.
+    /// Reloads the files and returns whether they changed. If a file is invalid, the previous configuration stays in
+    /// use.
     pub fn reload(&self) -> io::Result<bool> {
         let files = read(&self.folder)?;
         if files == self.current().files {
@@ -131,17 +132,18 @@ impl Tls {
         Ok(true)
     }
 
-    /// For clients by HTTP.
+    /// Returns the TLS acceptor for HTTP clients.
     pub fn http(&self) -> TlsAcceptor {
         Arc::clone(&self.current().http).into()
     }
 
-    /// For clients by Kafka's protocol.
+    /// Returns the TLS acceptor for Kafka clients.
     pub fn kafka(&self) -> TlsAcceptor {
         Arc::clone(&self.current().kafka).into()
     }
 
-    /// Makes the handshake with a client. In a storm of new connections, the clients that are connected go first.
+    /// Performs the handshake with a client. During a connection storm, handshakes run at a lower priority than the
+    /// requests of connected clients.
     pub async fn accept<S>(&self, acceptor: TlsAcceptor, socket: S) -> io::Result<Secured<S>>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -151,8 +153,8 @@ impl Tls {
         if is_calm { handshake.await } else { in_background(handshake).await? }.map_err(explained)
     }
 
-    /// The user whose certificate this is; nobody if it is that of a node or of another cluster. Users of other authorities
-    /// are called as their certificates call them, or as the rules say.
+    /// Returns the user that a certificate identifies, or `None` for a certificate of a node or of another cluster.
+    /// Certificates from external CAs are named by the mapping rules, which default to the common name.
     pub fn user_of(&self, certificate: &CertificateDer<'_>) -> Option<UserName> {
         let certified = certificate::read(certificate).ok()?;
         match certified.holder {
@@ -169,8 +171,8 @@ impl Tls {
     }
 }
 
-/// Waits until the certificate of a client or a peer counts no more, and says why: it has expired, it was revoked, or its authority was
-/// removed. Without a certificate it waits for ever.
+/// Waits until the certificate of a client or peer becomes invalid, and returns the reason: it expired, it was revoked,
+/// or its CA is no longer trusted. Never completes if there is no certificate.
 pub async fn until_invalid(tls: Option<&Tls>, chain: Vec<CertificateDer<'static>>) -> String {
     let Some((tls, (own, issuers))) = tls.zip(chain.split_first()) else {
         return std::future::pending().await;
@@ -200,7 +202,7 @@ impl PeerTls for Tls {
         match certificate::read(certificate)?.holder {
             Holder::Node(cluster, node) if cluster == self.cluster => Ok(node),
             other @ (Holder::Node(..) | Holder::User(..) | Holder::Other(_)) => {
-                Err(format!("the certificate of {other} is that of no node of this cluster"))
+                Err(format!("the certificate of {other} does not identify a node of this cluster"))
             }
         }
     }
@@ -222,7 +224,7 @@ impl Current {
         let cluster = match certified.holder {
             Holder::Node(cluster, holder) if holder == node => cluster,
             other @ (Holder::Node(..) | Holder::User(..)) => {
-                return Err(format!("{CERTIFICATE} is of {other}, and this is node {node}"));
+                return Err(format!("{CERTIFICATE} belongs to {other}, but this is node {node}"));
             }
             Holder::Other(_) => {
                 return Err(format!(
@@ -282,15 +284,15 @@ impl Current {
     }
 }
 
-/// Whose certificates count.
+/// The trusted CAs and their revocation lists.
 struct Believed {
     roots: Arc<RootCertStore>,
-    /// Lists of those that count no more.
+    /// The certificate revocation lists.
     revoked: Vec<CertificateRevocationListDer<'static>>,
 }
 
 impl Believed {
-    /// What checks the certificates of other nodes.
+    /// Returns the verifier for the server certificates of other nodes.
     fn servers(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
         let roots = Arc::clone(&self.roots);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
@@ -300,7 +302,7 @@ impl Believed {
         verifier.build().map_err(|error| error.to_string())
     }
 
-    /// What checks the certificates of those who call.
+    /// Returns the verifier for client certificates on incoming connections.
     fn callers(&self, required: Required) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let roots = Arc::clone(&self.roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
@@ -320,8 +322,8 @@ fn server(
     certificates: Arc<impl ResolvesServerCert + 'static>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, String> {
-    // rustls agrees on keys by P-384 whenever a client can, whatever either side prefers, and that
-    // costs several times as much. Every client has P-256 (RFC 8446 §9.1), most have X25519.
+    // rustls uses P-384 for key exchange whenever the client supports it, regardless of preferences, and P-384 is
+    // several times as expensive. Every client supports P-256 (RFC 8446 §9.1), and most support X25519.
     let mut provider = Arc::unwrap_or_clone(provider());
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     let config = ServerConfig::builder_with_provider(Arc::new(provider))
@@ -330,16 +332,16 @@ fn server(
     Ok(config.with_client_cert_verifier(callers).with_cert_resolver(certificates))
 }
 
-/// The one implementation of cryptography.
+/// Returns the cryptography provider used for all TLS connections.
 #[expect(
     deprecated,
-    reason = "the other one takes twice as long to build; see docs/architecture.md"
+    reason = "the alternative provider takes twice as long to build; see docs/architecture.md"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
-    // AES-128 first, as browsers have it: it is faster, and as strong as the keys of the certificates.
+    // Prefer AES-128, as browsers do. It is faster, and as strong as the certificate keys.
     provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-    // A client sends a key share for its first group, and brokers do not take P-384.
+    // A client sends a key share for its first group, and brokers do not accept P-384.
     provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
     Arc::new(provider)
 }
@@ -365,7 +367,7 @@ pub(crate) fn client_for(url: &str, timeout: Duration) -> Result<reqwest::Client
 }
 
 fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
-    // Another part of the program may have installed a provider, which is as good.
+    // Another part of the program may have installed a provider already, which works equally well.
     drop(Arc::unwrap_or_clone(provider()).install_default());
     reqwest::Client::builder().timeout(timeout).redirect(Policy::none())
 }
@@ -384,7 +386,7 @@ fn explained(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), why)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is what map_err has")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn said(error: rustls::Error) -> String {
     error.to_string()
 }
@@ -397,7 +399,7 @@ fn read(folder: &Path) -> io::Result<Files> {
                 Ok(Vec::new())
             }
             read => read.map_err(|error| {
-                let why = format!("{}: {error}; ottla security init makes it", path.display());
+                let why = format!("{}: {error}; create it with ottla security init", path.display());
                 io::Error::new(io::ErrorKind::InvalidInput, why)
             }),
         }
@@ -407,7 +409,7 @@ fn read(folder: &Path) -> io::Result<Files> {
     Ok([authority?, certificate?, key?, revoked?, public?, public_key?])
 }
 
-/// Refuses a secret that others than its owner can read.
+/// Rejects a secret file that is accessible to users other than its owner.
 fn check_private(path: &Path) -> io::Result<()> {
     let Ok(file) = fs::metadata(path) else { return Ok(()) };
     let mode = file.permissions().mode() & 0o777;
@@ -415,7 +417,7 @@ fn check_private(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let path = path.display();
-    let why = format!("{path} can be read by others than its owner ({mode:o}): chmod 600 {path}");
+    let why = format!("{path} is accessible to other users (mode {mode:o}): run chmod 600 {path}");
     Err(io::Error::new(io::ErrorKind::InvalidInput, why))
 }
 

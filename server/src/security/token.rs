@@ -1,5 +1,6 @@
-//! Tokens: passwords for programs. Each user can have many, each with a name and an expiry, and revoke one without the
-//! others. The cluster keeps a hash: a token is random, so that nobody finds one that fits.
+//! API tokens, which are passwords for programs. A user can have many tokens, each with its own name and expiry, and
+//! can revoke them individually. The cluster stores only a hash, which suffices because tokens are random and cannot be
+//! guessed.
 
 use super::user::UserName;
 use base64::Engine as _;
@@ -7,28 +8,28 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// How a token begins: so it is told from other passwords, and found where it was published by mistake.
+/// The prefix of every token. It distinguishes tokens from passwords and makes leaked tokens easy to search for.
 const PREFIX: &str = "ottla_";
-/// Random bytes of a token.
+/// The number of random bytes in a token.
 const RANDOM_BYTES: usize = 32;
 
-/// What a token is recognised by.
+/// The SHA-256 hash that identifies a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TokenHash([u8; 32]);
 
-/// Whose token it is.
+/// The stored description of a token: its user, name and expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// The user who logs in with it.
+    /// The user that the token authenticates.
     pub user: UserName,
-    /// What it is called among those of the user.
+    /// The name of the token, unique among the user's tokens.
     pub name: String,
-    /// The last second in which it counts, from 1970 on; for good if missing.
+    /// The last second in which the token is valid, in seconds since the Unix epoch, or `None` if it never expires.
     pub expires: Option<i64>,
 }
 
 impl TokenHash {
-    /// Makes a token: its text, which nobody can read again, and what it is recognised by.
+    /// Generates a token. Returns its text, which cannot be recovered later, and its hash.
     pub fn make() -> (String, Self) {
         let text = format!("{PREFIX}{}", BASE64.encode(rand::random::<[u8; RANDOM_BYTES]>()));
         let hash = Self(Sha256::digest(&text).into());
@@ -45,19 +46,19 @@ impl TokenHash {
         STANDARD.decode(text).ok()?.try_into().ok().map(Self)
     }
 
-    /// Of a text that looks like a token.
+    /// Returns the hash of `text`, or `None` if it lacks the token prefix.
     pub fn of(text: &str) -> Option<Self> {
         text.starts_with(PREFIX).then(|| Self(Sha256::digest(text).into()))
     }
 }
 
 impl Token {
-    /// Whether it still counts at a second.
+    /// Returns whether the token is valid at `now`, in seconds since the Unix epoch.
     pub fn counts(&self, now: i64) -> bool {
         self.expires.is_none_or(|expires| now <= expires)
     }
 
-    /// The most bytes that the codec makes of it.
+    /// Returns an upper bound on the encoded size of the token and its hash.
     pub fn bytes(&self) -> usize {
         size_of::<TokenHash>() + self.user.as_str().len() + self.name.len() + 3 * 9
     }

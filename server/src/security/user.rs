@@ -1,15 +1,15 @@
-//! Names of users.
+//! User names and their validation.
 
 use crate::error::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest name, in bytes.
+/// The maximum length of a user name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// What no name has: clients of Kafka cannot send the first two, and a colon ends the name where HTTP sends it with its
-/// password.
+/// The characters that the name of a password user cannot contain. Kafka clients cannot send the first two, and a colon
+/// ends the name in HTTP Basic authentication.
 const FORBIDDEN: &[char] = &[',', '=', ':'];
-/// Who brings neither certificate nor password, as Kafka calls him.
+/// Kafka's name for a client that presents no credentials.
 const ANONYMOUS: &str = "ANONYMOUS";
 
 /// The name of a user.
@@ -17,18 +17,18 @@ const ANONYMOUS: &str = "ANONYMOUS";
 pub struct UserName(String);
 
 impl UserName {
-    /// Checks a name.
+    /// Validates the name of a user that logs in with a password.
     pub fn new(name: &str) -> Result<Self, Error> {
         let refuse = |why: &str| {
             let message = format!("user {name:?}: {why}");
             Err(Error::new(ErrorKind::InvalidRequest, message))
         };
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            return refuse("a name has 1 to 255 bytes");
+            return refuse("a name must have 1 to 255 bytes");
         }
         if name.contains(FORBIDDEN) || name.contains(char::is_control) || name == "*" {
             return refuse(
-                "a name has no comma, no colon, no equals sign and no control character",
+                "a name must not be * or contain a comma, colon, equals sign or control character",
             );
         }
         Ok(Self(name.to_owned()))
@@ -40,9 +40,9 @@ impl UserName {
     /// reason.
     pub fn external(name: &str) -> Result<Self, Error> {
         let why = if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            "a name has 1 to 255 bytes"
+            "a name must have 1 to 255 bytes"
         } else if name.contains(char::is_control) || name == "*" {
-            "a name has no control character and is not *"
+            "a name must not be * or contain a control character"
         } else {
             return Ok(Self(name.to_owned()));
         };
@@ -66,22 +66,22 @@ impl UserName {
         Err(Error::new(ErrorKind::InvalidRequest, format!("user {name:?}: {why}")))
     }
 
-    /// Who has shown nothing.
+    /// Returns the name of an unauthenticated client.
     pub fn anonymous() -> Self {
         Self(ANONYMOUS.to_owned())
     }
 
-    /// Whether nothing was shown.
+    /// Returns whether this is the name of an unauthenticated client.
     pub fn is_anonymous(&self) -> bool {
         self.0 == ANONYMOUS
     }
 
-    /// The name as a string slice.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The user as access rules name him: `User:alice`.
+    /// Returns the user's ACL principal, such as `User:alice`.
     pub fn principal(&self) -> String {
         format!("User:{}", self.0)
     }

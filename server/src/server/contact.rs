@@ -1,22 +1,22 @@
-//! Looks after the contact to the other nodes: says in the log whom it cannot reach, and keeps the cluster's
-//! secret once everybody has proved it.
+//! Monitors connectivity to the other nodes. Logs the unreachable ones, and persists the cluster secret once every peer
+//! has proved that it knows the secret.
 
 use super::secret::Unkept;
 use crate::broker::Broker;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Between two looks.
+/// The interval between connectivity checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Between two lines that say whom this node cannot reach.
+/// The minimum interval between warnings about unreachable nodes.
 const TELL_EVERY: Duration = Duration::from_mins(1);
 
-/// Runs until it is dropped. `unkept` is the secret of a data directory that is older than the secret:
-/// while its cluster is upgraded, known peers are heard without a proof.
+/// Monitors the peers until the future is dropped. `unkept` is the secret to be saved in a data directory that predates
+/// cluster secrets. While such a cluster is upgraded, known peers are accepted without proof.
 pub(super) async fn watch(broker: Broker, mut unkept: Option<Unkept>) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Who is away at one look may only be starting.
+    // Warn only after two consecutive checks, because a peer that misses one may just be starting.
     let mut missed = false;
     let mut told: Option<Instant> = None;
     loop {
@@ -25,9 +25,9 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<Unkept>) {
             broker.cluster().require_proof();
             match secret.keep() {
                 Ok(()) => {
-                    tracing::info!("every peer has proved the cluster's secret: now all must");
+                    tracing::info!("every peer has proved the cluster secret; proof is now required");
                 }
-                Err(error) => tracing::warn!(%error, "the next start will not ask for proofs"),
+                Err(error) => tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof"),
             }
         }
         let unreachable = broker.cluster().unreachable();

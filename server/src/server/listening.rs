@@ -1,4 +1,4 @@
-//! Where a node listens, and where others are told that it does.
+//! The bound and advertised addresses of a node's listeners.
 
 use crate::config::{Config, KafkaListener};
 use raft::transport::Endpoint;
@@ -7,35 +7,36 @@ use std::net::SocketAddr;
 use std::path::Path;
 use tokio::net::TcpListener;
 
-/// Free ports are looked for here: above those that need rights or are well known, and below those that the
-/// system gives to outgoing connections, one of which might take a port before its node does.
+/// The range searched for free ports. It is above the privileged and well-known ports, and below the ephemeral ports,
+/// where an outgoing connection could take a port before its node binds it.
 const FREE_PORTS: std::ops::Range<u16> = 10_240..32_768;
-/// Ports that are tried before the system is asked for any.
+/// The number of ports to try before asking the operating system for any port.
 const FREE_PORT_TRIES: usize = 100;
 
-/// Holds a free port of 127.0.0.1 for a node that is to be started, and perhaps stopped and started again:
-/// as long as the node does not run, no outgoing connection takes it. Drop the listener right before the start.
+/// Reserves a free port on 127.0.0.1 for a node that will be started and possibly restarted. The port is normally
+/// outside the ephemeral range, so no outgoing connection takes it while the node is down. Drop the listener just
+/// before starting the node.
 ///
 /// # Errors
-/// If the system has no port left.
+/// Fails if the system has no free port.
 pub fn free_port() -> io::Result<std::net::TcpListener> {
     let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port));
     let mut tried = std::iter::repeat_with(|| rand::random_range(FREE_PORTS)).take(FREE_PORT_TRIES);
     tried.find_map(|port| bind(port).ok()).map_or_else(|| bind(0), Ok)
 }
 
-/// Where a node takes its connections.
+/// The endpoints on which a node accepts connections.
 pub struct Endpoints {
-    /// Those of clients by HTTP.
+    /// The endpoint for HTTP clients.
     pub http: Endpoint,
-    /// Those of other nodes.
+    /// The endpoint for other nodes.
     pub peer: Endpoint,
-    /// Those of clients by Kafka's protocol, in the order of the settings' listeners.
+    /// The endpoints for Kafka clients, in the order of the configured listeners.
     pub kafka: Vec<Endpoint>,
 }
 
 impl Endpoints {
-    /// Binds the ports that the settings name.
+    /// Binds the configured addresses.
     pub(super) async fn bind(config: &Config) -> io::Result<Self> {
         let (http, peer) = (bind("http", &config.http).await?, bind("peer", &config.peer).await?);
         let mut kafka = Vec::new();
@@ -56,16 +57,16 @@ async fn bind(what: &str, address: &str) -> io::Result<Endpoint> {
     bound.map(Endpoint::from)
 }
 
-/// A listener of Kafka's protocol.
+/// A bound Kafka listener.
 pub(super) struct BoundListener {
     pub(super) name: String,
     pub(super) listener: Endpoint,
     pub(super) bound: SocketAddr,
-    /// What its clients are told.
+    /// The address advertised to the listener's clients.
     pub(super) advertised: String,
 }
 
-/// The listeners of Kafka's protocol, at these endpoints.
+/// Pairs the configured Kafka listeners with their endpoints and advertised addresses.
 pub(super) fn kafka_listeners(
     config: &Config,
     endpoints: Vec<Endpoint>,
@@ -81,7 +82,7 @@ pub(super) fn kafka_listeners(
     Ok(listeners)
 }
 
-/// Tells of clients of Kafka's protocol who cannot reach a node that others can.
+/// Logs a warning if HTTP is reachable from other machines but no Kafka listener is.
 pub(super) fn warn_if_unreachable(http: SocketAddr, kafka: &[SocketAddr]) {
     let is_local = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
     if !is_local(&http)
@@ -89,14 +90,14 @@ pub(super) fn warn_if_unreachable(http: SocketAddr, kafka: &[SocketAddr]) {
         && kafka.iter().all(is_local)
     {
         tracing::warn!(
-            "clients of Kafka's protocol on other machines cannot reach this node: it listens to them on {first} only. \
-             Say --kafka 0.0.0.0:{port} --advertise-kafka HOST:{port}, or --kafka none",
+            "Kafka clients on other machines cannot reach this node: it listens for them only on {first}. \
+             Pass --kafka 0.0.0.0:{port} --advertise-kafka HOST:{port}, or --kafka none",
             port = first.port()
         );
     }
 }
 
-/// Whether the node may be reached from other machines: if nobody has to log in, it has to be said that this is meant.
+/// Rejects a non-loopback listener on a node that does not require authentication, unless `--insecure` is set.
 pub(super) fn check_exposure<'a>(
     is_open: bool,
     insecure: bool,
@@ -104,28 +105,28 @@ pub(super) fn check_exposure<'a>(
 ) -> io::Result<()> {
     let exposed = |(_, address): &(&str, SocketAddr)| !address.ip().to_canonical().is_loopback();
     let Some((what, address)) = listening.find(exposed).filter(|_| is_open) else { return Ok(()) };
-    let meaning = "anybody who can reach it is administrator: nobody has to log in, and connections need not be \
-                   encrypted";
+    let meaning = "any client that can connect is an administrator: neither authentication nor encryption is \
+                   required";
     if insecure {
-        tracing::warn!("{what} listens on {address}, beyond this machine: {meaning}");
+        tracing::warn!("{what} listens on the non-loopback address {address}, where {meaning}");
         return Ok(());
     }
     let message = format!(
-        "{what} would listen on {address}, beyond this machine, where {meaning}. Close the \
-         node with --secure (ottla security init makes what that takes) and without --allow-plaintext, say --insecure \
-         if that network is to be trusted, or listen on 127.0.0.1"
+        "{what} would listen on the non-loopback address {address}, where {meaning}. Secure the \
+         node with --secure (ottla security init creates the files) and without --allow-plaintext, pass --insecure \
+         if the network is trusted, or listen on 127.0.0.1"
     );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-/// What others are told: what was said, else the bound address if it means something to them.
+/// Returns the address to advertise: the configured one, or else the bound address unless it is a wildcard.
 pub(super) fn advertised(what: &str, said: Option<&str>, bound: SocketAddr) -> io::Result<String> {
     match said {
         Some(address) => Ok(address.to_owned()),
         None if bound.ip().is_unspecified() => {
             let message = format!(
-                "{what} listens on all addresses ({bound}): say with advertise-{what} where others \
-                 reach it"
+                "{what} listens on all addresses ({bound}): set advertise-{what} to the address at which \
+                 it can be reached"
             );
             Err(io::Error::new(io::ErrorKind::InvalidInput, message))
         }
@@ -133,8 +134,8 @@ pub(super) fn advertised(what: &str, said: Option<&str>, bound: SocketAddr) -> i
     }
 }
 
-/// Where peers are told to reach the node, if it was said. A founder has told it in the list of founders,
-/// which is an old one if the node now listens elsewhere.
+/// Returns the configured peer address to advertise, if any. An initial member defaults to its entry in `--initial`,
+/// which is rejected as outdated if it does not match the bound address.
 pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<Option<&str>> {
     let me = config.initial.iter().find(|founder| founder.id == config.node_id);
     let Some(me) = me.filter(|_| config.advertise_peer.is_none()) else {
@@ -148,8 +149,8 @@ pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<
     };
     if leads_elsewhere {
         let message = format!(
-            "initial says that peers reach node {} at {}, but it listens to them on {bound}: correct \
-             that entry or peer, or say with advertise-peer that both are right",
+            "initial lists node {} at {}, but the node listens for peers on {bound}: correct \
+             that entry or peer, or set advertise-peer if both are correct",
             me.id, me.peer
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
@@ -157,7 +158,7 @@ pub(super) fn advertised_peer(config: &Config, bound: SocketAddr) -> io::Result<
     Ok(Some(&me.peer))
 }
 
-/// Written beside and renamed: who waits for the file never reads half of it.
+/// Writes the addresses file through a temporary file and a rename, so that a reader never sees a partial file.
 pub(super) fn write_addresses(
     path: &Path,
     node: u64,

@@ -1,13 +1,13 @@
-//! Where a node has the cluster's secret from. The first of these that is there:
+//! Locates the cluster secret. A node uses the first of these sources that exists:
 //!
-//! | place | who made it |
+//! | source | created by |
 //! |---|---|
-//! | the file of `--cluster-secret-file` | the operator |
-//! | `cluster.secret` in the data directory | this node, at its first start: a copy of what it had then |
+//! | the `--cluster-secret-file` file | the operator |
+//! | `cluster.secret` in the data directory | this node, as a copy of the secret that it first started with |
 //! | `.ottla/cluster.secret` in the home directory | the first node that this user started on this machine |
 //!
-//! So all nodes of one user on one machine have the same, and nobody else has it. Nodes on several machines
-//! are given one file.
+//! By default, all nodes that one user runs on one machine therefore share a secret that no other user has. Nodes on
+//! several machines must be given the same file.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,24 +16,24 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The file's name in a directory.
+/// The name of the secret file.
 const FILE: &str = "cluster.secret";
-/// In the home directory.
+/// The subdirectory of the home directory that holds the default secret.
 const DIRECTORY: &str = ".ottla";
-/// A shorter secret can be guessed.
+/// The minimum length of a secret. A shorter one could be guessed.
 const BYTES_MIN: usize = 16;
-/// A longer one is another file.
+/// The maximum size of a secret file. A larger file is probably the wrong one.
 const BYTES_MAX: u64 = 4096;
 
-/// The secret, and whether the data directory has it.
+/// The cluster secret, and whether it still has to be saved in the data directory.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) secret: ClusterSecret,
-    /// What is still to be written to the data directory.
+    /// The secret to save, if the data directory does not have it yet.
     pub(super) unkept: Option<Unkept>,
 }
 
-/// A secret on its way to the data directory.
+/// A secret that has not been saved in the data directory yet.
 #[derive(Debug)]
 pub(super) struct Unkept {
     text: Vec<u8>,
@@ -41,7 +41,7 @@ pub(super) struct Unkept {
 }
 
 impl Unkept {
-    /// Writes it; from now on the node starts with it.
+    /// Saves the secret in the data directory, where later starts will find it.
     pub(super) fn keep(&self) -> io::Result<()> {
         let directory = self.path.parent().unwrap_or_else(|| Path::new("."));
         let file = private_file(directory, &self.text)?;
@@ -49,26 +49,27 @@ impl Unkept {
     }
 }
 
-/// Whether a data directory has a secret.
+/// Returns whether a data directory contains a secret.
 pub(super) fn is_kept(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 
 impl Unkept {
-    /// The same at a start, which a full disk does not stop: it is found again where it was.
+    /// Saves the secret, but only logs a failure, so that a full disk does not prevent startup. The next start reads
+    /// the secret from its original source again.
     pub(super) fn keep_if_possible(&self) {
         if let Err(error) = self.keep() {
-            tracing::warn!("the cluster's secret is not kept with the data: {error}");
+            tracing::warn!("cannot save the cluster secret in the data directory: {error}");
         }
     }
 }
 
-/// Of a node whose peers prove with certificates who they are.
+/// Returns an empty secret, for a node whose peers authenticate with certificates.
 pub(super) fn none() -> Found {
     Found { secret: ClusterSecret::new(&[]), unkept: None }
 }
 
-/// Finds the secret of a node with this data directory; makes one for this user if there is none.
+/// Finds the secret for a node with this data directory, and generates one for the current user if there is none.
 pub(super) fn find(given: Option<&Path>, data: &Path) -> io::Result<Found> {
     find_with(given, data, std::env::home_dir().as_deref())
 }
@@ -88,7 +89,7 @@ fn find_with(given: Option<&Path>, data: &Path, home: Option<&Path>) -> io::Resu
 
 fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
     let Some(home) = home else {
-        let message = "there is no home directory for the cluster's secret: say where it is with \
+        let message = "there is no home directory for the cluster secret: specify a file with \
                        --cluster-secret-file";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     };
@@ -101,7 +102,7 @@ fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
         let file = private_file(&directory, text.as_bytes())?;
         match file.persist_noclobber(&path) {
             Ok(_) => {}
-            // Another node was faster: that one's is everybody's.
+            // Another node created the file first, and all nodes use that secret.
             Err(error) if error.error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(unmade(&path, &error.error)),
         }
@@ -109,7 +110,7 @@ fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
     read(&path)
 }
 
-/// A file that only its owner can read, whole before it has its name.
+/// Writes a temporary file that only its owner can read, for the caller to rename into place.
 fn private_file(directory: &Path, text: &[u8]) -> io::Result<tempfile::NamedTempFile> {
     let written = tempfile::NamedTempFile::new_in(directory).and_then(|mut file| {
         file.write_all(text)?;
@@ -120,30 +121,30 @@ fn private_file(directory: &Path, text: &[u8]) -> io::Result<tempfile::NamedTemp
     written.map_err(|error| unmade(&directory.join(FILE), &error))
 }
 
-/// The secret without the white space around it, which editors and `echo` add.
+/// Reads a secret without surrounding whitespace, which editors and `echo` add.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let refuse = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
     let bytes = fs::metadata(path).map_err(|error| named(path, &error))?.len();
     if bytes > BYTES_MAX {
-        let why = format!("{}: {bytes} bytes; a secret has at most {BYTES_MAX}", path.display());
+        let why = format!("{}: the secret has {bytes} bytes; at most {BYTES_MAX} are allowed", path.display());
         return Err(refuse(why));
     }
     let text = fs::read(path).map_err(|error| named(path, &error))?.trim_ascii().to_vec();
     if text.len() < BYTES_MIN {
         let have = text.len();
-        let why = format!("{}: a secret of {have} bytes; at least {BYTES_MIN}", path.display());
+        let why = format!("{}: the secret has {have} bytes; at least {BYTES_MIN} are required", path.display());
         return Err(refuse(why));
     }
     Ok(text)
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("the cluster's secret {}: {error}", path.display()))
+    io::Error::new(error.kind(), format!("cluster secret {}: {error}", path.display()))
 }
 
 fn unmade(path: &Path, error: &io::Error) -> io::Error {
     let why = format!(
-        "the cluster's secret {} cannot be written: {error}; say where there is one with \
+        "cluster secret {} cannot be written: {error}; specify an existing file with \
          --cluster-secret-file",
         path.display()
     );

@@ -1,4 +1,4 @@
-//! What a node has of `--secure`: its certificate, and the first administrator.
+//! Loads and refreshes a node's `--secure` files: its certificate and the first administrator.
 
 use crate::broker::{Founding, LoginPolicy, is_private};
 use crate::config::Config;
@@ -15,19 +15,19 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How often the files are looked at.
+/// The interval between checks for changed certificate files.
 const RELOAD_EVERY: Duration = Duration::from_secs(10);
-/// From when on the end of a certificate is told.
+/// The remaining validity, in seconds, below which a certificate expiry warning is logged.
 const EXPIRES_SOON: i64 = 30 * 86_400;
-/// In how many last days it is told each day.
+/// The number of final days during which the warning is repeated daily.
 const DAYS_OF_WARNING: i64 = 7;
 
-/// What the files say; nothing for a node that anybody may use.
+/// The security configuration of a node. It is empty for an unsecured node.
 #[derive(Debug, Default)]
 pub(super) struct Secured {
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) founding: Founding,
-    /// Whose tokens are taken.
+    /// The identity provider whose tokens are accepted.
     pub(super) provider: Option<Expected>,
 }
 
@@ -40,7 +40,7 @@ impl Secured {
         let names = names.map_err(|why: String| wrong(format!("certificate-names: {why}")))?;
         let provider = match &config.oidc_issuer {
             Some(issuer) if !is_private(issuer) => {
-                return Err(wrong(format!("oidc-issuer {issuer:?} is no address of https")));
+                return Err(wrong(format!("oidc-issuer {issuer:?} is not an https URL")));
             }
             Some(issuer) => Some(Expected {
                 issuer: issuer.clone(),
@@ -64,7 +64,7 @@ impl Secured {
         })
     }
 
-    /// Who has to log in.
+    /// Returns whether clients must authenticate.
     pub(super) fn logins(&self) -> LoginPolicy {
         match &self.tls {
             None => LoginPolicy::Open,
@@ -73,7 +73,7 @@ impl Secured {
         }
     }
 
-    /// For connections between nodes.
+    /// Returns the TLS configuration for connections between nodes.
     pub(super) fn peers(&self) -> Option<Arc<dyn PeerTls>> {
         let tls = self.tls.as_ref()?;
         let peers: Arc<Tls> = Arc::clone(tls);
@@ -81,7 +81,7 @@ impl Secured {
     }
 }
 
-/// Takes new files as they come, and tells of a certificate that ends soon. Runs as long as the node.
+/// Reloads changed certificate files and warns when a certificate is about to expire. Runs until the node stops.
 pub(super) async fn keep_fresh(tls: Arc<Tls>, reload: Arc<Notify>) {
     let mut looks = interval(RELOAD_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,28 +96,28 @@ pub(super) async fn keep_fresh(tls: Arc<Tls>, reload: Arc<Notify>) {
         match read.unwrap_or(Ok(false)) {
             Ok(true) => {
                 (told, warned) = (None, None);
-                tracing::info!("the certificate was read anew; new connections have it");
+                tracing::info!("the certificate was reloaded and applies to new connections");
             }
             Ok(false) => told = None,
             Err(error) => {
                 let why = error.to_string();
                 if told.as_ref() != Some(&why) {
-                    tracing::warn!("the certificate stays as it was: {why}");
+                    tracing::warn!("cannot reload the certificate; keeping the previous one: {why}");
                 }
                 told = Some(why);
             }
         }
         let left = tls.expires() - jiff::Timestamp::now().as_second();
-        // Once at first, and every day of the last week.
+        // Warn once initially, then daily during the last week.
         let days = left.div_euclid(86_400);
         if left < EXPIRES_SOON && warned.is_none_or(|last| days < DAYS_OF_WARNING && days != last) {
             warned = Some(days);
-            let remedy = "ottla security issue makes a new one";
+            let remedy = "renew it with ottla security issue";
             if left > 0 {
-                tracing::warn!(days, "the node's certificate expires: {remedy}");
+                tracing::warn!(days, "the node's certificate expires soon: {remedy}");
             } else {
                 tracing::error!(
-                    "the node's certificate has expired, nobody who asks for it connects any more: {remedy}"
+                    "the node's certificate has expired, so clients that verify it cannot connect: {remedy}"
                 );
             }
         }

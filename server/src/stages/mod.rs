@@ -1,24 +1,25 @@
-//! Where the time of a request goes. The task that works on a request carries a list of its parts along, as it would a
-//! span; what waits for something notes that there, and nobody in between has to pass it on.
+//! The latency breakdown of a request. The task that handles a request carries a task-local list of timed parts, much
+//! like a tracing span. Code that waits records the wait in that list, so intermediate layers do not have to pass it
+//! along.
 //!
-//! | stage | in that time |
+//! | stage | time spent |
 //! |---|---|
-//! | `body` | the rest of the request was still on its way here |
-//! | `turn` | others went first: memory or places were taken, or the queue of the partition was long |
-//! | `quota` | its user had written or read more than the quota allows |
-//! | `wait` | there was nothing to answer yet: no record, no other member of the group |
-//! | `leader` | no node was known that leads the partition |
-//! | `forward` | the request, or its answer, was on its way between two nodes |
-//! | `serve` | the other node worked on it, or waited for what has no stage of its own |
-//! | `confirm` | a majority had yet to confirm that the leader leads |
-//! | `read` | records were read from the log |
-//! | `log` | the leader's own log took the records, and its disk flushed them |
-//! | `replicate` | a majority of the replicas had yet to have them |
-//! | `apply` | the node applied what was committed |
-//! | `answer` | the client took the answer |
+//! | `body` | receiving the rest of the request |
+//! | `turn` | queued behind other requests: for memory, for a permit, or in the partition's queue |
+//! | `quota` | throttled, because the user exceeded a produce or fetch quota |
+//! | `wait` | waiting for something to return, such as new records or other group members |
+//! | `leader` | waiting for the partition to have a known leader |
+//! | `forward` | sending the request or its response between two nodes |
+//! | `serve` | on the other node, working or in a wait that has no stage of its own |
+//! | `confirm` | waiting for a quorum to confirm leadership |
+//! | `read` | reading records from the log |
+//! | `log` | appending the records to the leader's log and flushing them |
+//! | `replicate` | waiting for a quorum of replicas to have the records |
+//! | `apply` | applying the committed entries |
+//! | `answer` | sending the response to the client |
 //!
-//! Parts that take less than [`PART_MIN`] are not noted, unless the request is traced: so one that is fast costs a few looks
-//! at the clock.
+//! Parts shorter than [`PART_MIN`] are recorded only if the request is traced, so a fast request costs just a few clock
+//! reads.
 
 mod path;
 mod trace;
@@ -34,22 +35,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use storage::GroupId;
 
-/// The shortest part that is noted of a request that is not traced.
+/// The shortest part that is recorded for an untraced request.
 const PART_MIN: Duration = Duration::from_millis(1);
-/// The most parts that are noted of one request; later ones are left out.
+/// The maximum number of parts recorded per request. Later parts are dropped.
 pub(crate) const PARTS_MAX: usize = 256;
 
 macro_rules! stages {
     ($($stage:ident = $name:literal $about:literal;)*) => {
-        /// What a request waited for, or was worked on by. The head of the module says more.
+        /// A phase in which a request spends time. The module documentation describes each one.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub(crate) enum Stage { $(#[doc = $about] $stage,)* }
 
         impl Stage {
-            /// All of them.
+            /// All stages, in declaration order.
             pub(crate) const ALL: &[Self] = &[$(Self::$stage),*];
 
-            /// Its name in logs and traces.
+            /// Returns the name used in logs and traces.
             pub(crate) const fn name(self) -> &'static str {
                 match self { $(Self::$stage => $name,)* }
             }
@@ -58,65 +59,65 @@ macro_rules! stages {
 }
 
 stages! {
-    Body      = "body"      "The rest of the request was still to come.";
-    Turn      = "turn"      "Other requests went first.";
-    Quota     = "quota"     "The user was held back by his quota.";
-    Wait      = "wait"      "There was nothing to answer yet.";
-    Leader    = "leader"    "No leader was known.";
-    Forward   = "forward"   "Another node was asked.";
-    Serve     = "serve"     "The other node worked on it.";
-    Confirm   = "confirm"   "The leader was being confirmed.";
-    Read      = "read"      "Records were read.";
-    Log       = "log"       "The leader's log took the records.";
-    Replicate = "replicate" "A majority had yet to have them.";
-    Apply     = "apply"     "What was committed was applied.";
-    Answer    = "answer"    "The client took the answer.";
+    Body      = "body"      "Receiving the rest of the request.";
+    Turn      = "turn"      "Queued behind other requests.";
+    Quota     = "quota"     "Throttled by the user's quota.";
+    Wait      = "wait"      "Waiting for something to return.";
+    Leader    = "leader"    "Waiting for a known leader.";
+    Forward   = "forward"   "Forwarding the request to another node.";
+    Serve     = "serve"     "Being handled by the other node.";
+    Confirm   = "confirm"   "Confirming leadership with a quorum.";
+    Read      = "read"      "Reading records from the log.";
+    Log       = "log"       "Appending records to the leader's log.";
+    Replicate = "replicate" "Replicating records to a quorum.";
+    Apply     = "apply"     "Applying committed entries.";
+    Answer    = "answer"    "Sending the response to the client.";
 }
 
 impl Stage {
-    /// Whether such a wait is as it should be, however long it is.
+    /// Returns whether a wait in this stage is intentional, however long it lasts.
     pub(crate) const fn is_by_design(self) -> bool {
         matches!(self, Self::Quota | Self::Wait)
     }
 
-    /// Whether other stages may lie within it, and only the rest of its time is its own.
+    /// Returns whether this stage can enclose other stages, in which case only the remaining time is attributed to it.
     const fn is_around(self) -> bool {
         matches!(self, Self::Serve | Self::Forward | Self::Answer)
     }
 }
 
-/// A part of a request.
+/// A timed interval that a request spent in one stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// What it was.
+    /// The stage that the request was in.
     pub(crate) stage: Stage,
-    /// The Raft group that it was about.
+    /// The Raft group involved, if any.
     pub(crate) group: Option<GroupId>,
-    /// The node where it was, if the request was passed on to another one.
+    /// The node on which the part ran, if the request was forwarded.
     pub(crate) node: Option<NodeId>,
-    /// The node that it waited for there: the one that was asked, or the follower that made a majority.
+    /// The node that the part waited for: the target of a forwarded request, or the follower that completed the quorum.
     pub(crate) peer: Option<NodeId>,
-    /// The span that stands for it in a trace, if it has one already.
+    /// The id of the part's trace span, if one has been assigned.
     pub(crate) span: Option<u64>,
-    /// When it began, from the beginning of the request.
+    /// The start time, relative to the start of the request.
     pub(crate) began: Duration,
-    /// How long it took.
+    /// The duration of the part.
     pub(crate) took: Duration,
 }
 
 impl Part {
-    /// When it ended, from the beginning of the request.
+    /// Returns the end time, relative to the start of the request.
     pub(crate) fn ended(&self) -> Duration {
         self.began + self.took
     }
 }
 
 tokio::task_local! {
-    /// The parts of the request that this task works on.
+    /// The parts of the request that the current task is handling.
     static CURRENT: Stages;
 }
 
-/// The parts of one request; clones are the same.
+/// The recorded parts of one request. Clones share the same list.
 #[derive(Debug, Clone)]
 pub(crate) struct Stages(Arc<Noted>);
 
@@ -129,48 +130,49 @@ struct Noted {
 }
 
 impl Stages {
-    /// Those of a request that began then.
+    /// Creates an empty list for a request that started at `began`.
     pub(crate) fn since(began: Instant) -> Self {
         Self::of_trace(began, None)
     }
 
-    /// The same, of one that belongs to a trace: if that is recorded, short parts are noted too.
+    /// Creates an empty list for a request that may belong to a trace. If the trace is sampled, short parts are
+    /// recorded too.
     pub(crate) fn of_trace(began: Instant, trace: Option<Trace>) -> Self {
         let trace = trace.map_or_else(OnceLock::new, OnceLock::from);
         Self(Arc::new(Noted { began, trace, parts: Mutex::default() }))
     }
 
-    /// The trace that the request belongs to.
+    /// Returns the trace that the request belongs to.
     pub(crate) fn trace(&self) -> Option<&Trace> {
         self.0.trace.get()
     }
 
-    /// The trace, if it is recorded: then short parts are noted too.
+    /// Returns the trace if it is sampled, in which case short parts are recorded too.
     pub(crate) fn recorded(&self) -> Option<&Trace> {
         self.trace().filter(|trace| trace.is_sampled)
     }
 
-    /// When the request began.
+    /// Returns the start time of the request.
     pub(crate) fn began(&self) -> Instant {
         self.0.began
     }
 
-    /// Has a future note its parts here.
+    /// Wraps a future so that it records its parts in this list.
     pub(crate) fn follow<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), work)
     }
 
-    /// Has a function note its parts here.
+    /// Runs a function so that it records its parts in this list.
     pub(crate) fn within<T>(&self, work: impl FnOnce() -> T) -> T {
         CURRENT.sync_scope(self.clone(), work)
     }
 
-    /// What was noted so far.
+    /// Returns the parts recorded so far.
     pub(crate) fn parts(&self) -> Vec<Part> {
         self.0.parts.lock().clone()
     }
 
-    /// Notes a part that is over, and was about no group.
+    /// Records a completed part that involves no Raft group.
     pub(crate) fn note(&self, stage: Stage, time: (Instant, Instant)) {
         self.note_about(stage, None, None, time);
     }
@@ -196,7 +198,7 @@ impl Stages {
     }
 }
 
-/// A part that goes on; it is over when this is dropped.
+/// A guard for a part in progress, which records the part when it is dropped.
 #[derive(Debug)]
 #[must_use = "the part ends when it is dropped"]
 pub(crate) struct Running {
@@ -206,19 +208,19 @@ pub(crate) struct Running {
     began: Instant,
 }
 
-/// Begins a part of the request that this task works on.
+/// Starts a part of the request that the current task is handling.
 pub(crate) fn begin(stage: Stage, group: Option<GroupId>) -> Running {
     Running { stage, group, peer: None, began: Instant::now() }
 }
 
 impl Running {
-    /// Says which node it waits for.
+    /// Sets the node that this part waits for.
     pub(crate) fn for_node(mut self, node: NodeId) -> Self {
         self.peer = Some(node);
         self
     }
 
-    /// Ends the part, which was another one than it seemed.
+    /// Ends the part and records it under a different stage than it started with.
     pub(crate) fn turned_out(mut self, stage: Stage) {
         self.stage = stage;
     }
@@ -230,30 +232,30 @@ impl Drop for Running {
     }
 }
 
-/// Notes a part of the request that this task works on, if it works on one.
+/// Records a part of the current task's request, if there is one.
 fn note(stage: Stage, group: Option<GroupId>, peer: Option<NodeId>, time: (Instant, Instant)) {
-    // Other tasks, such as those of upkeep, have no list.
+    // Other tasks, such as maintenance tasks, have no list.
     CURRENT.try_with(|stages| stages.note_about(stage, group, peer, time)).ok();
 }
 
-/// The id of the trace that is recorded of the request that this task works on.
+/// Returns the trace id of the current task's request, if its trace is sampled.
 pub(crate) fn recorded_trace() -> Option<u128> {
     CURRENT.try_with(|stages| Some(stages.recorded()?.id)).ok().flatten()
 }
 
-/// The trace that the caller of the request names which this task works on, in his words.
+/// Returns the `traceparent` value that the client sent with the current task's request.
 pub(crate) fn named_trace() -> Option<Arc<str>> {
     CURRENT.try_with(|stages| stages.trace()?.text.clone()).ok().flatten()
 }
 
-/// The request that this task works on belongs to a trace, from now on.
+/// Attaches the current task's request to a trace.
 pub(crate) fn join(trace: Trace) {
-    // It belongs to one at most.
+    // A request belongs to at most one trace.
     CURRENT.try_with(|stages| stages.0.trace.set(trace).ok()).ok();
 }
 
-/// Takes over what another node noted while it answered for this one. Its clock is another one: the way there and the way
-/// back are taken to be equally long.
+/// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
+/// so the network time is assumed to be equal in both directions.
 pub(crate) fn note_elsewhere((node, group): (NodeId, GroupId), asked: Instant, there: &Elsewhere) {
     let take_over = |stages: &Stages| {
         let on_the_way = asked.elapsed().saturating_sub(there.took);
@@ -279,12 +281,12 @@ pub(crate) fn note_elsewhere((node, group): (NodeId, GroupId), asked: Instant, t
     CURRENT.try_with(take_over).ok();
 }
 
-/// What a node noted while it answered for another one.
+/// The parts that a node recorded while it handled a forwarded request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Elsewhere {
-    /// How long all of it took.
+    /// The total handling time on that node.
     took: Duration,
-    /// The span that stands for it in a trace.
+    /// The id of the trace span for the handling, if the trace is sampled.
     span: Option<u64>,
     parts: Vec<Part>,
 }
@@ -297,13 +299,14 @@ impl From<&Stages> for Elsewhere {
 }
 
 impl Elsewhere {
-    /// Whether there is nothing to tell.
+    /// Returns whether there is nothing worth reporting.
     pub(crate) fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.took < PART_MIN
     }
 }
 
-/// A proposal that goes on. What it waited for is noted when this is dropped: also if nobody waits for its end any more.
+/// A guard for a proposal in progress. It records the proposal's parts on drop, so they are recorded even if the caller
+/// is cancelled.
 struct Proposing<'a> {
     group: &'a Group,
     asked: Instant,
@@ -326,15 +329,15 @@ impl Drop for Proposing<'_> {
     }
 }
 
-/// A follower that keeps its leader from having a majority.
+/// Returns the voting follower that is furthest behind, which is the likeliest reason for a missing quorum.
 fn missing_follower(group: &Group) -> Option<NodeId> {
     let voters = group.replicas()?.into_iter().filter(|follower| follower.voter);
-    // One that has only just stopped still counts as in sync.
+    // A follower that has just stopped still counts as in sync.
     let missing = voters.min_by_key(|follower| (follower.in_sync, follower.matching));
     missing.map(|follower| follower.member.node)
 }
 
-/// Proposes to a group, and notes what that waited for.
+/// Submits a proposal to a group and records the stages that it waits in.
 pub(crate) async fn propose(
     group: &Group,
     proposal: Proposal,
@@ -347,8 +350,8 @@ pub(crate) async fn propose(
     group.propose_followed(proposal, ordered, deadline, &proposing.progress).await
 }
 
-/// The parts of a proposal. While its own disk flushes, a leader has the records replicated, and a majority may be there
-/// without it: then the proposal waited for the others alone.
+/// Splits a proposal's timeline into stages. The leader replicates while its own disk flushes, so a quorum can form
+/// without the leader. In that case the time is attributed only to replication.
 fn parts_of(
     timeline: Timeline,
     asked: Instant,
@@ -376,7 +379,7 @@ fn parts_of(
 mod tests {
     use super::*;
 
-    /// The parts of a proposal that was asked for at 0 and ended at 100.
+    /// Returns the parts of a proposal that started at 0 ms and ended at 100 ms.
     fn split(submitted: u64, flushed: Option<u64>, committed: Option<u64>) -> Vec<(Stage, u64)> {
         let asked = Instant::now();
         let at = |ms: u64| asked + Duration::from_millis(ms);
@@ -396,10 +399,10 @@ mod tests {
         use Stage::{Apply, Log, Replicate, Turn};
         let usual = split(10, Some(30), Some(90));
         assert_eq!(usual, [(Turn, 10), (Log, 20), (Replicate, 60), (Apply, 10)]);
-        // A majority had it before the leader's disk did, which does not matter then.
+        // A quorum had the entry before the leader flushed it, so the flush does not count.
         assert_eq!(split(0, Some(95), Some(90)), [(Replicate, 90), (Apply, 10)]);
         assert_eq!(split(0, None, Some(100)), [(Replicate, 100)]);
-        // The deadline came: the disk hangs, or the followers do.
+        // The deadline passed because the disk or the followers stalled.
         assert_eq!(split(0, None, None), [(Log, 100)]);
         assert_eq!(split(0, Some(5), None), [(Log, 5), (Replicate, 95)]);
         let mut never = parts_of(Timeline::default(), Instant::now(), Instant::now());
@@ -418,7 +421,7 @@ mod tests {
         stages.follow(traced).await;
         let noted = stages.parts();
         assert_eq!(noted.iter().map(|part| part.stage).collect::<Vec<_>>(), [Stage::Read]);
-        // Without a request nothing is noted, and nothing breaks.
+        // Outside a request, nothing is recorded and nothing fails.
         drop(begin(Stage::Read, None));
         let many = (0..PARTS_MAX * 2).map(|_| noted[0]);
         stages.push(many);

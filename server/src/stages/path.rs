@@ -1,27 +1,27 @@
-//! What a request waited for last, and before that, back to its beginning: its critical path. Parts that went on beside those,
-//! such as the writes to other partitions that were done earlier, did not make it longer.
+//! The critical path of a request: the chain of waits from its end back to its start. Parts that ran in parallel with
+//! that chain, such as writes to other partitions that finished earlier, did not add to the latency.
 
 use super::{Part, Stage};
 use std::time::Duration;
 
-/// How long a request waited for a stage on its critical path.
+/// The time that one part contributes to a request's critical path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Share {
-    /// The part, without what lies beside the path.
+    /// The part that the request waited for.
     pub(crate) part: Part,
-    /// Whether it is all of a part or what others have left of it.
+    /// The time on the critical path, which excludes time attributed to other parts.
     pub(crate) took: Duration,
 }
 
-/// The parts that a request waited for one after the other, the last first. While another node was asked, or the answer was
-/// given, other parts may have gone on: only what those leave counts as that.
+/// Returns the parts on the critical path, latest first. An enclosing stage, such as forwarding or sending the
+/// response, is attributed only the time that the parts inside it do not cover.
 pub(crate) fn critical_path(parts: &[Part], total: Duration) -> Vec<Share> {
     let mut path: Vec<Share> = Vec::new();
     let mut end = total;
     while end > Duration::ZERO {
         let known = parts.iter().filter(|part| !part.stage.is_around() && part.began < end);
         let last = path.last().and_then(|share| share.part.group);
-        // Where several go on to the same moment, the one of the same partition led to what came after it.
+        // If several parts end at the same time, prefer the one of the same partition as the part that follows.
         let next = known.max_by_key(|part| (part.ended().min(end), part.group == last, part.took));
         let ended = next.map_or(Duration::ZERO, |part| part.ended().min(end));
         fill_gap(parts, ended, end, &mut path);
@@ -32,7 +32,7 @@ pub(crate) fn critical_path(parts: &[Part], total: Duration) -> Vec<Share> {
     path
 }
 
-/// Adds what lay around a gap of the path, the inner before the outer: of that the rest is left.
+/// Attributes a gap in the path to the stages that enclose it, innermost first. Each outer stage gets the remainder.
 fn fill_gap(parts: &[Part], began: Duration, ended: Duration, path: &mut Vec<Share>) {
     let within = |part: &Part| {
         let took = part.ended().min(ended).saturating_sub(part.began.max(began));

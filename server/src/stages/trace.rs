@@ -1,45 +1,45 @@
-//! The trace that a request belongs to, as its caller names it (W3C Trace Context, `traceparent`).
+//! The trace context of a request, as propagated in the W3C Trace Context `traceparent` header.
 
 use raft::FollowerObserver;
 use std::sync::Arc;
 
-/// The header of a request, and of a record, that names a trace.
+/// The name of the request and record header that carries the trace context.
 pub(crate) const TRACE_PARENT: &str = "traceparent";
-/// What of the flags says that the caller records the trace.
+/// The flag that indicates that the caller samples the trace.
 const SAMPLED: u8 = 1;
-/// The bytes of the one version there is. Later ones may add to it.
+/// The length of a version 0 `traceparent`, in bytes. Later versions may append fields.
 const LENGTH: usize = 55;
 
-/// A trace, and whose part of it a request is.
+/// A trace, and the position of a request within it.
 #[derive(Debug, Clone)]
 pub(crate) struct Trace {
     /// The id that all spans of the trace share.
     pub(crate) id: u128,
-    /// The span of the caller; none if the trace begins here.
+    /// The caller's span, or `None` if the trace starts here.
     pub(crate) parent: Option<u64>,
     /// The span of the request.
     pub(crate) span: u64,
-    /// Whether it is recorded.
+    /// Whether the trace is sampled.
     pub(crate) is_sampled: bool,
-    /// As the caller has named it.
+    /// The `traceparent` value that the caller sent.
     pub(crate) text: Option<Arc<str>>,
-    /// Who is told what followers do for the request.
+    /// The observer that is notified of the followers' work for this request.
     pub(crate) followers: Option<Arc<dyn FollowerObserver>>,
 }
 
 impl Trace {
-    /// A new trace, which is recorded.
+    /// Starts a new, sampled trace.
     pub(crate) fn new() -> Self {
         Self::part_of(rand::random::<u128>().max(1))
     }
 
-    /// A request that is a part of a trace which is recorded.
+    /// Creates the context for a request within the sampled trace `id`.
     pub(crate) fn part_of(id: u128) -> Self {
         let (span, is_sampled) = (new_span(), true);
         Self { id, parent: None, span, is_sampled, text: None, followers: None }
     }
 
-    /// Reads the header. One that cannot be read counts as none, as the standard has it.
+    /// Parses a `traceparent` header. An invalid header is treated as absent, as the standard requires.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (known, rest) = text.split_at_checked(LENGTH)?;
         let mut fields = known.split('-');
@@ -61,7 +61,7 @@ impl Trace {
     }
 }
 
-/// The id of a new span.
+/// Generates a random, nonzero span id.
 pub(crate) fn new_span() -> u64 {
     rand::random::<u64>().max(1)
 }
