@@ -8,6 +8,7 @@
 //!   settings ── topic settings
 //!   access ── users, tokens, ACLs and quotas
 //!   level ── the feature level of the cluster
+//!   identity ── the node and cluster that a data directory belongs to
 //! ```
 //!
 //! Every module here except `identity` is pure: it uses no clock, disk or network.
