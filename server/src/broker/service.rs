@@ -1,5 +1,5 @@
-//! What other brokers ask of this one: admitted by its peers' rules, decoded, and answered by the part that knows the
-//! call.
+//! Serves calls from other brokers: admits the peer, decodes the call, and dispatches it to the component that handles
+//! it.
 
 use super::Parts;
 use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
@@ -33,7 +33,7 @@ use uuid::Uuid;
 #[derive(Debug)]
 pub(super) struct PeerService {
     peers: Arc<Peers>,
-    /// Weak: the transport must not keep the broker alive.
+    /// A weak reference, because the transport must not keep the broker alive.
     parts: OnceLock<Weak<Parts>>,
 }
 
@@ -42,7 +42,7 @@ impl PeerService {
         Self { peers, parts: OnceLock::new() }
     }
 
-    /// From now on it answers.
+    /// Starts serving calls.
     pub(super) fn open(&self, parts: &Arc<Parts>) {
         self.parts.get_or_init(|| Arc::downgrade(parts));
     }
@@ -51,19 +51,19 @@ impl PeerService {
         self.parts.get().and_then(Weak::upgrade)
     }
 
-    /// The pieces of the reply.
+    /// Serves one call and returns the encoded reply.
     #[expect(clippy::too_many_lines, reason = "one match lists all calls")]
     async fn answer(&self, request: Request) -> Result<Vec<Bytes>, NotServed> {
         let parts = self.parts().ok_or_else(NotServed::no_leader)?;
         let (replicas, cluster, groups) = (&*parts.replicas, &*parts.cluster, &*parts.groups);
         let Request { from, disk, kind, group, body, .. } = request;
         if kind != Register::KIND && !self.peers.knows(from) {
-            // One that was removed is to hear it from whomever it asks: its own metadata may be of before.
-            // Whoever sent it the request can go to another broker.
+            // Every broker informs a removed node of its removal, because that node's own metadata may be stale. The
+            // error lets its client move to another broker.
             let removed =
                 |it: Error| NotServed::Removed(Error::new(ErrorKind::ShuttingDown, it.message));
             parts.router.image().check_not_removed(from).map_err(removed)?;
-            // If it has registered, this broker will know soon.
+            // If the node has registered, this broker will learn of it soon.
             return Err(NotServed::no_leader());
         }
         let name = parts.router.name_of(group);
@@ -129,7 +129,7 @@ impl PeerService {
             CheckClaim::KIND => asked.by::<CheckClaim>(replicas.copies()).await,
             HasArrived::KIND => asked.by::<HasArrived>(groups).await,
             _ => {
-                // Of a later version, which runs beside this one until all brokers are upgraded: no final answer.
+                // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");
                 Err(Error::new(ErrorKind::NotReady, message).into())
             }
@@ -155,22 +155,22 @@ impl Asked<'_> {
         Ok((call, Instant::now() + terms.budget))
     }
 
-    /// Has the call answered by a part of the broker.
+    /// Decodes the call, serves it with `part`, and encodes the reply.
     async fn by<C: Call>(&self, part: &impl Serve<C>) -> Result<Vec<Bytes>, NotServed> {
         let (call, deadline) = self.decode::<C>()?;
-        // Boxed: the future of a request would be as large as that of the largest call.
+        // Boxed, because every request's future would otherwise be as large as that of the largest call.
         let reply = Box::pin(part.serve(&self.target, call, deadline)).await?;
         Ok(encode_reply(reply))
     }
 }
 
-/// A broker registers itself only: others dial the address that it gives.
+/// Checks that a broker registers only itself, because other nodes dial the address that it provides.
 fn check_own(call: &Register, from: NodeId, disk: Uuid) -> Result<(), Error> {
     if (call.broker.id, call.broker.disk) == (from, disk) {
         return Ok(());
     }
-    let message = format!("node {from} says where node {} is", call.broker.id);
-    tracing::warn!("refused a registration: {message}");
+    let message = format!("node {from} tried to register node {} with an ID or disk that is not its own", call.broker.id);
+    tracing::warn!("rejected a registration: {message}");
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 
@@ -181,7 +181,7 @@ impl Handler for PeerService {
 
     fn may_replicate(&self, group: GroupId, node: NodeId) -> bool {
         if group == METADATA_GROUP {
-            // Every broker follows it, and one may have joined while this one slept.
+            // Every broker replicates the metadata, and one may have joined while this node was down.
             return true;
         }
         let image = self.parts().map(|parts| parts.router.image());

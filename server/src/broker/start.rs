@@ -1,4 +1,4 @@
-//! Bringing a broker up and down, in order.
+//! Ordered startup and shutdown of a broker.
 
 use super::access::{Access, AccessOptions};
 use super::cluster::{Cluster, Founding, Origin, Plans, VOTERS_MAX};
@@ -24,67 +24,67 @@ use std::time::Duration;
 use storage::Store;
 use tokio::time::{Instant, sleep_until};
 
-/// How often a node that drains looks whether it leads again.
+/// The interval at which a draining node transfers leaderships that it has regained.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
-/// How long the broker's own tasks may take to end.
+/// The timeout for the broker's tasks to stop.
 const TASKS_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What one broker works on at most.
+/// The resource limits of one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerLimits {
-    /// Fetches being answered or waiting.
+    /// The maximum number of concurrent fetches, including those that wait for records.
     pub fetches_max: usize,
-    /// Bytes of produce requests.
+    /// The maximum total size of in-flight produce requests, in bytes.
     pub produce_bytes_max: usize,
-    /// Payload bytes that wait to be committed.
+    /// The maximum size of the payloads that are waiting to be committed, in bytes.
     pub proposal_bytes_max: usize,
-    /// Replicas that a broker is given, as this one plans it when it leads the metadata group.
+    /// The maximum number of replicas per broker, which this node enforces while it is the controller.
     pub replicas_max: usize,
 }
 
-/// How a broker is started.
+/// The startup options of a broker.
 pub struct BrokerOptions {
     /// The id of the node.
     pub id: NodeId,
-    /// The logs of the node.
+    /// The log store of the node.
     pub store: Store,
     /// The heartbeats and election timeouts.
     pub timing: Timing,
-    /// Where others are told to reach its HTTP interface.
+    /// The advertised address of the HTTP interface.
     pub http: String,
-    /// Where peers are told to reach it.
+    /// The advertised address for peer connections.
     pub peer: String,
-    /// What the nodes of its cluster prove to each other.
+    /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether known peers are heard without a proof, while a cluster is upgraded.
+    /// Whether known peers are accepted without the secret, for use during an upgrade.
     pub takes_unproven: bool,
-    /// What it shows its peers and asks of them, if connections between nodes are encrypted.
+    /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
-    /// What its cluster gets, if it is founded.
+    /// The initial state to use if this node bootstraps the cluster.
     pub founding: Founding,
-    /// How callers are recognised.
+    /// The authentication and audit options.
     pub access: AccessOptions,
-    /// Where clients of Kafka's protocol are told to reach it.
+    /// The advertised addresses for Kafka clients.
     pub listeners: Listeners,
     /// The rack that the node is in.
     pub rack: Option<String>,
-    /// How it finds its cluster at its first start.
+    /// How the node bootstraps or joins a cluster on its first start.
     pub bootstrap: Bootstrap,
-    /// What it works on at most.
+    /// The resource limits of the broker.
     pub limits: BrokerLimits,
-    /// The settings that can change while it runs.
+    /// The settings that can change at run time.
     pub live: LiveConfig,
-    /// How many coordinators of consumer groups are made, when the first group comes.
+    /// The number of coordinators to create when the first consumer group is used.
     pub coordinators: u32,
-    /// How long a consumer group that changed waits for more changes before it is assigned anew.
+    /// How long a changed consumer group waits for further changes before it is rebalanced.
     pub rebalance_delay: Duration,
     /// The highest feature level that this node supports.
     pub feature_level: u32,
 }
 
 impl Broker {
-    /// Starts the broker: identity, peers, metadata, then the tasks that follow it. It serves once
-    /// [`Cluster::ready`](super::cluster::Cluster::ready) says so.
+    /// Starts the broker: loads its identity and peers, opens the metadata, and starts the background tasks. The broker
+    /// can serve requests once [`Cluster::ready`](super::cluster::Cluster::ready) succeeds.
     pub async fn start(options: BrokerOptions, listener: impl Into<Endpoint>) -> io::Result<Self> {
         let BrokerOptions { id, store, timing, http, peer, rack, bootstrap, limits, .. } = options;
         let (founders, join) = beginnings(id, bootstrap);
@@ -154,8 +154,8 @@ impl Broker {
         Ok(Self { parts })
     }
 
-    /// From now on the broker is not ready, and hands its leaderships over, for at least so long. Callers find their way
-    /// to others; requests that come all the same are served.
+    /// Marks the broker as not ready, and keeps transferring its leaderships away for at least `at_least`. Clients move
+    /// to other brokers, but requests that still arrive are served.
     pub async fn drain(&self, at_least: Duration) {
         self.parts.cluster.leave();
         let until = Instant::now() + at_least;
@@ -164,12 +164,12 @@ impl Broker {
             if Instant::now() >= until {
                 return;
             }
-            // Others may give a leadership back that was placed here.
+            // Other brokers may return leaderships for which this broker is the preferred leader.
             sleep_until(until.min(Instant::now() + HAND_OVER_EVERY)).await;
         }
     }
 
-    /// Ends the broker's tasks, hands leaderships over and stops every group. The store stays open.
+    /// Stops the broker's tasks, transfers its leaderships, and stops every Raft group. The store stays open.
     pub async fn shutdown(&self) {
         self.parts.cluster.leave();
         self.parts.tasks.close(TASKS_PATIENCE).await;
@@ -178,7 +178,7 @@ impl Broker {
 }
 
 impl Parts {
-    /// Starts the tasks that go on until the broker shuts down.
+    /// Starts the background tasks, which run until the broker shuts down.
     fn begin(&self, live: &LiveConfig) {
         let Self { router, replicas, cluster, groups, tasks, .. } = self;
         self.monitor.begin(tasks);
@@ -217,12 +217,12 @@ impl Parts {
 }
 
 fn nobody_to_join() -> io::Error {
-    let message = "the data directory belongs to a node that has not joined yet: say whom to join with \
-                   --join";
+    let message = "the data directory belongs to a node that has not joined yet: specify the cluster to join with \
+    --join";
     io::Error::new(io::ErrorKind::InvalidInput, message)
 }
 
-/// How the metadata group is opened.
+/// Returns the specification with which the metadata group is opened.
 fn metadata_spec(store: &Store, voters: Vec<NodeId>) -> GroupSpec {
     let Tuning { flush, roll } = Tuning::of_commands(store.segment_bytes());
     let name = "the metadata".to_owned();
@@ -238,8 +238,8 @@ fn metadata_spec(store: &Store, voters: Vec<NodeId>) -> GroupSpec {
     }
 }
 
-/// Tells the transport of the peers that are known, and of the founders: what was noted last goes before
-/// what this node was told, but if all have moved only that is true.
+/// Passes the addresses of known peers and initial members to the transport. A persisted address takes precedence over
+/// a configured one. The configured one is kept as a fallback, in case all nodes have moved.
 fn introduce(node: &Node, known: &[Registration], founders: &[Founder]) {
     for peer in known {
         node.set_peer_with_disk(peer.id, &peer.peer, peer.disk);
@@ -254,8 +254,8 @@ fn introduce(node: &Node, known: &[Registration], founders: &[Founder]) {
     }
 }
 
-/// The founders with their addresses (none for a node that joins), and the addresses to join.
-/// At most the first [`VOTERS_MAX`] found the metadata group; the others join them.
+/// Returns the initial members (none if this node joins) and the addresses to join. At most the first [`VOTERS_MAX`]
+/// nodes bootstrap the metadata group, and the others join them.
 fn beginnings(id: NodeId, bootstrap: Bootstrap) -> (Vec<Founder>, Vec<String>) {
     let mut founders = match bootstrap {
         Bootstrap::Join(addresses) => return (Vec::new(), addresses),

@@ -211,7 +211,8 @@ pub(in crate::broker) struct ReplicaEnd {
     pub(super) end: u64,
 }
 
-/// Asks a broker whether it is shutting down, and which of `peers` it can reach. Requires feature level 2 of that broker.
+/// Queries whether a broker is shutting down, and which of `peers` it can reach. Requires feature level 2 of that
+/// broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct Probe {
     pub(super) peers: Vec<NodeId>,

@@ -100,7 +100,7 @@ impl Liveness {
     }
 }
 
-/// What was last logged about quorum loss and clock skew, to avoid repeating it.
+/// The state that keeps log messages about quorum loss and clock skew from repeating.
 #[derive(Debug, Default)]
 struct LogLines {
     /// Whether the metadata group had its quorum.

@@ -52,7 +52,7 @@ impl Survey {
 }
 
 impl Cluster {
-    /// Asks every broker whether it is shutting down, and which of `peers` it can reach.
+    /// Queries whether each broker is shutting down, and which of `peers` it can reach.
     pub(super) async fn survey(&self, image: &Image, peers: &[NodeId]) -> Survey {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         let reports = image.brokers().map(|broker| broker.id).map(|broker| async move {

@@ -1,4 +1,4 @@
-//! The replicas of this node: which are open, and how far they follow the metadata.
+//! Tracks this node's replicas: which are open, and which metadata revision they reflect.
 
 use super::Replicas;
 use crate::error::{Error, ErrorKind};
@@ -14,19 +14,19 @@ use storage::Store;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-/// What became of each replica that this node has or should have.
+/// The state of each replica that this node has or should have.
 pub(super) struct Hosted {
     held: watch::Sender<BTreeMap<GroupId, Held>>,
-    /// How those came that came with a move.
+    /// The incarnation and the metadata revision of each replica that a move placed on this node.
     arrivals: Mutex<BTreeMap<GroupId, Arrival>>,
-    /// The revision of the metadata that the replicas follow.
+    /// The metadata revision with which the replicas were last reconciled.
     revision: watch::Sender<u64>,
-    /// Replicas that stopped are to be opened again.
+    /// Notified when stopped replicas should be reopened.
     reopening: Notify,
 }
 
 impl Hosted {
-    /// The replicas that this node had before its start.
+    /// Loads the replicas that are on disk at startup. All begin as closed.
     pub(super) fn on_disk(store: &Store) -> io::Result<Self> {
         let groups = store.groups()?.into_iter().filter(|group| *group != METADATA_GROUP);
         let held = groups.map(|group| (group, Held::Closed)).collect();
@@ -40,13 +40,13 @@ impl Hosted {
 }
 
 impl Replicas {
-    /// What became of each replica, for a comparison with the metadata.
+    /// Returns the state of each replica, for reconciliation with the metadata.
     pub(in crate::broker) fn holdings(&self) -> Holdings {
         let held = self.hosted.held.borrow().clone();
         Holdings { held, arrivals: self.hosted.arrivals.lock().clone() }
     }
 
-    /// Writes down that a replica comes to this node with a move, before it has any files.
+    /// Persists that a move places a replica on this node. Must be called before the replica has any files.
     pub(in crate::broker) fn expect(&self, spec: &GroupSpec, revision: u64) -> io::Result<()> {
         let (group, incarnation) = (spec.id, spec.incarnation);
         let mut arrivals = self.hosted.arrivals.lock();
@@ -60,7 +60,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// Notes what became of a replica; `None` if it is gone.
+    /// Records the state of a replica, or its removal if `held` is `None`.
     pub(in crate::broker) fn note(&self, group: GroupId, held: Option<Held>) {
         self.hosted.held.send_modify(|all| {
             match held {
@@ -70,7 +70,7 @@ impl Replicas {
         });
     }
 
-    /// Notes that the replicas are as a revision of the metadata says, as far as they can be.
+    /// Records that the replicas were reconciled with metadata `revision`, as far as possible.
     pub(in crate::broker) fn follow(&self, revision: u64) {
         self.hosted.revision.send_replace(revision);
     }
@@ -78,7 +78,8 @@ impl Replicas {
     /// Opens a partition's replica.
     pub(in crate::broker) async fn open(&self, spec: GroupSpec) -> io::Result<()> {
         let group = spec.id;
-        // The same for as long as it is open: a node that has the group drops another machine unused.
+        // Reuse the state while the group is open, because a node that already has the group discards the new state
+        // machine.
         let replicated = self.all_replicated().entry(group).or_default().clone();
         let machine = Box::new(PartitionMachine::new(replicated));
         let opened = self.router.node().open(spec, machine).await;
@@ -88,10 +89,10 @@ impl Replicas {
         opened.map(drop)
     }
 
-    /// Closes a replica, which is opened again soon; its files stay.
+    /// Closes a replica that is about to be reopened, and keeps its files.
     pub(in crate::broker) async fn close(&self, group: GroupId) {
         self.router.node().close(group).await;
-        // The machine of the new replica begins with nothing.
+        // The reopened replica's state machine must start empty.
         self.all_replicated().remove(&group);
         self.note(group, Some(Held::Closed));
     }
@@ -107,10 +108,10 @@ impl Replicas {
         Ok(())
     }
 
-    /// Has replicas opened again that stopped.
+    /// Schedules stopped replicas to be reopened.
     pub(super) fn reopen(&self, stopped: &[GroupId]) {
         for group in stopped {
-            // The machine of the new replica begins with nothing.
+            // The reopened replica's state machine must start empty.
             self.all_replicated().remove(group);
             self.note(*group, Some(Held::Closed));
         }
@@ -119,12 +120,13 @@ impl Replicas {
         }
     }
 
-    /// Waits until replicas are to be opened again.
+    /// Waits until replicas are scheduled to be reopened.
     pub(in crate::broker) async fn reopening(&self) {
         self.hosted.reopening.notified().await;
     }
 
-    /// How far this node is from what the metadata gives it, if it is not there yet.
+    /// Describes how many of this node's replicas are open, or returns `None` if reconciliation has caught up with
+    /// `image`.
     pub(in crate::broker) fn behind(&self, image: &Image) -> Option<String> {
         if *self.hosted.revision.borrow() >= image.revision() {
             return None;
@@ -136,8 +138,8 @@ impl Replicas {
         Some(format!("{} of {all} replicas of this node are open", open.min(all)))
     }
 
-    /// Waits until the metadata is at `revision` here, and each group as it says: open with a known leader if it has
-    /// a replica here, else gone.
+    /// Waits until the local metadata reaches `revision` and each of `groups` matches it: open with a known leader if
+    /// it has a replica on this node, and removed otherwise.
     pub(in crate::broker) async fn settled(
         &self,
         revision: u64,
@@ -145,7 +147,7 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<(), Error> {
         let late = |_elapsed| {
-            Error::new(ErrorKind::ReadTimedOut, format!("not settled at revision {revision}"))
+            Error::new(ErrorKind::ReadTimedOut, format!("timed out applying metadata revision {revision}"))
         };
         let gone = || Error::new(ErrorKind::ShuttingDown, "this broker is shutting down");
         let mut images = self.router.images();

@@ -1,16 +1,16 @@
-//! How the log recognizes records that are sent again: by the stamp of an idempotent producer in their batch.
+//! Deduplication of retried records, by the producer ID, epoch and sequence number in their batch.
 
 use crate::error::{Error, ErrorKind};
 use crate::producers::ProducerId;
 use protocol::batch::{BatchBuilder, RecordBatch};
 
-/// How the records of a request are recognized when they are sent again.
+/// How the records of a retried request are deduplicated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Idempotence {
-    /// They are not: sent twice, they are in the log twice.
+    /// No deduplication: records that are sent twice are appended twice.
     #[default]
     None,
-    /// By their idempotent producer.
+    /// Deduplication by the sequence numbers of an idempotent producer.
     Producer {
         /// The id of the idempotent producer.
         id: ProducerId,
@@ -19,12 +19,12 @@ pub enum Idempotence {
         /// The sequence number of the first record.
         seq: i32,
     },
-    /// By a key that stands for the one request.
+    /// Deduplication by an idempotency key that identifies this one request.
     Key(Vec<u8>),
 }
 
 impl Idempotence {
-    /// Id, epoch and the first record's sequence number, as they stand in a batch.
+    /// Returns the producer ID, the epoch and the base sequence number for the batch header.
     fn stamp(&self) -> Option<(i64, i16, i32)> {
         match self {
             Self::None => None,
@@ -33,7 +33,7 @@ impl Idempotence {
         }
     }
 
-    /// Stamps a batch that is about to be finished.
+    /// Sets the producer fields of a batch that is about to be finished.
     pub(super) fn stamp_open(&self, open: BatchBuilder) -> BatchBuilder {
         match self.stamp() {
             Some((id, epoch, seq)) => open.producer(id, epoch, seq),
@@ -41,27 +41,28 @@ impl Idempotence {
         }
     }
 
-    /// Stamps ready-made batches, one after the other. Those that have a stamp already stay as they are.
+    /// Sets the producer fields of prebuilt batches, with consecutive sequence numbers. Batches that already have a
+    /// producer are never changed.
     pub(super) fn stamp_all(&self, batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>, Error> {
         for (number, batch) in batches.iter().enumerate() {
             let Some(id) = ProducerId::new(batch.producer_id()) else { continue };
             if *self != Self::None {
                 let message = format!(
-                    "batch {number} names its producer {id}: the request must not name one as well"
+                    "batch {number} already has producer ID {id}, so the request must not also specify a producer or a key"
                 );
                 return Err(refuse(message));
             }
             if !id.is_allocated() {
                 let message = format!(
-                    "batch {number} is of producer {id}: ids are given by the cluster; those from 2^62 on stand for \
-                     names and keys"
+                    "batch {number} has producer ID {id}: IDs are allocated by the cluster, and those from 2^62 up are \
+                    reserved for producer names and idempotency keys"
                 );
                 return Err(refuse(message));
             }
         }
         let Some((id, epoch, mut seq)) = self.stamp() else { return Ok(batches) };
         if matches!(self, Self::Key(_)) && batches.len() > 1 {
-            return Err(refuse("an Idempotency-Key is for one batch"));
+            return Err(refuse("a request with an Idempotency-Key must contain only one batch"));
         }
         let stamped = batches.into_iter().map(|batch| {
             let batch = batch.with_producer(id, epoch, seq);

@@ -1,18 +1,17 @@
-//! The partitions of the cluster, seen from one node: append, read and trim any of them, and keep the replicas that
-//! are here.
+//! The data path: appends to, reads from and trims any partition of the cluster, and manages this node's replicas.
 //!
 //! ```text
-//!   Replicas ── produce, fetch, tail, trim ── of any partition: through the router to its leader
-//!     ├── append ── the records of a request: each to its partition, in batches
-//!     │     └── idempotence ── how the log recognizes what is sent again
-//!     ├── copy ── batches of another log, at the offsets that they have there
+//!   Replicas ── produce, fetch, tail, trim ── for any partition, routed to its leader
+//!     ├── append ── partitions and batches the records of a request
+//!     │     └── idempotence ── deduplication of retries
+//!     ├── copy ── appends batches of another log at their original offsets
 //!     ├── history ── leader epochs and compaction, by which a copy recognizes its source
-//!     ├── calls, serve ── what the leader answers from its own log
-//!     ├── here ── the same for clients that find leaders by themselves
-//!     ├── traffic ── what was written to each topic and read from it here
-//!     ├── normalize ── the batch as the topic's settings want it
-//!     ├── admission, disks ── how much is taken at once, and whether there is room for it
-//!     └── hosted ── the replicas of this node: which are open, and how far they follow the metadata
+//!     ├── calls, serve ── requests that a leader serves from its own log
+//!     ├── here ── leader-only requests, for clients that locate leaders themselves
+//!     ├── traffic ── produced and fetched totals per topic on this node
+//!     ├── normalize ── validates and converts batches according to the topic's settings
+//!     ├── admission, disks ── concurrency limits and disk space checks
+//!     └── hosted ── which local replicas are open, and which metadata revision they reflect
 //! ```
 
 mod admission;
@@ -62,9 +61,10 @@ use traffic::Traffic;
 use turns::Turns;
 use uuid::Uuid;
 
-/// How long a read looks for a leader, beyond the wait asked for.
+/// How long a read may take to find a leader, in addition to its requested wait.
 pub(super) const READ_DEADLINE: Duration = Duration::from_secs(5);
-/// The most bytes of batches in a fetch response, which must fit into one message between brokers together with their lengths.
+/// The maximum size of the batches in a fetch response, which must fit into one inter-broker message together with
+/// their lengths.
 const FETCH_BYTES_MAX: usize = raft::transport::MESSAGE_BYTES_MAX / 16 * 15;
 
 /// The partitions of the cluster, and the replicas on this node.
@@ -73,18 +73,18 @@ pub struct Replicas {
     store: Store,
     admission: Admission,
     copies: Copies,
-    /// How full the disks of other brokers are.
+    /// The disk usage of other brokers.
     disks: Disks,
     hosted: Hosted,
-    /// What the state machines of the partitions that are open here keep.
+    /// The replicated state of each partition that is open on this node.
     replicated: Mutex<BTreeMap<GroupId, Replicated>>,
-    /// The partitions that records without a key go to.
+    /// The sticky partitioner for records without a key.
     turns: Turns,
     traffic: Traffic,
 }
 
 impl Replicas {
-    /// Begins with the replicas that are on the disk.
+    /// Creates the component with the replicas that are on disk.
     pub(super) fn new(
         router: Arc<Router>,
         store: Store,
@@ -115,8 +115,8 @@ impl Replicas {
         Append::new(self, topic, partition, compression, idempotence)
     }
 
-    /// Appends one batch to one partition, here or where its leader is. That of an idempotent producer is there once,
-    /// however often it is sent; while its outcome is unknown it is asked for again.
+    /// Appends one batch to a partition through its leader. A batch from an idempotent producer is appended only once
+    /// however often it is sent, so it is retried while its outcome is unknown.
     pub async fn produce(&self, produce: Produce) -> Result<Produced, Error> {
         let Produce { topic, partition, batch, acks, expected_end, deadline } = produce;
         let image = self.router.image();
@@ -126,7 +126,7 @@ impl Replicas {
         self.append_batch(topic_now, &target, append, deadline).await
     }
 
-    /// The same for a partition whose topic was looked up.
+    /// Appends one batch to an already resolved partition through its leader.
     async fn append_batch(
         &self,
         topic: &Topic,
@@ -141,7 +141,7 @@ impl Replicas {
         self.router.route(self, target, append, deadline).await
     }
 
-    /// Reads one partition, here or where its leader is.
+    /// Reads one partition from its leader.
     pub async fn fetch(&self, fetch: Fetch) -> Result<Fetched, Error> {
         let Fetch { topic, partition, from, bytes_max, bytes_min, wait, freshness } = fetch;
         let target = self.router.partition(&topic, partition)?;
@@ -165,12 +165,12 @@ impl Replicas {
         self.router.route(self, &target, call, deadline).await
     }
 
-    /// Counts what was fetched once as read by a further reader.
+    /// Counts a shared fetch result as traffic of one more reader.
     pub fn count_further_reader(&self, topic: Uuid, fetched: &Fetched) {
         self.traffic.fetched(topic, &fetched.batches);
     }
 
-    /// The ends of a partition.
+    /// Returns the log start offset and the high watermark of a partition.
     pub async fn tail(
         &self,
         topic: &TopicName,
@@ -180,7 +180,7 @@ impl Replicas {
         self.tail_by(topic, partition, freshness, Instant::now() + READ_DEADLINE).await
     }
 
-    /// The ends of a partition, by a deadline.
+    /// Returns the log start offset and the high watermark of a partition, or fails at `deadline`.
     pub(super) async fn tail_by(
         &self,
         topic: &TopicName,
@@ -192,7 +192,7 @@ impl Replicas {
         self.router.route(self, &target, GetTail { freshness }, deadline).await
     }
 
-    /// Moves the log start of a partition up to `offset`.
+    /// Advances the log start offset of a partition to `offset`.
     pub async fn trim(
         &self,
         topic: &TopicName,
@@ -204,22 +204,22 @@ impl Replicas {
         self.router.route(self, &target, TrimLog { offset }, deadline).await
     }
 
-    /// What the state machine of a partition keeps whose replica is open here.
+    /// Returns the replicated state of a partition, if its replica is open on this node.
     pub(super) fn replicated(&self, group: GroupId) -> Option<Replicated> {
         self.all_replicated().get(&group).cloned()
     }
 
-    /// The same of all partitions.
+    /// Locks and returns the replicated state of all open partitions.
     pub(super) fn all_replicated(&self) -> MutexGuard<'_, BTreeMap<GroupId, Replicated>> {
         self.replicated.lock()
     }
 
-    /// What was written to the topics and read from them through this node, since its start.
+    /// Returns each topic's produced and fetched totals on this node since it started.
     pub(super) fn traffic(&self) -> HashMap<Uuid, TopicTraffic> {
         self.traffic.read(&self.router.image())
     }
 
-    /// The time by the clock of this node, in milliseconds since 1970.
+    /// Returns this node's wall clock in milliseconds since the Unix epoch.
     pub(super) fn now_ms(&self) -> i64 {
         self.store.clock().now_ms()
     }
@@ -229,17 +229,17 @@ impl Replicas {
         &self.copies
     }
 
-    /// The logs of this node.
+    /// Returns this node's log store.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The bounds of what is worked on at once.
+    /// Returns the limits on concurrent work.
     pub(super) fn admission(&self) -> &Admission {
         &self.admission
     }
 
-    /// The memory that batches take which are being produced.
+    /// Returns the memory used by in-flight produce batches.
     pub(super) fn memory(&self) -> MemoryPart {
         self.admission.memory()
     }
@@ -249,7 +249,7 @@ fn check_acks(batch: &RecordBatch, acks: Acks) -> Result<(), Error> {
     if batch.sequenced().is_none() || acks == Acks::Quorum {
         return Ok(());
     }
-    let message = "an idempotent producer's batch is answered once a quorum has it: acks=quorum";
+    let message = "an idempotent producer must use acks=quorum";
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 

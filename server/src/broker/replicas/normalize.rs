@@ -1,14 +1,14 @@
-//! The batch that a leader appends: checked, and as the topic's settings want it.
+//! Validates a batch before the leader appends it, and converts it according to the topic's settings.
 //!
 //! | setting | the batch |
 //! |---|---|
-//! | `cleanup.policy` with `compact` | is refused if a record has no key |
-//! | `compression.type` other than its codec | is encoded anew |
-//! | `message.timestamp.type=LogAppendTime` | gets the leader's time |
-//! | `message.timestamp.before.max.ms`, `…after.max.ms` | is refused if a record's time is beyond them |
+//! | `cleanup.policy` with `compact` | is rejected if a record has no key |
+//! | `compression.type` other than its codec | is recompressed |
+//! | `message.timestamp.type=LogAppendTime` | gets the leader's timestamp |
+//! | `message.timestamp.before.max.ms`, `…after.max.ms` | is rejected if a record's timestamp is out of bounds |
 //!
-//! A compressed batch is inflated only where something is asked of its records one by one; of their times only the
-//! largest is asked as a rule, and that stands in the header, which retention goes by too.
+//! These settings cause a batch to be decompressed only if they need its individual records. Usually only the largest
+//! timestamp is checked. It is in the batch header, and retention uses it too.
 
 use super::Replicas;
 use crate::config::INFLATED_BATCH_BYTES_MAX;
@@ -21,22 +21,23 @@ use protocol::batch::{BatchError, Compression, RecordBatch, RecordRef};
 use raft::GroupId;
 use tokio::sync::Semaphore;
 
-/// A batch larger than this is not walked on a thread that others wait for.
+/// The size above which a batch is decoded on a blocking thread rather than on the async runtime.
 const WALK_BYTES_MAX: usize = 256 << 10;
 
-/// Batches of peers and clients that are inflated at once to be checked: each up to [`INFLATED_BATCH_BYTES_MAX`].
+/// The maximum number of batches that are decompressed for validation concurrently. Each may grow to
+/// [`INFLATED_BATCH_BYTES_MAX`].
 const CHECKS_MAX: usize = 4;
 static CHECKS: Semaphore = Semaphore::const_new(CHECKS_MAX);
 
-/// The most invalid records of one batch that a response names.
+/// The maximum number of invalid records that a response reports for one batch.
 const INVALID_RECORDS_MAX: usize = 1000;
 
-/// What is asked of a batch.
+/// The requirements that a topic's settings place on a batch.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     keys: bool,
     codec: Compression,
-    /// With the time now. Of each record, where old ones are refused.
+    /// The timestamp bounds and the current time. Every record is checked only if there is a lower bound.
     times: Option<(TimestampBounds, i64)>,
 }
 
@@ -68,7 +69,7 @@ impl Asked {
     }
 }
 
-/// A batch that another broker or a client sent, checked down to its records.
+/// Validates a batch from a client or another broker, including each of its records.
 pub(super) async fn checked(name: &str, bytes: Bytes) -> Result<RecordBatch, Error> {
     if bytes.len() <= WALK_BYTES_MAX {
         let batch = RecordBatch::check(bytes.clone()).map_err(|error| unreadable(name, &error))?;
@@ -77,7 +78,7 @@ pub(super) async fn checked(name: &str, bytes: Bytes) -> Result<RecordBatch, Err
         }
     }
 
-    let _turn = CHECKS.acquire().await.expect("it is never closed");
+    let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
     let checked = blocking(move || {
         let batch = RecordBatch::check(bytes).and_then(|batch| match batch.compression() {
@@ -91,12 +92,12 @@ pub(super) async fn checked(name: &str, bytes: Bytes) -> Result<RecordBatch, Err
     checked.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
-/// Batches of another log, checked down to their records, without their producers.
+/// Validates batches of another log, including each of their records, and strips their producer IDs.
 pub(super) async fn checked_copies(
     name: &str,
     batches: Vec<RecordBatch>,
 ) -> Result<Vec<RecordBatch>, Error> {
-    let _turn = CHECKS.acquire().await.expect("it is never closed");
+    let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
     let name = name.to_owned();
     let checked = blocking(move || {
         let checked = batches.into_iter().map(|it| it.check_copied(INFLATED_BATCH_BYTES_MAX));
@@ -105,7 +106,7 @@ pub(super) async fn checked_copies(
     checked.await.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?
 }
 
-/// The batch as it is to be appended to the partition of that name.
+/// Checks a batch against the topic's settings, and returns it as it will be appended to partition `name`.
 pub(super) async fn normalized(
     name: &str,
     batch: RecordBatch,
@@ -136,8 +137,8 @@ pub(super) async fn normalized(
 impl Replicas {
     /// Returns the index and the error of each record that made a partition reject `batch` with `error` (KIP-467).
     ///
-    /// The result is empty if the error is not about individual records. The batch is decoded a second time here, so that
-    /// accepted batches pay nothing for this.
+    /// The result is empty if the error is not about individual records. The batch is decoded a second time here, so
+    /// that accepted batches incur no extra cost.
     pub(crate) async fn invalid_records(
         &self,
         group: GroupId,
@@ -151,7 +152,7 @@ impl Replicas {
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
         let asked = Asked::of(settings, batch.compression(), self.now_ms());
         let name = self.router.name_of(group);
-        let _turn = CHECKS.acquire().await.expect("it is never closed");
+        let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
             let Ok(records) = batch.decode(INFLATED_BATCH_BYTES_MAX) else { return Vec::new() };
             let numbered = records.iter().map_while(Result::ok).enumerate();
@@ -190,7 +191,7 @@ fn out_of_time(name: &str, timestamp: i64, bounds: TimestampBounds) -> Error {
     Error::new(ErrorKind::InvalidTimestamp, message)
 }
 
-/// A record without a key is in the way of compaction for ever.
+/// Returns the error for a record without a key in a compacted topic. Compaction could never remove such a record.
 pub(super) fn without_key(name: &str, number: usize) -> Error {
     let message = format!("{name} is compacted: record {number} has no key");
     Error::new(ErrorKind::InvalidRecord, message)

@@ -1,4 +1,4 @@
-//! Requests for records and their results, as the callers of a broker see them.
+//! The request and result types of produce and fetch.
 
 use crate::partition::{FetchFrom, Freshness};
 use protocol::batch::RecordBatch;
@@ -9,49 +9,49 @@ use std::time::Duration;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-/// Records for one partition.
+/// A produce request for one partition.
 #[derive(Debug, Clone)]
 pub struct Produce {
     /// The topic to append to.
     pub topic: TopicName,
     /// The partition to append to.
     pub partition: PartitionId,
-    /// One checked batch.
+    /// One validated batch.
     pub batch: RecordBatch,
-    /// When it is answered.
+    /// The acknowledgement level to wait for.
     pub acks: Acks,
-    /// Only if the next record would get this offset.
+    /// If set, the append succeeds only if its first record would get this offset.
     pub expected_end: Option<Offset>,
-    /// Answered by then at the latest.
+    /// The deadline for the response.
     pub deadline: Instant,
 }
 
-/// Where the records went.
+/// The result of appending a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Produced {
-    /// The first record's offset; the others follow densely. 0 with acks=none.
+    /// The offset of the first record. The others follow consecutively. Always 0 with acks=none.
     pub base_offset: u64,
-    /// Who leads the partition.
+    /// The leader of the partition.
     pub leader: NodeId,
-    /// The term of the leader that answered.
+    /// The term of the leader that responded.
     pub leader_epoch: u64,
-    /// What was promised: `quorum-fsync`, `quorum`, `leader` or `none`.
+    /// The durability guarantee: `quorum-fsync`, `quorum`, `leader` or `none`.
     pub durability: Durability,
-    /// Whether they were there already: its idempotent producer sent them before.
+    /// Whether the idempotent producer had already appended this batch.
     pub duplicate: bool,
 }
 
-/// What an acknowledgement promised.
+/// The durability that an acknowledgement guarantees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Durability {
-    /// On the disks of a majority.
+    /// The records were flushed to disk on a majority of the replicas.
     QuorumFsync,
-    /// In the page caches of a majority.
+    /// The records are in the page cache of a majority of the replicas.
     Quorum,
-    /// On the leader.
+    /// The leader has the records.
     Leader,
-    /// Nothing was promised.
+    /// There is no durability guarantee.
     None,
 }
 
@@ -62,11 +62,11 @@ pub struct Fetch {
     pub topic: TopicName,
     /// The partition to read from.
     pub partition: PartitionId,
-    /// Where it begins.
+    /// The position at which to start reading.
     pub from: FetchFrom,
-    /// Batches are added until this is reached; at least one comes.
+    /// A soft size limit: batches are added until it is reached, and the first batch is always returned.
     pub bytes_max: usize,
-    /// Answered once this much is there (or `wait` has passed).
+    /// The fetch completes once it has this many bytes or `wait` has passed.
     pub bytes_min: usize,
     /// How long to wait for `bytes_min`.
     pub wait: Duration,

@@ -1,4 +1,4 @@
-//! What the leader of a partition answers from its own log.
+//! The handlers of partition calls on the leader, which serves them from its own log.
 
 use super::here::AppendedHere;
 use super::normalize::{checked, normalized};
@@ -19,9 +19,10 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep};
 
-/// How long a write waits for replicas to be in sync: a new leader has not heard of all at first.
+/// How long a write waits for enough in-sync replicas. A new leader needs a moment to receive responses from its
+/// followers.
 const IN_SYNC_PATIENCE: Duration = Duration::from_millis(500);
-/// Between two looks at that.
+/// The polling interval while a write waits for in-sync replicas.
 const IN_SYNC_LOOK: Duration = Duration::from_millis(20);
 
 impl Serve<AppendBatch> for Replicas {
@@ -36,7 +37,7 @@ impl Serve<AppendBatch> for Replicas {
 }
 
 impl Replicas {
-    /// Appends a batch to a partition that this node leads; `observer` hears when the log has it.
+    /// Appends a batch to a partition that this node leads. `observer` is notified when the batch is in the log.
     pub(super) async fn append_here(
         &self,
         target: &Target,
@@ -175,14 +176,14 @@ impl Serve<TrimLog> for Replicas {
     ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
         if topic.settings.is_compacted_only() {
-            let message = format!("{}: cleanup.policy=compact removes by key only", target.name);
+            let message = format!("{} cannot be trimmed: cleanup.policy=compact removes records by key only", target.name);
             return Err(Error::new(ErrorKind::PolicyViolation, message).into());
         }
         let refused = |refused| self.router.refused(target, refused);
         let outcome = partition.trim(Offset::new(call.offset), deadline).await.map_err(refused)?;
         self.router.appended(target, outcome)?;
         let tail = partition.tail(Freshness::Leader, deadline).await;
-        // It is trimmed. If leadership moved meanwhile, only the new leader knows the log's ends.
+        // The trim succeeded. If leadership moved in the meantime, only the new leader knows the log's ends.
         tail.map_err(|refused| match self.router.refused(target, refused) {
             NotServed::NotLeader { .. } => outcome_unknown(target, "leadership was lost").into(),
             failed @ (NotServed::Failed(_) | NotServed::Removed(_)) => failed,
@@ -191,8 +192,8 @@ impl Serve<TrimLog> for Replicas {
 }
 
 impl Replicas {
-    /// Checks a batch of another broker as batches of clients are checked: nobody looks at its records again before
-    /// they are read.
+    /// Validates a batch from another broker in the same way as one from a client, because its records are not checked
+    /// again before they are read.
     pub(in crate::broker) async fn checked(
         &self,
         target: &Target,
@@ -202,7 +203,7 @@ impl Replicas {
         Ok(AppendBatch { batch, ..call })
     }
 
-    /// The replica on this node of a partition, and the partition's topic.
+    /// Returns the local replica of a partition, and its topic.
     pub(super) fn partition(&self, target: &Target) -> Result<(Partition, Arc<Topic>), NotServed> {
         let image = self.router.image();
         let Some((_, _, topic, placed)) = image.group(target.group) else {
@@ -222,8 +223,8 @@ impl Replicas {
         }
     }
 
-    /// The records asked for cannot be read from this replica. Another takes over if the others can do without this
-    /// one; else the rest of the log is still served from here.
+    /// Handles a read that failed because the local log is damaged. Another replica takes over if the group can do
+    /// without this one. Otherwise this replica keeps serving the rest of its log.
     async fn damaged_here(&self, target: &Target, why: &str) -> NotServed {
         if self.router.node().retire(target.group, why).await {
             return NotServed::no_leader();
@@ -231,11 +232,11 @@ impl Replicas {
         let image = self.router.image();
         let others = image.placed(target.group).is_some_and(|placed| placed.replicas.len() > 1);
         let (kind, so) = if others {
-            (ErrorKind::NotEnoughReplicas, " here, and too few others are in sync to take over")
+            (ErrorKind::NotEnoughReplicas, " on this broker, and too few other replicas are in sync to take over")
         } else {
             (ErrorKind::PartitionBroken, "")
         };
-        let message = format!("{}: what is asked for cannot be read{so}: {why}", target.name);
+        let message = format!("{}: the requested records cannot be read{so}: {why}", target.name);
         Error::new(kind, message).into()
     }
 
@@ -245,7 +246,7 @@ impl Replicas {
     }
 }
 
-/// Refuses a write by quorum, before it is proposed, while too few replicas are in sync.
+/// Waits briefly for at least `least` in-sync replicas, and otherwise rejects the quorum write before it is proposed.
 pub(super) async fn await_in_sync(
     target: &Target,
     partition: &Partition,
@@ -257,7 +258,7 @@ pub(super) async fn await_in_sync(
     }
     let until = deadline.min(Instant::now() + IN_SYNC_PATIENCE);
     loop {
-        // A replica that does not lead says so when it is asked to append.
+        // If this replica is not the leader, the append reports that.
         let Some(in_sync) = partition.in_sync() else { return Ok(()) };
         if in_sync >= least {
             return Ok(());
@@ -274,7 +275,7 @@ pub(super) async fn await_in_sync(
     }
 }
 
-/// What an acknowledgement promises under the topic's flush policy.
+/// Returns the durability that an acknowledgement guarantees under the topic's flush policy.
 fn durability(acks: Acks, policy: FlushPolicy) -> Durability {
     match acks {
         Acks::None => Durability::None,

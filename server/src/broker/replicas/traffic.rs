@@ -1,5 +1,5 @@
-//! What was written to each topic, and read from it, through partitions that this node leads, and by further readers of
-//! what it has fetched.
+//! Produce and fetch counters per topic. They cover the partitions that this node leads, and the additional readers of
+//! shared fetch results.
 
 use crate::metadata::Image;
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
-/// The counts of every topic, by its id. A topic that was deleted is forgotten.
+/// The counters of every topic, by topic ID. Those of deleted topics are dropped.
 #[derive(Debug, Default)]
 pub(super) struct Traffic(Mutex<HashMap<Uuid, Arc<Counts>>>);
 
@@ -19,14 +19,14 @@ struct Counts {
     fetched: Flow,
 }
 
-/// Records with their bytes.
+/// A record count and a byte count.
 #[derive(Debug, Default)]
 struct Flow {
     records: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// One reading of the counts of a topic, since the start of the node.
+/// A snapshot of a topic's counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::broker) struct TopicTraffic {
     /// Records that were appended, and their bytes.
@@ -64,7 +64,7 @@ impl Traffic {
         self.of(topic).fetched.add(records, bytes);
     }
 
-    /// The counts of all topics that there are.
+    /// Returns the counters of all existing topics, and drops those of deleted ones.
     pub(super) fn read(&self, image: &Image) -> HashMap<Uuid, TopicTraffic> {
         let mut topics = self.0.lock();
         topics.retain(|topic, _| image.topic_of(*topic).is_some());

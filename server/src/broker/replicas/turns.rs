@@ -1,7 +1,8 @@
-//! Where records without a key go: the partitions of a topic take turns.
+//! The sticky partitioner: records without a key are assigned to a topic's partitions round-robin.
 //!
-//! A request that comes alone has a turn of its own. Small requests that come while it is under way share its turn, and so its round
-//! of replication, as the records of one batch do with Kafka's producers (KIP-480, KIP-794).
+//! A request that arrives alone gets the next round-robin slot. Small requests that arrive while it is in flight share
+//! its slot, and therefore its replication round, like the records of one batch in Kafka's producers (KIP-480,
+//! KIP-794).
 
 use crate::metadata::Image;
 use parking_lot::Mutex;
@@ -10,32 +11,33 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use uuid::Uuid;
 
-/// With so many bytes a turn is over: the default of Kafka's `batch.size`.
+/// The size at which a slot stops accepting requests. It equals the default of Kafka's `batch.size`.
 const TURN_BYTES_MAX: usize = 16 << 10;
 
-/// The last turn of each topic, by topic id.
+/// The latest round-robin slot of each topic, by topic ID.
 #[derive(Debug, Default)]
 pub(super) struct Turns(Mutex<BTreeMap<Uuid, Last>>);
 
 #[derive(Debug, Default)]
 struct Last {
-    /// How many turns there were.
+    /// The number of slots started so far.
     count: u32,
-    /// The bytes of this one, while the request that began it is under way.
+    /// The bytes in the current slot, available while the request that started it is in flight.
     bytes: Weak<AtomicUsize>,
 }
 
-/// The turn that a request has.
+/// The round-robin slot assigned to a request.
 #[derive(Debug)]
 pub(super) struct Turn {
     pub(super) number: u32,
     bytes: Weak<AtomicUsize>,
-    /// Keeps the turn open, if this request began it.
+    /// Keeps the slot open, if this request started it.
     _open: Option<Arc<AtomicUsize>>,
 }
 
 impl Turns {
-    /// The turn of a request to a topic. Deleted topics are forgotten once there are as many as topics.
+    /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they outnumber the
+    /// existing topics.
     pub(super) fn take(&self, topic: Uuid, image: &Image) -> Turn {
         let mut turns = self.0.lock();
         if turns.len() > 2 * image.topic_count() {
@@ -48,7 +50,7 @@ impl Turns {
 
 impl Last {
     fn take(&mut self) -> Turn {
-        // Without bytes its request is still being read, and may be large.
+        // A slot with zero bytes is not shared, because its request is still being read and may be large.
         let bytes = self.bytes.upgrade().map_or(0, |bytes| bytes.load(Ordering::Relaxed));
         let open = (!(1..TURN_BYTES_MAX).contains(&bytes)).then(Arc::default);
         if let Some(open) = &open {
@@ -59,7 +61,7 @@ impl Last {
 }
 
 impl Turn {
-    /// Counts the bytes of the request.
+    /// Adds the request's bytes to the slot.
     pub(super) fn count(&self, more: usize) {
         if let Some(bytes) = self.bytes.upgrade() {
             bytes.fetch_add(more, Ordering::Relaxed);

@@ -1,15 +1,17 @@
-//! Calls between brokers. Each request is a type of its own, with the type of its reply.
+//! Typed calls between brokers. Each request type specifies its reply type.
 //!
 //! ```text
-//!   request  kind u8 (in the transport's head) │ len u32 LE │ (control, terms) │ record batches, as stored
+//!   request  kind u8 (in the transport header) │ len u32 LE │ (control, terms) │ record batches, as stored
 //!   reply    len u32 LE │ stages, if any │       len u32 LE │ control or `NotServed` │ record batches, as stored
 //! ```
 //!
-//! The control part goes through `storage::codec`; `len` is its length. The terms say how long the caller waits, the stages
-//! where the time of the answer went.
-//! Record batches follow as the very bytes of the log. Kinds from 16 on belong to the cluster, from 32 on to consumer
-//! groups, from 64 on to backups and mirrors, and those below 16 to partitions. A call whose messages change gets a new kind, so that two versions of Ottla
-//! never misread each other.
+//! The control part is encoded with `storage::codec`, and `len` is its length. The terms carry the caller's timeout,
+//! and the stages are the serving broker's timing breakdown. Record batches follow exactly as they are stored in the
+//! log.
+//!
+//! Kinds below 16 belong to partitions, those from 16 to the cluster, from 32 to consumer groups, and from 64 to
+//! backups and mirrors. A call whose messages change gets a new kind, so that two versions of Ottla never misinterpret
+//! each other.
 
 use crate::error::{Error, ErrorKind};
 use crate::stages::{Elsewhere, Stages};
@@ -20,74 +22,75 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use std::time::Duration;
 
-/// Bytes that say how long what follows is.
+/// The size of a length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// A request that one broker answers for another.
+/// A request that one broker serves for another.
 pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
-    /// The answer to the call.
+    /// The type of the reply.
     type Reply: Message;
-    /// The number of the call on the wire.
+    /// The number that identifies the call on the wire.
     const KIND: u8;
 
-    /// What sending it again may do when no answer came.
+    /// Returns whether the call is safe to retry after a lost response.
     fn repeat(&self) -> Repeat;
 
-    /// How long the answer may wait for something to happen.
+    /// Returns how long the serving broker may hold the call while it waits for an event.
     fn wait(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// The same call, answered with what is there, if a node bounds how many of its kind wait elsewhere.
+    /// Returns a variant of the call that does not wait, if a node limits how many such calls wait on other brokers.
     fn without_wait(&self) -> Option<Self> {
         None
     }
 
-    /// Whether the other broker gives it up once nobody waits for its reply.
+    /// Returns whether the serving broker cancels the call once the caller stops waiting for it.
     fn is_abandoned(&self) -> bool {
         !self.wait().is_zero()
     }
 
-    /// The reply, if an error only says that an earlier copy of the call, whose answer was lost, has done it.
+    /// Returns a successful reply if the error only shows that an earlier attempt, whose response was lost, had
+    /// succeeded.
     fn done_before(&self, _error: &Error) -> Option<Self::Reply> {
         None
     }
 
-    /// Whether an error also settles what an earlier copy of the call did whose answer was lost.
+    /// Returns whether an error also proves that earlier attempts, whose responses were lost, had no effect.
     fn settles_earlier_copies(&self, _error: &Error) -> bool {
         true
     }
 }
 
-/// What sending a call again may do when no answer came.
+/// Whether a call is safe to retry after a lost response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::broker) enum Repeat {
-    /// It is done a second time: never sent again, the outcome is unknown.
+    /// A retry would apply the call twice. It is never retried, and its outcome is unknown.
     Harms,
-    /// It is done once: sent again. If no answer ever comes, the outcome is unknown.
+    /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is unknown.
     DoesOnce,
-    /// It changes nothing that lasts: sent again freely.
+    /// The call has no lasting effect, so it is retried freely.
     ChangesNothing,
 }
 
 /// Why a broker did not serve a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotServed {
-    /// It does not lead the group: nothing was done.
+    /// The broker does not lead the group, and did nothing.
     NotLeader {
-        /// Who leads, if known there.
+        /// The leader, if the broker knows it.
         leader: Option<NodeId>,
         /// The leader's peer address, for callers that do not know it.
         address: Option<String>,
     },
     /// The call failed.
     Failed(Error),
-    /// The broker that calls was removed from the cluster.
+    /// The calling broker was removed from the cluster.
     Removed(Error),
 }
 
 impl NotServed {
-    /// Nothing was done, and no leader is known.
+    /// Returns the error for a call that had no effect because no leader is known.
     pub(in crate::broker) const fn no_leader() -> Self {
         Self::NotLeader { leader: None, address: None }
     }
@@ -99,19 +102,19 @@ impl From<Error> for NotServed {
     }
 }
 
-/// A request or a reply: a control part, and record batches that follow it as they are.
+/// A request or a reply: a control part, followed by raw record batches.
 pub(in crate::broker) trait Message: Sized + Send {
     /// The control part.
     type Control: Serialize + DeserializeOwned;
 
-    /// Takes the message apart.
+    /// Splits the message into its control part and its batches.
     fn into_parts(self) -> (Self::Control, Vec<RecordBatch>);
 
-    /// Puts the message together; `batches` is all that followed the control part.
+    /// Reassembles the message. `batches` is everything that followed the control part.
     fn from_parts(control: Self::Control, batches: Bytes) -> io::Result<Self>;
 }
 
-/// Makes types messages that are nothing but their control part.
+/// Implements `Message` for types that consist only of a control part.
 macro_rules! plain_messages {
     ($($message:ty),* $(,)?) => { $(
         impl $crate::broker::routing::Message for $message {
@@ -131,33 +134,33 @@ pub(in crate::broker) use plain_messages;
 
 plain_messages!((), bool);
 
-/// Refuses bytes that follow a message without record batches.
+/// Rejects trailing bytes after a message that has no record batches.
 pub(in crate::broker) fn no_batches(rest: &Bytes) -> io::Result<()> {
     if rest.is_empty() { Ok(()) } else { Err(invalid(format!("{} bytes too many", rest.len()))) }
 }
 
-/// What every caller says of his call.
+/// The context that accompanies every call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::broker) struct Terms {
-    /// How long he waits.
+    /// How long the caller waits for the reply.
     pub(in crate::broker) budget: Duration,
-    /// The trace that is recorded of his request.
+    /// The trace ID, if the request is being traced.
     pub(in crate::broker) trace: Option<u128>,
 }
 
-/// The pieces of a request.
+/// Encodes a request as a list of buffers.
 pub(super) fn encode_request<C: Call>(call: C, terms: Terms) -> Vec<Bytes> {
     let (control, batches) = call.into_parts();
     pieces(&(control, terms), batches)
 }
 
-/// A request and what its caller says of it.
+/// Decodes a request and its terms.
 pub(in crate::broker) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, Terms)> {
     let ((control, terms), batches) = split(body)?;
     Ok((C::from_parts(control, batches)?, terms))
 }
 
-/// The pieces of a reply, after what there is to say of where its time went.
+/// Prepends the timing breakdown to an encoded reply.
 pub(in crate::broker) fn with_stages(stages: &Stages, mut reply: Vec<Bytes>) -> Vec<Bytes> {
     let elsewhere = Elsewhere::from(stages);
     let head = if elsewhere.is_empty() {
@@ -169,18 +172,18 @@ pub(in crate::broker) fn with_stages(stages: &Stages, mut reply: Vec<Bytes>) -> 
     reply
 }
 
-/// The pieces of a reply.
+/// Encodes a successful reply as a list of buffers.
 pub(in crate::broker) fn encode_reply<R: Message>(reply: R) -> Vec<Bytes> {
     let (control, batches) = reply.into_parts();
     pieces(&Ok::<_, NotServed>(control), batches)
 }
 
-/// The pieces of a reply that says why there is no other.
+/// Encodes an error reply as a list of buffers.
 pub(in crate::broker) fn encode_not_served(why: &NotServed) -> Vec<Bytes> {
     pieces(&Err::<(), _>(why), Vec::new())
 }
 
-/// Where the time of a reply went, and the reply, or why there is none.
+/// Decodes the timing breakdown, and the reply or its error.
 pub(super) fn decode_reply<R: Message>(
     body: Bytes,
 ) -> io::Result<(Elsewhere, Result<R, NotServed>)> {
@@ -200,7 +203,7 @@ fn pieces(control: &impl Serialize, batches: Vec<RecordBatch>) -> Vec<Bytes> {
     std::iter::once(control).chain(batches.into_iter().map(RecordBatch::into_bytes)).collect()
 }
 
-/// Bytes after their length.
+/// Prepends a length prefix to `bytes`.
 fn measured(bytes: &[u8]) -> Bytes {
     let length = u32::try_from(bytes.len()).expect("control parts are far below 4 GiB");
     [&length.to_le_bytes(), bytes].concat().into()
@@ -211,10 +214,10 @@ fn split<T: DeserializeOwned>(body: Bytes) -> io::Result<(T, Bytes)> {
     Ok((storage::codec::decode(&control)?, rest))
 }
 
-/// Bytes that follow their length, and what follows them.
+/// Splits `body` into its first length-prefixed field and the remainder.
 fn cut(mut body: Bytes) -> io::Result<(Bytes, Bytes)> {
     let Some((length, _)) = body.split_first_chunk::<LENGTH_BYTES>() else {
-        return Err(invalid(format!("a message of {} bytes", body.len())));
+        return Err(invalid(format!("a message of {} bytes is too short", body.len())));
     };
     let length =
         usize::try_from(u32::from_le_bytes(*length)).map_err(|error| invalid(error.to_string()))?;
@@ -230,14 +233,14 @@ fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// Decodes a request, and encodes again what it said, for the fuzzer.
+/// Decodes a request and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
 pub(in crate::broker) fn reread_request<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let (call, terms) = decode_request::<C>(body)?;
     Ok(encode_request(call, terms).concat())
 }
 
-/// Decodes a reply, and encodes again what it said, for the fuzzer.
+/// Decodes a reply and encodes it again, for the fuzzer.
 #[cfg(fuzzing)]
 pub(in crate::broker) fn reread_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8>> {
     let (_, reply) = decode_reply::<C::Reply>(body)?;
@@ -245,9 +248,9 @@ pub(in crate::broker) fn reread_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8
     Ok([&[0; LENGTH_BYTES][..], &pieces.concat()].concat())
 }
 
-/// The error for a request that cannot be read.
+/// Returns the error for a request that cannot be decoded.
 pub(in crate::broker) fn unreadable(from: NodeId, why: &impl std::fmt::Display) -> NotServed {
-    Error::new(ErrorKind::InvalidRequest, format!("call of node {from}: {why}")).into()
+    Error::new(ErrorKind::InvalidRequest, format!("cannot decode a call from node {from}: {why}")).into()
 }
 
 #[cfg(test)]

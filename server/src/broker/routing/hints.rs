@@ -4,7 +4,7 @@ use parking_lot::{Mutex, MutexGuard};
 use raft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
-/// Groups whose leader is remembered; beyond it all are forgotten.
+/// The maximum number of cached leaders. The cache is cleared when it is full.
 const HINTS_MAX: usize = 16 * 1024;
 
 /// The last known leader of each group.

@@ -1,8 +1,9 @@
-//! Who leads groups right now, for clients that go to the leaders by themselves: a broker that has a replica knows it, and
-//! one that has none asks those that do.
+//! Leader lookup for clients that connect to leaders directly. A broker uses its own replica of a group if it has one,
+//! and otherwise queries the brokers that do.
 //!
-//! A client that is told of a dead leader does not ask again for seconds. So an answer waits for an election, which takes
-//! some tenths of a second; but not for one that does not succeed, which would hold up all answers.
+//! A client that is given a dead leader does not refresh its metadata for seconds. A lookup therefore waits for an
+//! election, which takes a few hundred milliseconds. It stops waiting for an election that does not succeed, which
+//! would otherwise delay every lookup.
 
 use super::{Call, NotServed, Repeat, Router, Serve, Target, plain_messages};
 use crate::metadata::{METADATA_GROUP, Placement};
@@ -17,21 +18,21 @@ use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a leader is waited for since it was missed first.
+/// How long lookups wait for a leader, counted from the first lookup that found none.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
-/// A leader that nobody has asked for so long is missed anew: another election, which is worth waiting for.
+/// The time without lookups after which a missing leader counts as a new election that is worth waiting for.
 const MISSED_FOR: Duration = Duration::from_secs(10);
-/// How long a leader may take to say that it is there. One that takes longer is slow, or hangs, and is not gone.
+/// The timeout for confirming that a leader is up. A leader that takes longer counts as slow or hung, not as down.
 const CONFIRM_PATIENCE: Duration = Duration::from_millis(100);
-/// Between two looks whether a broker that owes an answer has fallen silent.
+/// The interval between checks whether a broker with an outstanding call has stopped sending heartbeats.
 const SILENCE_LOOK: Duration = Duration::from_millis(250);
-/// Before a leader that was gone is looked for again.
+/// The delay before a lookup is repeated after it found a dead leader.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Leaders of groups, each with its term.
 pub type Leaders = BTreeMap<GroupId, (NodeId, u64)>;
 
-/// Asks a broker who leads groups that it has replicas of.
+/// Requests the leaders of groups from a broker that has replicas of them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GetLeaders {
     groups: Vec<GroupId>,
@@ -52,21 +53,22 @@ impl Call for GetLeaders {
 
 plain_messages!(GetLeaders, Leaders);
 
-/// Which leader a client wants to know of.
+/// Which leaders a lookup may return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WantedLeader {
     /// Any current leader is acceptable.
     Any,
-    /// Not this node, which has refused: it may be handing over, and counts as the leader until that is done.
+    /// Any leader except this node, which has just rejected a request. During a leadership transfer it still counts as
+    /// the leader.
     Elsewhere,
 }
 
-/// Since when leaders are missed, and when they were asked for last.
+/// For each group without a leader, the times of the first and the latest lookup.
 #[derive(Debug, Default)]
 pub(super) struct Missed(Mutex<BTreeMap<(GroupId, WantedLeader), (Instant, Instant)>>);
 
 impl Missed {
-    /// Since when the leader of a group is missed; since `now` if it was not before.
+    /// Records a lookup that found no leader, and returns the time of the first such lookup.
     fn since(&self, group: GroupId, wanted: WantedLeader, now: Instant) -> Instant {
         let mut groups = self.0.lock();
         groups.retain(|_, (_, asked)| now.saturating_duration_since(*asked) < MISSED_FOR);
@@ -75,14 +77,14 @@ impl Missed {
         *since
     }
 
-    /// A group has a leader, or is gone.
+    /// Clears the record of a group that has a leader again or was removed.
     fn forget(&self, group: GroupId, wanted: WantedLeader) {
         self.0.lock().remove(&(group, wanted));
     }
 }
 
 impl Router {
-    /// The leaders of groups and their terms, as far as they are known; waits a moment for those that are being elected.
+    /// Returns the known leaders of groups and their terms. Waits briefly for elections in progress.
     pub(in crate::broker) async fn leaders(
         &self,
         placed: &[&Placement],
@@ -98,8 +100,8 @@ impl Router {
         }
     }
 
-    /// Ends when a broker is silent and another one leads the group, also where this node has no replica. Boxed, since it asks
-    /// brokers while one is asked.
+    /// Completes when `broker` has stopped sending heartbeats and another broker leads `group`, even if this node has
+    /// no replica. Boxed, because it makes calls recursively from within a call.
     pub(super) fn until_replaced(&self, broker: NodeId, group: GroupId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             loop {
@@ -117,7 +119,8 @@ impl Router {
         })
     }
 
-    /// Whether no leader turns out to be gone. A client may hear of a death before this node does: it asks because of it.
+    /// Returns `false` if one of the leaders is down. A client may notice a failure before this node does, and look up
+    /// leaders because of it.
     async fn are_there(&self, leaders: &Leaders) -> bool {
         let others = leaders.values().map(|(leader, _)| *leader).filter(|it| *it != self.id());
         let until = Instant::now() + CONFIRM_PATIENCE;
@@ -151,7 +154,8 @@ impl Router {
         leaders
     }
 
-    /// The leader of a group with a replica here. One that cannot be reached is succeeded soon.
+    /// Returns the leader of a group that has a local replica. If the leader is unreachable, waits briefly for the
+    /// failover.
     async fn leader_here(
         &self,
         id: GroupId,
@@ -179,7 +183,7 @@ impl Router {
         }
     }
 
-    /// Asks the brokers that have replicas, until each group has a leader or all have answered.
+    /// Queries the brokers that have replicas, until each group has a leader or all brokers have responded.
     async fn leaders_elsewhere(&self, placed: &[&Placement]) -> Leaders {
         let mut asked: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
         for placed in placed {
@@ -188,7 +192,7 @@ impl Router {
                 asked.entry(broker).or_default().push(placed.group);
             }
         }
-        // Each answers within the patience; the rest is for the way.
+        // Each broker responds within `ELECTION_PATIENCE`. The rest allows for network delay.
         let deadline = Instant::now() + ELECTION_PATIENCE * 2;
         let ask =
             |(broker, groups)| self.ask(broker, METADATA_GROUP, GetLeaders { groups }, deadline);
@@ -229,6 +233,6 @@ mod tests {
         missed.forget(group, WantedLeader::Any);
         assert_eq!(since(WantedLeader::Any, later), later);
         let anew = later + MISSED_FOR;
-        assert_eq!(since(WantedLeader::Any, anew), anew, "nobody asked meanwhile");
+        assert_eq!(since(WantedLeader::Any, anew), anew, "there was no lookup in between");
     }
 }

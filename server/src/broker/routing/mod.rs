@@ -1,23 +1,24 @@
-//! Finding the leader of a group and asking it: here if this node leads, else over there, one hop.
+//! Routes a call to the leader of a Raft group: it is served locally if this node leads, and otherwise forwarded in one
+//! hop.
 //!
-//! | answer | a write | a write that may come twice | a read |
+//! | result of an attempt | non-idempotent write | idempotent write | read |
 //! |---|---|---|---|
-//! | a reply, or a definite error | the answer | the answer | the answer |
-//! | not the leader, never sent | asked again elsewhere | asked again elsewhere | asked again elsewhere |
-//! | sent, no answer; outcome unknown | never asked again | asked again; unknown if nobody ever answers | asked again elsewhere |
+//! | a reply, or a definite error | returned | returned | returned |
+//! | not the leader, or never sent | retried elsewhere | retried elsewhere | retried elsewhere |
+//! | sent, but no response | never retried; outcome unknown | retried; unknown if no attempt gets a response | retried elsewhere |
 //!
-//! An idempotent producer's batch may come twice: the leader that has it already says where it is. So the answer is
-//! exact once there is one: a reply, or a gap before the batch (there were none, had it been appended). Another
-//! error is about this copy and not about the one before: if it can pass it is waited for, else the outcome stays
-//! unknown.
+//! An idempotent producer's batch can be retried, because a leader that already has it returns its offset. Two
+//! responses settle the outcome: a reply, and a sequence gap before the batch, which could not exist if it had been
+//! appended. Any other error concerns only the latest attempt. If it is retriable the call is retried, and otherwise
+//! the outcome stays unknown.
 //!
-//! A broker that hangs holds nobody up for longer than its succession takes: once another broker leads, the old one's
-//! answer is waited for a moment only, and while it is silent it is not asked.
+//! A hung broker delays a call only until failover. Once another broker leads, the old leader's response is awaited
+//! only briefly, and a broker that sends no heartbeats is not called at all.
 //!
-//! Every candidate is asked once a round; between two rounds there is a pause, which ends early when the local
-//! replica learns of a leader. The deadline bounds all of it.
+//! Every candidate is tried once per round. The pause between rounds ends early when the local replica learns of a
+//! leader. The deadline bounds the whole process.
 //!
-//! The router knows no call by name: the part of the broker that makes a call also answers it on the leader
+//! The router is independent of specific calls: the component that makes a call also serves it on the leader
 //! ([`Serve`]).
 
 mod call;
@@ -55,22 +56,23 @@ use storage::planted;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// How long one broker may take to answer what may be asked again, beyond the wait asked for, before another is
-/// asked.
+/// The timeout of one attempt of a retriable call, in addition to the call's own wait. Another broker is tried
+/// afterwards.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a broker that has a successor may take to answer what may be asked again; one that only handed over does so at once.
+/// How long a replaced leader may still take to respond to a retriable call. After a clean transfer it responds
+/// immediately.
 const SUCCEEDED_PATIENCE: Duration = Duration::from_millis(20);
-/// The same for what may not: afterwards its outcome is unknown.
+/// How long a replaced leader may still take to respond to a non-retriable call. The outcome is unknown afterwards.
 const SUCCEEDED_PATIENCE_IF_REPEAT_HARMS: Duration = Duration::from_millis(500);
-/// Calls of this node that wait at other brokers for records to come. Each holds a place among the calls between two
-/// nodes (1,024), where produces need some too. Callers that are gone leave theirs.
+/// The maximum number of this node's calls that long-poll other brokers for records. Each occupies one of the 1,024
+/// call slots between two nodes, which produce requests also need. A cancelled call frees its slot.
 const WAITING_ELSEWHERE_MAX: usize = 512;
-/// How long a call waits here that finds so many waiting elsewhere; it is answered with what is there then.
+/// The longest that a call waits locally when too many are long-polling. It then returns whatever is available.
 const WAIT_HERE_MAX: Duration = Duration::from_secs(1);
 
-/// Answers calls from what is on this node.
+/// A component that serves calls from this node's local state.
 pub(in crate::broker) trait Serve<C: Call>: Sync {
-    /// Answers a call about the group of `target`, or says that another broker can.
+    /// Serves a call for the group of `target`, or reports that another broker must serve it.
     fn serve(
         &self,
         target: &Target,
@@ -79,18 +81,18 @@ pub(in crate::broker) trait Serve<C: Call>: Sync {
     ) -> impl Future<Output = Result<C::Reply, NotServed>> + Send;
 }
 
-/// The group that a call is about.
+/// The Raft group to which a call is addressed.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct Target {
     /// The Raft group whose leader is called.
     pub(in crate::broker) group: GroupId,
-    /// Its name in messages, such as `orders-3`.
+    /// The group's name in messages, such as `orders-3`.
     pub(in crate::broker) name: String,
-    /// The brokers that may lead it.
+    /// The brokers that may be the leader.
     pub(in crate::broker) candidates: Vec<NodeId>,
 }
 
-/// Finds leaders and asks them.
+/// Finds the leaders of Raft groups and sends calls to them.
 pub(in crate::broker) struct Router {
     node: Node,
     images: watch::Receiver<Arc<Image>>,
@@ -101,12 +103,12 @@ pub(in crate::broker) struct Router {
 }
 
 impl Target {
-    /// The metadata group, which these brokers may lead.
+    /// Returns the target for the metadata group, whose leader is one of `candidates`.
     pub(in crate::broker) fn metadata(candidates: Vec<NodeId>) -> Self {
         Self { group: METADATA_GROUP, name: "the metadata".to_owned(), candidates }
     }
 
-    /// A group where its replicas were placed.
+    /// Returns the target for a group with the given placement.
     pub(in crate::broker) fn placed(name: String, placed: &Placement) -> Self {
         Self { group: placed.group, name, candidates: placed.candidates() }
     }
@@ -123,37 +125,37 @@ impl Router {
         Self { node, images, peers, hints, missed, waiting_elsewhere }
     }
 
-    /// This node's Raft groups and connections.
+    /// Returns this node's Raft groups and connections.
     pub(in crate::broker) fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The id of this node.
+    /// Returns the ID of this node.
     pub(in crate::broker) fn id(&self) -> NodeId {
         self.node.id()
     }
 
-    /// The nodes that this one knows.
+    /// Returns the known peers.
     pub(in crate::broker) fn peers(&self) -> &Peers {
         &self.peers
     }
 
-    /// The metadata as this node knows it now.
+    /// Returns this node's current copy of the metadata.
     pub(in crate::broker) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.images.borrow())
     }
 
-    /// The metadata as it changes.
+    /// Subscribes to metadata changes.
     pub(in crate::broker) fn images(&self) -> watch::Receiver<Arc<Image>> {
         self.images.clone()
     }
 
-    /// The name of a group in messages.
+    /// Returns the name of a group for use in messages.
     pub(in crate::broker) fn name_of(&self, group: GroupId) -> String {
         self.image().name_of(group)
     }
 
-    /// The group of a partition.
+    /// Returns the target for a partition.
     pub(in crate::broker) fn partition(
         &self,
         topic: &TopicName,
@@ -164,7 +166,8 @@ impl Router {
         Ok(Target::placed(format!("{topic}-{partition}"), placed))
     }
 
-    /// Asks the leader of the group, wherever it is; `here` answers if this node is asked.
+    /// Sends a call to the leader of the group, and retries where that is safe. `here` serves the call if this node is
+    /// the leader.
     pub(in crate::broker) async fn route<C: Call>(
         &self,
         here: &impl Serve<C>,
@@ -211,8 +214,8 @@ impl Router {
         }
     }
 
-    /// Asks one broker. An error of the outer kind says that nothing was done, or that it does not matter, and who
-    /// leads instead if that was said.
+    /// Sends the call to one broker. An outer error means that the call may be retried, and includes the leader if the
+    /// broker named one.
     async fn attempt<C: Call>(
         &self,
         here: &impl Serve<C>,
@@ -222,16 +225,16 @@ impl Router {
     ) -> Result<Result<C::Reply, Error>, (AttemptFailure, Option<NodeId>)> {
         let repeat = repeat(call);
         let answer = if broker == self.id() {
-            // A leader that was cut off from the others must not take all the time there is.
+            // An isolated leader must not use up the whole deadline.
             let deadline = match repeat {
                 Repeat::DoesOnce => deadline.min(Instant::now() + ANSWER_PATIENCE),
                 Repeat::Harms | Repeat::ChangesNothing => deadline,
             };
-            // Boxed: every caller would carry the depth of all that can be asked.
+            // Boxed, because every caller's future would otherwise embed the handler's future.
             Ok(Box::pin(here.serve(target, call.clone(), deadline)).await)
         } else if target.group != METADATA_GROUP && self.node.is_silent(broker) {
-            // Not so for the metadata: a node that is new, or has left, gets no signs of life and has to ask.
-            Err(CallError::NotSent { to: broker, why: "it gives no sign of life".to_owned() })
+            // The metadata group is exempt: a new or removed node receives no heartbeats, but must still call it.
+            Err(CallError::NotSent { to: broker, why: "it sends no heartbeats".to_owned() })
         } else {
             self.ask(broker, target.group, call.clone(), deadline).await
         };
@@ -252,17 +255,17 @@ impl Router {
                 Err((AttemptFailure::NotSent(why), None))
             }
             Err(CallError::Unanswered { to, why }) if repeat == Repeat::Harms => {
-                let message = format!("{}: broker {to} gave no answer: {why}", target.name);
+                let message = format!("{}: broker {to} did not respond: {why}", target.name);
                 Ok(Err(Error::new(ErrorKind::OutcomeUnknown, message)))
             }
             Err(CallError::Unanswered { to, why }) => {
-                let why = format!("broker {to} gave no answer: {why}");
+                let why = format!("broker {to} did not respond: {why}");
                 Err((AttemptFailure::Unanswered(why), None))
             }
         }
     }
 
-    /// Asks another broker.
+    /// Sends a call to a specific broker, without retries.
     pub(in crate::broker) async fn ask<C: Call>(
         &self,
         to: NodeId,
@@ -276,7 +279,7 @@ impl Router {
         {
             place = self.waiting_elsewhere.try_acquire().ok();
             if place.is_none() {
-                // It waits here, where it takes no place among the calls between two nodes.
+                // Wait locally, which does not occupy an inter-broker call slot.
                 let until = Instant::now() + WAIT_HERE_MAX.min(call.wait());
                 let _waits = stages::begin(Stage::Wait, Some(group));
                 sleep_until(until.min(deadline)).await;
@@ -298,25 +301,25 @@ impl Router {
         let (budget, waits) = (deadline.saturating_duration_since(now), !call.wait().is_zero());
         let terms = Terms { budget, trace: stages::recorded_trace() };
         let body = call::encode_request(call, terms);
-        // A caller that goes away ends it here: then it waited for what the other node waits for.
+        // If the caller cancels a long poll, its time counts as waiting for records rather than as forwarding.
         let stage = if waits { Stage::Wait } else { Stage::Forward };
         let asks = stages::begin(stage, Some(group)).for_node(to);
         let reply = tokio::select! {
             reply = self.node.call(to, lane, C::KIND, group, body, deadline) => reply?,
             () = self.succeeded(to, group, patience) => {
-                let why = "another broker leads by now".to_owned();
+                let why = "another broker has become the leader".to_owned();
                 return Err(CallError::Unanswered { to, why });
             }
         };
         asks.turned_out(Stage::Forward);
         drop(place);
         let (elsewhere, reply) = call::decode_reply(reply)
-            .map_err(|error| CallError::Unanswered { to, why: format!("its answer: {error}") })?;
+            .map_err(|error| CallError::Unanswered { to, why: format!("cannot decode its response: {error}") })?;
         stages::note_elsewhere((to, group), now.into_std(), &elsewhere);
         Ok(reply)
     }
 
-    /// Ends when a broker that was taken for the leader of the group has had a successor for that long.
+    /// Completes once `patience` has passed since another broker replaced `leader` as the leader of `group`.
     async fn succeeded(&self, leader: NodeId, group: GroupId, patience: Duration) {
         let led_by = |role: &Role| match role {
             Role::Following { leader, .. } => *leader,
@@ -335,7 +338,7 @@ impl Router {
         sleep(patience).await;
     }
 
-    /// Says which broker leads, with its address for callers that do not know it.
+    /// Returns the not-leader error that names `leader`, with its address for callers that do not know it.
     pub(in crate::broker) fn led_by(&self, leader: Option<NodeId>) -> NotServed {
         let leader = leader.filter(|leader| *leader != self.id());
         let image = self.image();
@@ -343,13 +346,13 @@ impl Router {
         NotServed::NotLeader { leader, address }
     }
 
-    /// Remembers where a leader is that another broker named.
+    /// Records the address of a leader that another broker named.
     fn note_address(&self, leader: Option<NodeId>, address: Option<&str>) {
         let (Some(leader), Some(address)) = (leader, address) else { return };
         if leader == self.id() {
             return;
         }
-        // A node registers its own address; what others say of it is only a hint.
+        // A node registers its own address. An address reported by another node is only a hint.
         if self.peers.knows(leader) {
             self.node.also_at(leader, address);
         } else {
@@ -357,7 +360,7 @@ impl Router {
         }
     }
 
-    /// The leader of a group and its term, as the replica here knows them.
+    /// Returns a group's leader and its term, according to the local replica.
     pub(in crate::broker) fn leader_of(&self, group: GroupId) -> Option<(NodeId, u64)> {
         match self.node.group(group)?.role() {
             Role::Leading { term } => Some((self.id(), term.get())),
@@ -366,18 +369,18 @@ impl Router {
         }
     }
 
-    /// The leader, as the replica here knows it.
+    /// Returns a group's leader according to the local replica.
     fn local_leader(&self, group: GroupId) -> Option<NodeId> {
         self.node.group(group).as_ref().and_then(Group::leader)
     }
 
-    /// Waits until the replica here changes its role, or `until`.
+    /// Waits until the local replica changes its role, or until `until`.
     async fn pause(&self, group: GroupId, until: Instant) {
         let _searches = stages::begin(Stage::Leader, Some(group));
         match self.node.group(group) {
             Some(group) => {
                 let mut roles = group.watch_role();
-                // Time out, a role, or the group's end: each is a reason to look again.
+                // Retry after the timeout, a role change, or the closing of the group.
                 drop(timeout_at(until, roles.changed()).await);
             }
             None => sleep_until(until).await,
@@ -385,7 +388,7 @@ impl Router {
     }
 }
 
-/// What sending the call again may do.
+/// Returns whether the call is safe to retry.
 fn repeat(call: &impl Call) -> Repeat {
     let repeat = call.repeat();
     if repeat == Repeat::Harms && planted!(RetryUnknown) { Repeat::DoesOnce } else { repeat }

@@ -1,4 +1,4 @@
-//! What the endings of Raft proposals and reads mean to a caller: an error, or that another broker can serve it.
+//! Maps the outcomes of Raft proposals and reads to errors, or to redirects to another broker.
 
 use super::{NotServed, Router, Target};
 use crate::error::{Error, ErrorKind};
@@ -6,12 +6,12 @@ use crate::partition::Refused;
 use raft::{Appended, NotAppended, Outcome, ReadRefused};
 use std::time::Duration;
 
-/// When a proposal that found the queue full may come again.
+/// The retry delay for a proposal that found the queue full.
 const BUSY_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl Router {
-    /// The result of a proposal to the group of `target`. A definite refusal that another replica can do better is
-    /// no error.
+    /// Converts the outcome of a proposal to the group of `target`. A definite rejection becomes a redirect if another
+    /// replica could accept the proposal.
     pub(in crate::broker) fn appended(
         &self,
         target: &Target,
@@ -34,7 +34,7 @@ impl Router {
                 Error::new(ErrorKind::EndMoved, message).with_range(start, end.get()).into()
             }
             NotAppended::Busy => {
-                let message = format!("{}: too many bytes wait to be committed", target.name);
+                let message = format!("{}: too many bytes are waiting to be committed", target.name);
                 Error::new(ErrorKind::Busy, message).with_retry_after(BUSY_RETRY_AFTER).into()
             }
             NotAppended::Broken(why) => self.broken_here(target, &why),
@@ -42,7 +42,7 @@ impl Router {
         })
     }
 
-    /// Why a read of the group of `target` was refused.
+    /// Converts the rejection of a read from the group of `target` to an error or a redirect.
     pub(in crate::broker) fn refused(&self, target: &Target, refused: Refused) -> NotServed {
         match refused {
             Refused::NotLeader { leader } => self.led_by(leader),
@@ -58,12 +58,12 @@ impl Router {
         }
     }
 
-    /// Why the leadership of the group of `target` was not confirmed.
+    /// Converts a failed leadership confirmation for the group of `target` to an error or a redirect.
     pub(in crate::broker) fn not_confirmed(&self, target: &Target, why: ReadRefused) -> NotServed {
         self.refused(target, why.into())
     }
 
-    /// The replica here is broken: another takes over, if there is one.
+    /// Handles a broken local replica: returns a redirect if the group has other replicas, and an error otherwise.
     fn broken_here(&self, target: &Target, why: &str) -> NotServed {
         let image = self.image();
         match image.placed(target.group) {
@@ -73,12 +73,12 @@ impl Router {
     }
 }
 
-/// The error for a write that may or may not be in the log.
+/// Returns the error for a write that may or may not be in the log.
 pub(in crate::broker) fn outcome_unknown(target: &Target, why: &str) -> Error {
     Error::new(ErrorKind::OutcomeUnknown, format!("{}: {why}", target.name))
 }
 
-/// The error for a group that has no other replica than the stopped one here.
+/// Returns the error for a group whose only replica has stopped.
 pub(in crate::broker) fn stopped(target: &Target, why: &str) -> Error {
     Error::new(ErrorKind::PartitionBroken, format!("{} is stopped: {why}", target.name))
 }

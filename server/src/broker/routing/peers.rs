@@ -1,19 +1,19 @@
-//! The nodes that may talk to this one: members of its cluster, each with the disk that it registered.
+//! Peer admission. The nodes that may connect are the cluster's members, each with the disk ID that it registered.
 //!
-//! | dialler | answer |
+//! | connecting node | result |
 //! |---|---|
-//! | of another cluster | refused (by the transport, when both know their cluster) |
-//! | without the cluster's secret | refused (by the transport), but for a known one while a cluster is upgraded |
-//! | a known id, with the disk it registered | admitted |
-//! | a known id, with another disk | refused: a wiped disk forgot its votes and acknowledged records |
-//! | an unknown id | admitted to register, and to nothing else |
+//! | from another cluster | rejected (by the transport, if both nodes know their cluster ID) |
+//! | without the cluster secret | rejected (by the transport), except for a known node during an upgrade |
+//! | a known ID, with its registered disk | admitted |
+//! | a known ID, with another disk | rejected: a wiped disk has lost its votes and acknowledged records |
+//! | an unknown ID | admitted, but only to register |
 //!
-//! The dialler is not told why: the reason stands in this node's log.
+//! The connecting node does not learn the reason, which is written to this node's log.
 //!
-//! The other way round, this node dials a known peer for the disk it registered, and a peer with another
-//! disk refuses: else a leader would go on to feed a follower that has forgotten what it acknowledged.
+//! In the other direction, this node sends the registered disk ID when it dials a peer, and a peer with another disk
+//! rejects the connection. Otherwise a leader would keep replicating to a follower that has lost what it acknowledged.
 //!
-//! The disks are remembered over a restart, so that the rules hold before the metadata is back.
+//! The disk IDs are persisted, so that these rules apply after a restart before the metadata is loaded.
 
 use crate::metadata::image::wiped_disk;
 use crate::metadata::{Identity, Registration};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use storage::planted;
 use uuid::Uuid;
 
-/// What this node knows of its own identity and of its peers.
+/// This node's identity and the registrations of its peers.
 #[derive(Debug)]
 pub(in crate::broker) struct Peers(Mutex<Known>);
 
@@ -43,7 +43,7 @@ impl Peers {
         Self(Mutex::new(Known { me, peers }))
     }
 
-    /// Notes a peer; says whether that is new.
+    /// Records a peer's registration, and returns whether it changed.
     pub(in crate::broker) fn note(&self, peer: &Registration) -> bool {
         let mut known = self.known();
         let news = known.peers.get(&peer.id) != Some(peer);
@@ -53,12 +53,12 @@ impl Peers {
         news
     }
 
-    /// Forgets a peer that left the cluster: it is as one that never registered.
+    /// Removes a peer that left the cluster. It is then treated as if it had never registered.
     pub(in crate::broker) fn forget(&self, peer: NodeId) {
         self.known().peers.remove(&peer);
     }
 
-    /// Joins the cluster; gives the identity to write if that is new.
+    /// Records the cluster ID, and returns the identity to persist if the ID changed.
     pub(in crate::broker) fn join(&self, cluster: Uuid) -> Option<Identity> {
         let mut known = self.known();
         if cluster.is_nil() || known.me.cluster == cluster {
@@ -68,29 +68,29 @@ impl Peers {
         Some(known.me.clone())
     }
 
-    /// The cluster this node belongs to, nil before it is known.
+    /// Returns the ID of this node's cluster, which is nil until it is known.
     pub(in crate::broker) fn cluster(&self) -> Uuid {
         self.known().me.cluster
     }
 
-    /// Whether the node has registered, as far as is known here.
+    /// Returns whether `node` is known to have registered.
     pub(in crate::broker) fn knows(&self, node: NodeId) -> bool {
         self.known().peers.contains_key(&node)
     }
 
-    /// The ids of all peers that were ever known.
+    /// Returns the IDs of all known peers.
     pub(in crate::broker) fn ids(&self) -> Vec<NodeId> {
         self.known().peers.keys().copied().collect()
     }
 
-    /// Whether the peer may talk to this node.
+    /// Checks whether a peer may connect to this node.
     pub(in crate::broker) fn admit(&self, hello: &Hello) -> Result<(), String> {
         match self.known().peers.get(&hello.from) {
             Some(peer) if peer.disk != hello.disk && !planted!(ReuseWipedId) => {
                 Err(wiped_disk(hello.from, peer.disk, hello.disk))
             }
             None if !hello.proved => Err(format!(
-                "node {} has not registered, and does not prove the secret",
+                "node {} has not registered, and did not authenticate with the cluster secret",
                 hello.from
             )),
             Some(_) | None => Ok(()),
@@ -151,7 +151,7 @@ mod tests {
     fn a_peer_with_its_own_disk_and_a_stranger_are_admitted() {
         assert_eq!(known().admit(&hello(2, 2)), Ok(()));
         assert_eq!(known().admit(&hello(3, 3)), Ok(()));
-        // Of a version without proofs.
+        // A peer whose version cannot authenticate with the secret.
         assert_eq!(known().admit(&Hello { proved: false, ..hello(2, 2) }), Ok(()));
         assert!(known().admit(&Hello { proved: false, ..hello(3, 3) }).is_err());
     }

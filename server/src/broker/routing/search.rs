@@ -1,4 +1,4 @@
-//! The search for a leader: which broker is asked next, and what all the answers come to.
+//! The state of a leader search: which broker to try next, and which error the failed attempts add up to.
 
 use super::Target;
 use super::call::Repeat;
@@ -7,39 +7,40 @@ use crate::metadata::METADATA_GROUP;
 use raft::NodeId;
 use std::time::Duration;
 
-/// The pause after the first round without an answer; it doubles with each.
+/// The pause after the first failed round. It doubles after each further round.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The longest pause: how late a new leader can be noticed by polling.
+/// The longest pause, which bounds how late polling notices a new leader.
 const PAUSE_MAX: Duration = Duration::from_millis(160);
 
-/// Why one broker gave no answer to a call.
+/// The reason why one attempt of a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AttemptFailure {
-    /// Another broker leads, or none does.
+    /// The broker is not the leader.
     NotLeader,
-    /// It could not be reached.
+    /// The broker was unreachable, so the call was not sent.
     NotSent(String),
-    /// It was reached but did not answer.
+    /// The call was sent, but the broker did not respond.
     Unanswered(String),
 }
 
-/// What is known while a leader is looked for.
+/// The state of one call's search for a leader.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The brokers asked in this round.
+    /// The brokers tried in this round.
     asked: Vec<NodeId>,
     /// The leader that the last broker named.
     named: Option<NodeId>,
-    /// Rounds that are over.
+    /// The number of completed rounds.
     rounds: u32,
     /// The most informative failure.
     last: Option<AttemptFailure>,
-    /// Why the outcome of an earlier copy of a write is unknown.
+    /// The reason why the outcome of an earlier attempt of a write is unknown.
     doubt: Option<String>,
 }
 
 impl Search {
-    /// The broker to ask next in this round: the leader that was named, then the likely ones, then the candidates.
+    /// Returns the next broker to try in this round: first the leader that was named, then the likely leaders, then the
+    /// candidates.
     pub(super) fn next(
         &mut self,
         likely: &[Option<NodeId>],
@@ -52,8 +53,8 @@ impl Search {
         Some(next)
     }
 
-    /// Remembers why an attempt failed. A replica that was reached and does not lead says more than one that was not
-    /// reached.
+    /// Records why an attempt failed. A not-leader response is more informative than an unreachable broker, so it takes
+    /// precedence.
     pub(super) fn note(&mut self, failure: AttemptFailure, leader: Option<NodeId>, repeat: Repeat) {
         self.named = leader;
         if let (AttemptFailure::Unanswered(why), Repeat::DoesOnce) = (&failure, repeat) {
@@ -66,7 +67,7 @@ impl Search {
         }
     }
 
-    /// Begins another round; gives the pause before it.
+    /// Starts the next round, and returns the pause before it.
     pub(super) fn end_round(&mut self) -> Duration {
         self.asked.clear();
         let pause = PAUSE_MIN.saturating_mul(1 << self.rounds.min(8)).min(PAUSE_MAX);
@@ -74,25 +75,26 @@ impl Search {
         pause
     }
 
-    /// Whether an earlier copy of the call may have been done, though its answer was lost.
+    /// Returns whether an earlier attempt may have succeeded although its response was lost.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.doubt.is_some()
     }
 
-    /// What an error of a leader says of everything that was asked; `None` to ask again. `is_settled` is whether it
-    /// also holds for earlier copies of the call.
+    /// Returns the final error of the call given a leader's `error`, or `None` to retry. `is_settled` is whether the
+    /// error also applies to earlier attempts.
     pub(super) fn settle(&self, name: &str, error: Error, is_settled: bool) -> Option<Error> {
         match &self.doubt {
             Some(_) if !is_settled && error.row().retriable => None,
             Some(doubt) if !is_settled => {
-                let message = format!("{name}: {doubt}; asked again: {}", error.message);
+                let message = format!("{name}: {doubt}; the retry failed: {}", error.message);
                 Some(Error::new(ErrorKind::OutcomeUnknown, message))
             }
             Some(_) | None => Some(error),
         }
     }
 
-    /// The error once the deadline has passed. Nothing was appended, unless there is doubt.
+    /// Returns the error for a call whose deadline has passed. Nothing was appended, unless the error is an unknown
+    /// outcome.
     pub(super) fn failure(self, target: &Target) -> Error {
         let name = &target.name;
         if let Some(why) = self.doubt {
@@ -193,7 +195,7 @@ mod tests {
         };
         let mut search = Search::default();
         for error in [&full, &busy] {
-            assert_eq!(settled(&search, error, false), Some(error.kind), "there is one copy");
+            assert_eq!(settled(&search, error, false), Some(error.kind), "there was only one attempt");
         }
         search.note(unanswered(), None, Repeat::DoesOnce);
         assert_eq!(settled(&search, &full, true), Some(ErrorKind::RecordTooLarge));

@@ -1,8 +1,9 @@
-//! Leaders go back to where they were placed, gently: a few a second, to replicas that are in sync on
-//! brokers that have been up for a while. They leave a broker whose disk is full, or that is drained.
+//! Preferred-leader election. Leaderships return to their preferred replicas gradually: a few per second, and only to
+//! in-sync replicas on brokers that have been up for a while. They also move off a broker that is being drained or
+//! whose disk is full.
 //!
-//! While many groups elect leaders nothing is moved: what was handed back into the middle of that would be
-//! elected away again. For the same reason a group is left alone that came back from its preferred leader.
+//! Balancing pauses while many groups are holding elections, because a leadership transferred then would likely be lost
+//! again. For the same reason, a group whose leadership came back from its preferred replica is skipped for a while.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
@@ -14,31 +15,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Between two rounds.
+/// The interval between balancing rounds.
 const EVERY: Duration = Duration::from_secs(1);
-/// Leaderships handed over in a round: each costs its partition some milliseconds.
+/// The maximum number of leadership transfers per round. Each stalls its partition for a few milliseconds.
 const TRANSFERS_PER_ROUND: usize = 4;
-/// The same on a broker that is to lead nothing.
+/// The maximum number of leadership transfers per round from a broker that should lead nothing.
 const TRANSFERS_WHEN_LEAVING: usize = 32;
-/// How long a broker must have been up: one that keeps failing should not keep taking leadership.
+/// How long a broker must have been up to receive leaderships, so that a flapping broker does not keep getting them.
 const UP_FOR: Duration = Duration::from_secs(5);
-/// Over how many rounds elections are counted.
+/// The number of rounds over which elections are counted.
 const CALM_ROUNDS: usize = 10;
-/// Elections in these rounds on this node that are nothing unusual; and one in so many groups.
+/// The number of local elections within those rounds that is considered normal. With many groups, the limit is one per
+/// `CALM_GROUPS_PER_ELECTION` groups instead.
 const CALM_ELECTIONS_MAX: u64 = 8;
 const CALM_GROUPS_PER_ELECTION: u64 = 100;
-/// How long a group stays that came back after it was handed over.
+/// How long a group is skipped after a transfer if its leadership came back.
 const LEFT_ALONE_FOR: Duration = Duration::from_secs(30);
 
-/// How many elections there were lately.
+/// A sliding window of election counts.
 #[derive(Debug, Default)]
 struct Unrest {
-    /// The count at the end of each of the last rounds.
+    /// The total election count at the end of each recent round.
     counts: VecDeque<u64>,
 }
 
 impl Unrest {
-    /// Notes how many elections there were since the start; whether there were many lately.
+    /// Records the total number of elections since the start, and returns whether unusually many were recent.
     fn note(&mut self, elections: u64, groups: u64) -> bool {
         if self.counts.len() > CALM_ROUNDS {
             self.counts.pop_front();
@@ -49,7 +51,7 @@ impl Unrest {
     }
 }
 
-/// The groups that were handed over, with the term in which they were led here.
+/// The groups whose leadership was recently transferred, with the term in which this node led them.
 #[derive(Debug, Default)]
 struct HandedOver(BTreeMap<GroupId, (Term, Instant)>);
 
@@ -59,8 +61,8 @@ impl HandedOver {
         self.0.insert(group, (term, now));
     }
 
-    /// Whether the group was led elsewhere since it was handed over, a short while ago. One that never went may be
-    /// handed over again.
+    /// Returns whether the group's leadership was recently transferred and has come back. A transfer that never took
+    /// effect may be retried.
     fn came_back(&self, group: GroupId, term: Term, now: Instant) -> bool {
         self.0.get(&group).is_some_and(|(handed_in, at)| {
             term > *handed_in && now.duration_since(*at) < LEFT_ALONE_FOR
@@ -68,7 +70,7 @@ impl HandedOver {
     }
 }
 
-/// Hands leaderships back to the preferred replicas.
+/// Transfers leaderships back to the preferred replicas.
 pub(in crate::broker) struct Balancer {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) replicas: Arc<Replicas>,
@@ -76,7 +78,7 @@ pub(in crate::broker) struct Balancer {
 }
 
 impl Balancer {
-    /// Runs for as long as the broker.
+    /// Balances leaderships for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -113,15 +115,15 @@ impl Balancer {
             for (group, to) in due {
                 handed_over.note(group.id(), group.role().term(), now);
                 if let Err(why) = group.transfer_leader(to).await {
-                    tracing::debug!(group = %group.id(), %to, %why, "leadership stays");
+                    tracing::debug!(group = %group.id(), %to, %why, "leadership transfer failed");
                 }
             }
         }
     }
 }
 
-/// Who should lead the group instead of this node. One whose disk is full should lead no records, and one that is drained
-/// nothing at all.
+/// Returns the node that should lead the group instead of this one. A broker with a full disk should lead no
+/// partitions, and a drained broker should lead nothing.
 fn due(
     image: &Image,
     group: &Group,
@@ -133,7 +135,7 @@ fn due(
     }
     let placed = image.placed(group.id())?;
     let followers = group.replicas()?;
-    // While replicas move, a leadership does not go back to one that leaves.
+    // During a move, do not return the leadership to a replica that is being removed.
     let replicas = image.move_of(group.id()).map_or(&placed.replicas, |pending| &pending.target);
     let mut with_room = replicas.iter().copied().filter(|node| !full(*node));
     if leaves {
@@ -142,7 +144,7 @@ fn due(
     successor(*replicas.first()?, &followers).filter(|to| !full(*to))
 }
 
-/// The preferred leader, if it is a follower (so not this node) and in sync.
+/// Returns the preferred leader if it is an in-sync, voting follower, and therefore not this node.
 fn successor(preferred: NodeId, followers: &[ReplicaProgress]) -> Option<NodeId> {
     let follower = followers.iter().find(|follower| follower.member.node == preferred)?;
     (follower.voter && follower.in_sync).then_some(preferred)
@@ -179,11 +181,11 @@ mod tests {
     #[test]
     fn many_elections_of_late_are_unrest_until_they_are_over() {
         let mut unrest = Unrest::default();
-        assert!(!unrest.note(500, 1000), "what was before the first look does not count");
+        assert!(!unrest.note(500, 1000), "elections before the first sample do not count");
         assert!(!unrest.note(510, 1000));
         assert!(unrest.note(511, 1000));
         let restless = (0..20).take_while(|_| unrest.note(511, 1000)).count();
-        assert_eq!(restless, CALM_ROUNDS - 2, "until the first look is forgotten");
+        assert_eq!(restless, CALM_ROUNDS - 2, "until the first sample leaves the window");
     }
 
     #[test]
@@ -191,7 +193,7 @@ mod tests {
         let (group, now) = (GroupId::new(7), Instant::now());
         let mut handed_over = HandedOver::default();
         handed_over.note(group, Term::new(3), now);
-        assert!(!handed_over.came_back(group, Term::new(3), now), "it never went");
+        assert!(!handed_over.came_back(group, Term::new(3), now), "the transfer never took effect");
         assert!(handed_over.came_back(group, Term::new(5), now));
         assert!(!handed_over.came_back(group, Term::new(5), now + LEFT_ALONE_FOR));
     }

@@ -1,8 +1,8 @@
-//! Compacted topics: at intervals this node decides for the partitions it leads how far they are to be
-//! compacted, and brings its own replicas, one at a time, to what was decided.
+//! Log compaction. Periodically, this node decides how far each partition that it leads should be compacted, and then
+//! compacts its own replicas, one at a time, up to the replicated goal.
 //!
-//! What a replica has reached is not written down: after a start it goes over each compacted log once,
-//! at the pace of any pass.
+//! A replica's progress is not persisted. After a restart, the node makes one pass over each compacted log, at the
+//! normal throttled rate.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::replicas::Replicas;
@@ -23,13 +23,14 @@ use storage::MemoryPart;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// The longest time between two looks: they cost no disk.
+/// The maximum interval between checks, which need no disk I/O.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(15);
-/// Decisions that are proposed at once: each is an entry with its flush, beside those of producers.
+/// The maximum number of concurrent compaction proposals. Each is a log entry with its own flush, which competes with
+/// producers.
 const PROPOSALS_AT_ONCE: usize = 16;
-/// How long a proposal may take; what was not decided is due again at the next look.
+/// The timeout of a proposal. A failed one is repeated at the next check.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How fast a pass reads: producers and consumers have the rest of the disk.
+/// The read rate limit of a pass, which leaves the remaining disk bandwidth to producers and consumers.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// A replica of a compacted topic.
@@ -38,16 +39,16 @@ struct Compacted {
     kept: Replicated,
     cleaning: Cleaning,
     lag: CompactionLag,
-    /// Whether nothing but compaction removes its records.
+    /// Whether compaction is the topic's only cleanup policy.
     only: bool,
 }
 
-/// The memory that the compaction takes which is under way; clones are the same.
+/// The memory used by the running compaction. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(in crate::broker) struct MemoryGauge(Arc<AtomicUsize>);
 
 impl MemoryGauge {
-    /// The memory now.
+    /// Returns the current memory use.
     pub(in crate::broker) fn part(&self) -> MemoryPart {
         MemoryPart::new("compaction", self.0.load(Ordering::Relaxed), KEYS_BYTES_MAX)
     }
@@ -63,19 +64,19 @@ pub(in crate::broker) struct Compactor {
     pub(in crate::broker) cluster: Arc<Cluster>,
     pub(in crate::broker) replicas: Arc<Replicas>,
     pub(in crate::broker) memory: MemoryGauge,
-    /// Cancelled when the broker ends.
+    /// Cancelled when the broker shuts down.
     pub(in crate::broker) stopping: CancellationToken,
-    /// How long it waits between two looks, if that is sooner than it looks by itself.
+    /// The live settings, which can shorten the interval between checks.
     pub(in crate::broker) live: LiveConfig,
 }
 
 impl Compactor {
-    /// Runs for as long as the broker, and to the end of the step it is at.
+    /// Runs until the broker shuts down, and finishes the current step first.
     pub(in crate::broker) async fn run(self) {
         let stopping = self.stopping.clone();
         let mut append_times = BTreeMap::new();
         loop {
-            // First of all: by then the others have said what time it is.
+            // Sleep first, so that the other brokers' clock readings have arrived before the first check.
             let pause = self.live.pause(check_interval);
             if stopping.run_until_cancelled(pause).await.is_none() {
                 return;
@@ -145,7 +146,7 @@ impl Compactor {
         sampled
     }
 
-    /// Decides for a partition, if this node leads it and something is due.
+    /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
     async fn decide_compaction(
         &self,
         replica: &Compacted,
@@ -175,14 +176,14 @@ impl Compactor {
         let (partition, goal) = (self.router.name_of(group.id()), compact.goal);
         match outcome {
             Outcome::Appended(_) => tracing::debug!(partition, ?goal, "compaction decided"),
-            // Whoever leads looks again.
+            // The current leader tries again at its next check.
             Outcome::NotAppended(_) | Outcome::Unknown(_) => {
                 tracing::debug!(partition, ?goal, ?outcome, "compaction not decided");
             }
         }
     }
 
-    /// Brings a replica to what was decided.
+    /// Compacts a local replica up to its replicated goal.
     async fn bring(&self, replica: &Compacted) {
         let (group, goal) = (&replica.group, replica.kept.compactions.now().goal());
         let before = replica.kept.compactions.reached();
@@ -204,13 +205,13 @@ impl Compactor {
                     self.stopping.run_until_cancelled(trim).await;
                 }
             }
-            // The log is as good as before; the next look begins anew.
-            Err(error) => tracing::warn!(partition, %error, "not compacted"),
+            // The log is still intact, and the next check starts a new pass.
+            Err(error) => tracing::warn!(partition, %error, "compaction failed"),
         }
     }
 
-    /// What a log begins with and has no records any more goes as a whole: else the headers of all batches
-    /// there ever were would pile up.
+    /// Trims the prefix of a log that no longer has any records. Otherwise the headers of empty batches would
+    /// accumulate forever.
     async fn trim_compacted(&self, group: &Group, first_kept: Offset) {
         let log_start = group.watermark().log_start;
         let frees_segments = group.log().sealed_ends().iter().any(|end| {
@@ -222,11 +223,11 @@ impl Compactor {
         }
         let outcome = group.trim(first_kept, Instant::now() + PATIENCE).await;
         let partition = self.router.name_of(group.id());
-        tracing::debug!(partition, %first_kept, ?outcome, "nothing is left before the first record");
+        tracing::debug!(partition, %first_kept, ?outcome, "proposed trimming the empty prefix of the log");
     }
 }
 
-/// The time between two checks of all compacted partitions.
+/// Returns the interval between checks of all compacted partitions.
 fn check_interval(config: &Config) -> Duration {
     config.retention_check.min(LOOK_EVERY_MAX)
 }
@@ -238,15 +239,15 @@ async fn first_timestamp(group: &Group, offset: Offset) -> Option<i64> {
     Some(batches.first()?.max_timestamp()).filter(|timestamp| *timestamp >= 0)
 }
 
-/// Runs a pass off the threads that others wait for, at its pace; nothing comes of one that is stopped. `memory`
-/// is kept at what the pass takes.
+/// Runs a throttled pass on blocking threads, and keeps `memory` at the pass's memory use. Returns `None` if the pass
+/// is cancelled.
 async fn run(
     mut pass: Pass,
     memory: &MemoryGauge,
     stopping: &CancellationToken,
 ) -> std::io::Result<Option<Swept>> {
     loop {
-        // A step that has begun is waited for: it holds the log.
+        // A running step is never cancelled, because it holds the log.
         let step = blocking(move || {
             let step = pass.step();
             (pass, step)
@@ -262,7 +263,7 @@ async fn run(
     }
 }
 
-/// Which part of a second so many bytes may take.
+/// Returns the number of seconds that reading `bytes` may take at the rate limit.
 fn share(bytes: u64) -> f64 {
     let kib = |bytes: u64| f64::from(u32::try_from(bytes >> 10).unwrap_or(u32::MAX));
     kib(bytes) / kib(BYTES_PER_SECOND)

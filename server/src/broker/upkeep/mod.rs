@@ -1,15 +1,16 @@
-//! Background work: replicas follow the metadata, leadership returns to preferred replicas, old records are removed.
+//! Background maintenance: replica reconciliation, preferred-leader election, moves, retention, compaction and
+//! scrubbing.
 //!
 //! ```text
-//!   Reconciler ── opens, tunes and removes the replicas of this node as the metadata says
-//!   Balancer   ── hands leaderships back to the preferred replicas
-//!   Mover      ── has the members of groups follow the moves that the metadata wants
-//!   Retainer   ── trims what is too old or too much
+//!   Reconciler ── opens, reconfigures and removes this node's replicas to match the metadata
+//!   Balancer   ── transfers leaderships back to the preferred replicas
+//!   Mover      ── changes the members of groups to carry out the moves in the metadata
+//!   Retainer   ── trims logs that exceed their retention time or size
 //!   Compactor  ── keeps the last record of each key
 //!   Scrubber   ── reads old segments, to find damage
 //! ```
 //!
-//! Each is made from the parts that it uses and runs as long as the broker.
+//! Each task holds only the components that it uses, and runs for the lifetime of the broker.
 
 mod balance;
 mod compaction;

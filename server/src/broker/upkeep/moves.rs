@@ -1,6 +1,6 @@
 //! Changes the members of Raft groups to match the moves in the metadata. Each group's leader takes the steps (see
-//! [`raft::Membership`]), and reports to the metadata when the move is complete. Nothing is remembered here: after a
-//! change of leader the next one carries on.
+//! [`raft::Membership`]), and reports to the controller when the move is complete. The process is stateless, so a new
+//! leader simply continues it.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::routing::Router;
@@ -14,20 +14,20 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Groups that are moved at once by one broker: each sends its whole log to new replicas, and a node that gets one writes
-/// what all brokers send it one after the other.
+/// The maximum number of groups that one broker moves concurrently. Each sends its whole log to the new replicas, and a
+/// receiving node writes the data from all brokers sequentially.
 const MOVES_AT_ONCE: usize = 4;
-/// How long a change of members, or of the metadata, may take.
+/// The timeout of a membership change or a metadata change.
 const STEP_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a group is waited for that does not come further, before others get its turn. Its new replicas follow on.
+/// How long a move may make no progress before it yields to other groups. Its new replicas keep catching up.
 const TURN: Duration = Duration::from_secs(10);
-/// Between two looks at replicas that catch up.
+/// The polling interval while replicas catch up.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks for groups that came to be led here.
+/// The interval between checks for moving groups that this node has started to lead.
 const LOOK_FOR_GROUPS: Duration = Duration::from_millis(500);
 
-/// Whether a step was over when it returned. Others go on by themselves: replicas that catch up, and a successor, who was
-/// only asked to lead and may be unable to.
+/// Returns whether a step is complete when it returns. Other steps continue in the background: replicas catch up, or a
+/// leadership transfer was only requested and may still fail.
 fn is_over(step: &Step) -> bool {
     match step {
         Step::Settle | Step::CatchUp(_) | Step::HandOver(_) => false,
@@ -35,20 +35,20 @@ fn is_over(step: &Step) -> bool {
     }
 }
 
-/// Moves the groups that are led by this broker.
+/// Carries out the moves of the groups that this broker leads.
 pub(in crate::broker) struct Mover {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) cluster: Arc<Cluster>,
 }
 
 impl Mover {
-    /// Runs for as long as the broker.
+    /// Carries out moves for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
-        // A node that has just started may know moves of before that are over, and would undo what came after them.
+        // A node that has just started may see moves that are already finished, and would undo later changes.
         self.cluster.until_caught_up().await;
         let mut images = self.router.images();
         let mut moving = FuturesUnordered::new();
-        // When each group had its last turn, if it is not there yet.
+        // When each unfinished move was last worked on.
         let mut turns: BTreeMap<GroupId, Instant> = BTreeMap::new();
         let mut busy: Vec<GroupId> = Vec::new();
         loop {
@@ -56,7 +56,7 @@ impl Mover {
             turns.retain(|group, _| image.move_of(*group).is_some());
             let mut waiting: Vec<GroupId> = image.moves().map(|(group, _)| group).collect();
             waiting.retain(|group| !busy.contains(group) && self.leads(*group));
-            // Who had no turn yet goes first, and of these who can lose least.
+            // Moves that were not worked on yet go first, starting with the groups that have the fewest live replicas.
             waiting.sort_by_key(|group| (turns.get(group).copied(), self.living(&image, *group)));
             for group in waiting.into_iter().take(MOVES_AT_ONCE.saturating_sub(busy.len())) {
                 busy.push(group);
@@ -74,7 +74,7 @@ impl Mover {
         }
     }
 
-    /// How many replicas of a group answer.
+    /// Returns the number of a group's replicas whose brokers respond.
     fn living(&self, image: &Image, group: GroupId) -> usize {
         let replicas = image.placed(group).map_or(&[][..], |placed| &placed.replicas);
         replicas.iter().filter(|node| self.cluster.is_alive(**node)).count()
@@ -85,7 +85,8 @@ impl Mover {
         open.is_some_and(|group| matches!(group.role(), Role::Leading { .. }))
     }
 
-    /// Takes steps with one group until it is where it is to be, is led elsewhere, or others are to have their turn.
+    /// Advances one group's move until it is complete, this node loses the leadership, or it is time to yield to other
+    /// groups.
     async fn follow(&self, group: GroupId) -> GroupId {
         let mut until = Instant::now() + TURN;
         while Instant::now() < until {
@@ -101,7 +102,8 @@ impl Mover {
                 return group;
             }
             let deadline = Instant::now() + STEP_PATIENCE;
-            // Another leader may have seen a later move to its end, and what this one would make voters may be deleted.
+            // Another leader may have completed a later move, so the replicas that this step would promote may be
+            // deleted.
             if matches!(open.next_step(&wanted), Step::Replace(_))
                 && !self.cluster.is_wanted(group, pending.since, deadline).await
             {
@@ -121,11 +123,11 @@ impl Mover {
                 }
                 Ok(step) if !is_over(&step) => sleep(LOOK_AGAIN).await,
                 Ok(step) => {
-                    tracing::debug!(%group, ?step, "{name} moves");
+                    tracing::debug!(%group, ?step, "the move of {name} advanced");
                     until = Instant::now() + TURN;
                 }
                 Err(why) => {
-                    tracing::debug!(%group, why, "{name} does not move now");
+                    tracing::debug!(%group, why, "the move of {name} cannot advance yet");
                     sleep(LOOK_AGAIN).await;
                 }
             }
@@ -133,12 +135,12 @@ impl Mover {
         group
     }
 
-    /// Tells the metadata that a group has the members that a move wanted. If that fails it is told again.
+    /// Reports to the controller that a group has its target members. A failed report is repeated later.
     async fn finish(&self, group: GroupId, name: &str, since: u64) {
         match self.cluster.finish_move(group, since, Instant::now() + STEP_PATIENCE).await {
             Ok(()) => tracing::info!(%group, "{name} has moved"),
             Err(error) => {
-                tracing::debug!(%group, %error, "{name} has moved, which is not noted yet");
+                tracing::debug!(%group, %error, "{name} has moved, but the metadata does not record it yet");
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Makes this node hold what the metadata gives it: opens, removes and re-tunes the replicas of partitions and
-//! coordinators, and keeps the addresses of peers. One pass at a time, groups within a pass in parallel.
+//! Reconciles this node with the metadata: opens, removes and reconfigures the replicas of partitions and coordinators,
+//! and updates the peer addresses. Passes run one at a time, and the groups within a pass run concurrently.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::groups::ConsumerGroups;
@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Groups that are opened or removed at once: each waits for the disk, and a node may have hundreds.
+/// The maximum number of groups that are opened or removed concurrently. Each waits for the disk, and a node may have
+/// hundreds.
 const GROUPS_AT_ONCE: usize = 16;
-/// When a removal that failed is tried again, or an opening that can succeed the next time.
+/// The delay before retrying a failed removal, or an open that failed for a transient reason.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Makes this node hold what the metadata gives it.
+/// Reconciles this node's replicas with the metadata.
 pub(in crate::broker) struct Reconciler {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) replicas: Arc<Replicas>,
@@ -30,7 +31,7 @@ pub(in crate::broker) struct Reconciler {
 }
 
 impl Reconciler {
-    /// Runs for as long as the broker.
+    /// Reconciles after every metadata change, for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         let mut images = self.router.images();
         loop {
@@ -47,7 +48,7 @@ impl Reconciler {
         }
     }
 
-    /// One comparison and what follows from it; false if something is to be tried again.
+    /// Runs one reconciliation pass. Returns `false` if something must be retried.
     async fn pass(&self, image: &Image) -> bool {
         let commands = Tuning::of_commands(self.replicas.store().segment_bytes());
         let plan = Plan::new(image, self.router.id(), &self.replicas.holdings(), commands);
@@ -65,7 +66,7 @@ impl Reconciler {
         let opened =
             plan.open.into_iter().chain(plan.take_over).map(|spec| (spec, false)).chain(replaced);
         let opening = opened.map(|(spec, has_earlier)| async move {
-            // The files of an earlier replica say what another member of the group had.
+            // The files of an earlier replica belong to a different member of the group, so remove them first.
             (!has_earlier || self.remove(spec.id).await) && self.open(spec, image).await
         });
         let opened = stream::iter(opening).buffer_unordered(GROUPS_AT_ONCE);
@@ -75,11 +76,11 @@ impl Reconciler {
         removed.fold(opened, |all, removed| async move { all && removed }).await
     }
 
-    /// Opens a replica; false if it is to be tried again.
+    /// Opens a replica. Returns `false` if the attempt must be retried.
     async fn open(&self, spec: GroupSpec, image: &Image) -> bool {
         let (group, tuning) = (spec.id, Tuning { flush: spec.flush, roll: spec.roll });
         if let Err(error) = self.replicas.expect(&spec, image.revision()) {
-            tracing::warn!(%group, %error, "the arrival of a replica cannot be written down");
+            tracing::warn!(%group, %error, "cannot persist the arrival of a replica");
             return false;
         }
         let opened = if image.is_coordinator(group) {
@@ -95,19 +96,19 @@ impl Reconciler {
         held != Held::Closed
     }
 
-    /// Removes a replica; false if it is to be tried again.
+    /// Removes a replica. Returns `false` if the attempt must be retried.
     async fn remove(&self, group: GroupId) -> bool {
         self.groups.forget(group);
         let removed = self.replicas.remove(group).await;
         if let Err(error) = &removed {
-            tracing::warn!(%group, %error, "the files of a replica that is to go are still here");
+            tracing::warn!(%group, %error, "cannot delete the files of a removed replica");
         }
         removed.is_ok()
     }
 }
 
-/// The state of a replica that could not be opened; the node lists it as broken and has logged why. For want of space or
-/// descriptors it is tried again.
+/// Returns the state of a replica that could not be opened. The node has already logged the reason and lists it as
+/// broken. A lack of disk space or file descriptors is retried.
 fn not_opened(error: &io::Error) -> Held {
     match storage::fault::of_storage(error) {
         Some(fault) if fault.passes() => Held::Closed,

@@ -1,5 +1,5 @@
-//! Retention: at intervals this node looks at the partitions that it leads, and proposes the trims that their topics'
-//! settings ask for. Every replica then purges its own segments.
+//! Retention. Periodically, this node checks the partitions that it leads and proposes the trims that their topics'
+//! settings require. Every replica then deletes its own segments.
 
 use crate::broker::cluster::Cluster;
 use crate::broker::routing::Router;
@@ -12,25 +12,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// When a node that has just started looks for the first time, at the latest.
+/// The maximum delay before the first check after a start.
 const FIRST_LOOK: Duration = Duration::from_secs(10);
-/// Trims that are proposed at once: each is an entry with its flush, beside those of producers.
+/// The maximum number of concurrent trim proposals. Each is a log entry with its own flush, which competes with
+/// producers.
 const TRIMS_AT_ONCE: usize = 16;
-/// How long a trim may take; what did not happen is due again at the next look.
+/// The timeout of a trim. A failed one is repeated at the next check.
 const TRIM_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Trims what is too old or too much.
+/// Trims logs that exceed their retention time or size.
 pub(in crate::broker) struct Retainer {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) cluster: Arc<Cluster>,
-    /// How long it waits between two looks.
+    /// The live settings, which include the interval between checks.
     pub(in crate::broker) live: LiveConfig,
 }
 
 impl Retainer {
-    /// Runs for as long as the broker.
+    /// Enforces retention for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
-        // By then the others have said what time it is.
+        // Sleep first, so that the other brokers' clock readings have arrived before the first check.
         self.live.pause(|config| config.retention_check.min(FIRST_LOOK)).await;
         loop {
             let now_ms = self.cluster.now_ms();
@@ -51,17 +52,17 @@ impl Retainer {
         let name = self.router.name_of(group.id());
         match group.trim(to, Instant::now() + TRIM_PATIENCE).await {
             Outcome::Appended(_) => tracing::debug!(partition = name, %to, "retention trimmed"),
-            // Whoever leads now looks too.
+            // The new leader runs the same check.
             Outcome::NotAppended(NotAppended::NotLeader { .. } | NotAppended::ShuttingDown) => {}
-            // It may be trimmed, or is due again at the next look.
+            // If the trim did not take effect, the next check repeats it.
             outcome @ (Outcome::NotAppended(_) | Outcome::Unknown(_)) => {
-                tracing::warn!(partition = name, %to, ?outcome, "retention did not trim");
+                tracing::warn!(partition = name, %to, ?outcome, "the retention trim failed");
             }
         }
     }
 }
 
-/// Where the log of a group that this node leads should start, if that is beyond its start now.
+/// Returns the new log start offset of a group, if this node leads it and retention requires a trim.
 fn due(group: &Group, retention: Retention, now_ms: i64) -> Option<Offset> {
     if !matches!(group.role(), Role::Leading { .. }) {
         return None;

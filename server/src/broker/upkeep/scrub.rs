@@ -1,10 +1,12 @@
-//! Scrubbing: every segment is read once in each `scrub-every-ms`, so that damage is found while the other replicas are whole.
+//! Scrubbing. Every segment is read once per `scrub-every-ms`, so that damage is found while the other replicas are
+//! still intact.
 //!
-//! Nothing else reads old segments of a follower. A read that fails marks the log as damaged, as that of a consumer does; health
-//! reports it, and `cluster::rebuild` replaces the replica.
+//! Nothing else reads a follower's old segments. A failed read marks the log as damaged, just like a failed consumer
+//! read. The health report then shows it, and `cluster::rebuild` replaces the replica.
 //!
-//! A hash gives each segment its moment within an interval. So the work is spread evenly, and a restart has no progress to lose. The
-//! moment is another one in each interval: a node that is down at the same time every week does not always miss the same segments.
+//! A hash assigns each segment a time within the interval. That spreads the work evenly and leaves no progress to lose
+//! in a restart. The time differs in each interval, so a node that is down at the same time every week does not always
+//! miss the same segments.
 
 use crate::broker::replicas::Replicas;
 use crate::broker::routing::Router;
@@ -18,14 +20,14 @@ use std::time::Duration;
 use storage::Index;
 use tokio::time::sleep;
 
-/// The least and the most time between two looks for segments that are due.
+/// The minimum and maximum interval between checks for segments that are due.
 const LOOK_EVERY_MIN: Duration = Duration::from_millis(100);
 const LOOK_EVERY_MAX: Duration = Duration::from_mins(1);
-/// What is read at a time, and the pause after it: 50 MB a second at most.
+/// The size of one read and the pause after it, which limit scrubbing to about 50 MB per second.
 const PIECE_BYTES: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Reads the segments of this node to check them.
+/// Reads this node's segments to detect damage.
 pub(in crate::broker) struct Scrubber {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) replicas: Arc<Replicas>,
@@ -33,7 +35,7 @@ pub(in crate::broker) struct Scrubber {
 }
 
 impl Scrubber {
-    /// Runs for as long as the broker.
+    /// Scrubs segments for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         let now_ms = || u64::try_from(self.replicas.now_ms()).unwrap_or(0);
         let mut looked = 0..now_ms();
@@ -46,7 +48,7 @@ impl Scrubber {
         }
     }
 
-    /// The entries of the segments whose moment lies in that time.
+    /// Returns the entry ranges of the segments that are scheduled within `time_ms`.
     fn due(&self, time_ms: &Range<u64>) -> Vec<(GroupId, Range<Index>)> {
         let every_ms = u64::try_from(self.live.now().scrub_every.as_millis()).unwrap_or(u64::MAX);
         let mut due = Vec::new();
@@ -61,7 +63,7 @@ impl Scrubber {
     }
 
     async fn scrub(&self, id: GroupId, mut entries: Range<Index>) {
-        // The group may close meanwhile, and its log must not be held then.
+        // Look up the log for each read, so that it is not kept open after the group closes.
         while let Some(log) = self.router.node().group(id).map(|group| group.log().clone()) {
             let rest = entries.clone();
             // The log itself reports an error.
@@ -81,7 +83,8 @@ fn look_every(scrub_every: Duration) -> Duration {
     (scrub_every / 10).clamp(LOOK_EVERY_MIN, LOOK_EVERY_MAX)
 }
 
-/// Whether a moment of the segment lies in that time. Two intervals are enough to look at: one of them is whole.
+/// Returns whether the segment is scheduled within `time_ms`. Checking the last two intervals suffices, because a
+/// longer range covers one of them entirely.
 fn is_due(segment: impl Hash, every_ms: u64, time_ms: &Range<u64>) -> bool {
     let Some(last) = time_ms.end.checked_div(every_ms) else { return false };
     (last.saturating_sub(1)..=last).any(|interval| {
@@ -97,7 +100,7 @@ mod tests {
 
     const EVERY: u64 = 1000;
 
-    /// The looks of an interval, a hundred of them, at which a segment is due.
+    /// Returns which of the hundred checks within `interval` find the segment due.
     fn looks(segment: u32, interval: u64) -> Vec<u64> {
         let time = |look: u64| interval * EVERY + look * 10..interval * EVERY + look * 10 + 10;
         (0..100).filter(|look| is_due(segment, EVERY, &time(*look))).collect()
