@@ -351,7 +351,7 @@ impl Cluster {
         let damaged = self.router.node().damaged();
         let damaged = damaged
             .iter()
-            .map(|(group, why)| format!("{} is damaged on this node: {why}", image.name_of(*group)));
+            .map(|(group, why)| format!("{} is damaged here: {why}", image.name_of(*group)));
         reasons.extend(damaged);
         // A full disk does not make the node unready, because it must serve the requests that free space.
         reasons.extend(self.replicas.store().failure().map(|(_, why)| format!("disk failure: {why}")));
