@@ -1,42 +1,43 @@
-//! What the storage floor counts; the floors above turn it into metrics.
+//! The counters of the storage layer, which higher layers export as metrics.
 
 use crate::Fault;
 use crate::durations::{DurationCounts, Durations};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// One reading of the counters. All but the queue's are totals since the store was opened.
+/// A snapshot of the storage counters. Fields described as current are gauges; the others accumulate from when the
+/// store was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// Barriers the engine was asked for.
+    /// The number of barriers requested from the engine.
     pub barriers: u64,
-    /// Cycles of the commit thread that did any work.
+    /// The number of commit cycles that executed at least one operation.
     pub group_commits: u64,
     /// The number of entries written.
     pub entries: u64,
-    /// Payload bytes written.
+    /// The number of payload bytes written.
     pub bytes: u64,
     /// The number of votes stored.
     pub votes: u64,
-    /// Payload bytes that were read only to check them.
+    /// The number of payload bytes read by scrubbing, only to verify them.
     pub scrubbed_bytes: u64,
-    /// How long barriers and state flushes took.
+    /// A histogram of the durations of barriers and state flushes.
     pub flushes: DurationCounts,
-    /// The longest of them, in ns.
+    /// The duration of the longest barrier or state flush, in nanoseconds.
     pub barrier_ns_max: u64,
-    /// Operations that wait for the commit thread now.
+    /// The current number of operations waiting for the commit thread.
     pub queue_depth: u64,
-    /// Payload bytes that wait for the commit thread now.
+    /// The current number of payload bytes waiting for the commit thread.
     pub queue_bytes: u64,
-    /// Payload bytes of recent entries in memory now.
+    /// The current number of payload bytes in the tail caches.
     pub cache_bytes: u64,
-    /// Segment files that are open now.
+    /// The current number of open segment files.
     pub open_segments: u64,
-    /// Errors of the disk, by their sort, in the order of [`Fault::ALL`].
+    /// The number of disk errors of each kind, in the order of [`Fault::ALL`].
     pub faults: [u64; Fault::ALL.len()],
 }
 
-/// The totals, as the commit thread adds to them.
+/// The atomic counters that the commit thread updates.
 #[derive(Default)]
 pub(crate) struct Totals {
     barriers: AtomicU64,
@@ -92,7 +93,7 @@ impl Totals {
         self.barrier_ns_max.fetch_max(ns, Ordering::Relaxed);
     }
 
-    /// The totals now; the gauges are the caller's to fill in.
+    /// Returns a snapshot of the totals. The caller fills in the gauges.
     pub(crate) fn read(&self) -> Counters {
         let load = |total: &AtomicU64| total.load(Ordering::Relaxed);
         Counters {

@@ -1,14 +1,14 @@
-//! A sled database that is durable when it says so.
+//! A wrapper around sled whose flushes survive a power loss.
 //!
-//! sled 0.34.7's own `flush()` ends in `sync_file_range`, which issues no device flush: after a power
-//! cut, everything it acknowledged can be gone. So [`Database::durable_flush`] follows it with
-//! `fdatasync` of sled's one data file, through a descriptor of our own. That is enough only while
-//! sled writes no blobs (values that make a page larger than 128 KiB go to files that nobody syncs):
-//! hence rows of at most [`ROW_BYTES_MAX`].
+//! The `flush()` of sled 0.34.7 ends in `sync_file_range`, which issues no device flush, so a power loss can discard
+//! everything that it acknowledged. [`Database::durable_flush`] therefore follows it with an `fdatasync` of sled's
+//! single data file, through a separate descriptor. This is sufficient only as long as sled writes no blobs: values
+//! that make a page larger than 128 KiB go to separate files, which are never synced. Rows are therefore limited to
+//! [`ROW_BYTES_MAX`].
 //!
-//! A failed flush is final: after `fsync` reports an error the kernel may have dropped the dirty
-//! pages, and asking again would be told that all is well. sled cannot try a write again either, so its
-//! file always has [`AHEAD_BYTES`] of space beyond its end: what others fill does not reach it at once.
+//! A failed flush is permanent. After `fsync` reports an error, the kernel may have dropped the dirty pages, and a
+//! retry would falsely succeed. sled cannot retry a write either, so [`AHEAD_BYTES`] are always preallocated beyond the
+//! end of its file. As a result, sled does not fail immediately when other files fill the disk.
 
 use crate::{MemoryPart, fault, planted};
 use parking_lot::{Condvar, Mutex};
@@ -19,16 +19,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The largest value of a row: sixteen of them fill a leaf, far below sled's blob threshold.
+/// The maximum size of a row's value. A full leaf of sixteen such rows stays far below sled's blob threshold.
 pub(crate) const ROW_BYTES_MAX: usize = 4096;
-/// What sled may keep in memory of its pages.
+/// The capacity of sled's page cache.
 const CACHE_BYTES: u64 = 64 << 20;
-/// Space that is taken beyond the end of the data file: two of sled's segments.
+/// The space preallocated beyond the end of the data file: two of sled's segments.
 const AHEAD_BYTES: u64 = 1 << 20;
 /// The name sled gives its data file.
 const DATA_FILE: &str = "db";
 
-/// What a test hangs behind every durable flush.
+/// A test hook that runs after every durable flush.
 type AfterFlush = Box<dyn Fn() + Send + Sync>;
 
 /// One sled database under one directory.
@@ -36,7 +36,7 @@ pub(crate) struct Database {
     dir: PathBuf,
     sled: sled::Db,
     file: DataFile,
-    /// How long the data file was when space was taken beyond its end.
+    /// The length of the data file at the last preallocation.
     ahead_of: AtomicU64,
     flushes: Mutex<Flushes>,
     flushed: Condvar,
@@ -44,12 +44,12 @@ pub(crate) struct Database {
     after_flush: Mutex<Option<AfterFlush>>,
 }
 
-/// sled's data file, through a descriptor of our own. sled locks it, and threads of sled may hold on to
-/// it for a moment after the database was dropped: whoever drops ours waits for them (dropped after
-/// the field before it), so that the database can be opened again at once.
+/// A separate descriptor for sled's data file. sled locks the file, and its threads may hold the lock briefly after the
+/// database is dropped. This value is dropped after the `sled` field and waits for the lock, so that the database can
+/// be reopened immediately.
 struct DataFile {
     file: File,
-    /// Whether sled never lets go of it.
+    /// Whether a sled handle was leaked, so that sled never releases the lock.
     is_kept: bool,
 }
 
@@ -59,13 +59,13 @@ impl Drop for DataFile {
             return;
         }
         if let Err(error) = flock(&self.file, FlockOperation::LockExclusive) {
-            tracing::warn!(%error, "waiting for sled to let go of its file");
+            tracing::warn!(%error, "failed to wait for sled to release its data file");
         }
     }
 }
 
-/// sled syncs its file when its last handle is dropped, and panics if that fails. On a disk that fails one
-/// handle is kept for ever.
+/// sled syncs its file when its last handle is dropped, and panics if the sync fails. To avoid that panic on a failing
+/// disk, one handle is leaked.
 impl Drop for Database {
     fn drop(&mut self) {
         let flushes = self.flushes.get_mut();
@@ -76,7 +76,7 @@ impl Drop for Database {
     }
 }
 
-/// Concurrent callers share flushes: one that began after a caller's writes covers them.
+/// The state that lets concurrent callers share flushes. Any flush that starts after a caller's writes covers them.
 #[derive(Default)]
 struct Flushes {
     begun: u64,
@@ -89,7 +89,7 @@ impl Database {
     /// Opens or creates the database; its files exist durably on return.
     ///
     /// # Errors
-    /// Names the directory, also where sled itself panics over a damaged file.
+    /// Errors include the directory. A panic in sled caused by a corrupt file is also returned as an error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let named = |error: io::Error| fault::named(&error, format!("{}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(named)?;
@@ -125,7 +125,7 @@ impl Database {
         Ok(database)
     }
 
-    /// Takes space beyond the end of the data file, once for each length that it has.
+    /// Preallocates space beyond the end of the data file, if its length has changed since the last call.
     fn take_ahead(&self) {
         let Ok(len) = self.file.file.metadata().map(|found| found.len()) else { return };
         if self.ahead_of.swap(len, Ordering::Relaxed) == len {
@@ -133,12 +133,12 @@ impl Database {
         }
         let taken = fallocate(&self.file.file, FallocateFlags::KEEP_SIZE, len, AHEAD_BYTES);
         if let Err(error) = taken {
-            // Full, or a file system that cannot do it.
-            tracing::debug!(dir = %self.dir.display(), %error, "no space ahead of the small state");
+            // The disk is full, or the file system does not support preallocation.
+            tracing::debug!(dir = %self.dir.display(), %error, "cannot preallocate space for the state database");
         }
     }
 
-    /// A tree of it.
+    /// Opens or creates the named tree.
     pub(crate) fn tree(&self, name: &str) -> io::Result<sled::Tree> {
         self.sled.open_tree(name).map_err(|error| self.named(&from_sled(error)))
     }
@@ -191,30 +191,31 @@ impl Database {
         Ok(())
     }
 
-    /// How often the data file was synced.
+    /// Returns the number of times that the data file was synced.
     pub(crate) fn device_flushes(&self) -> u64 {
         self.device_flushes.load(Ordering::Relaxed)
     }
 
-    /// The memory that its pages take: all of the file while the cache has room for it. sled does not say how
-    /// much it has read.
+    /// Estimates the memory used by the page cache as the file size, capped at the cache capacity. sled does not report
+    /// its actual usage.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
         let file_bytes = self.file.file.metadata().map_or(0, |found| found.len());
         MemoryPart { name, bytes: file_bytes.min(CACHE_BYTES), limit: Some(CACHE_BYTES) }
     }
 
-    /// Runs `hook` after every durable flush: where a test takes the picture that a power cut leaves.
+    /// Registers `hook` to run after every durable flush. Tests use it to snapshot the state that a power loss would
+    /// leave.
     pub(crate) fn after_flush(&self, hook: AfterFlush) {
         *self.after_flush.lock() = Some(hook);
     }
 
-    /// An error that says which database it came from.
+    /// Prefixes `error` with the directory of the database.
     pub(crate) fn named(&self, error: &io::Error) -> io::Error {
         fault::named(error, format!("{}: {error}", self.dir.display()))
     }
 }
 
-/// sled's errors as what they are.
+/// Converts a sled error to an `io::Error` of the matching kind.
 pub(crate) fn from_sled(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => system_error(error),
@@ -227,7 +228,8 @@ pub(crate) fn from_sled(error: sled::Error) -> io::Error {
     }
 }
 
-/// The error of the system that an error of sled stands for: sled copies one as its debug text, without its number.
+/// Recovers the OS error behind a sled I/O error. When sled clones an error, it keeps only the debug text and loses the
+/// error code.
 fn system_error(error: io::Error) -> io::Error {
     let text = error.to_string();
     let code = text.strip_prefix("Os { code: ").and_then(|rest| rest.split(',').next());

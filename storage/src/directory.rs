@@ -1,4 +1,4 @@
-//! The data directory belongs to one process at a time.
+//! Locks the data directory, so that only one process uses it at a time.
 
 use crate::fault;
 use rustix::fs::{FlockOperation, flock};
@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file that is locked; empty, never removed.
+/// The name of the lock file, which is empty and is never removed.
 const LOCK_FILE: &str = "lock";
 
 /// A locked data directory; unlocked when dropped, or by the kernel when the process dies.
@@ -39,12 +39,12 @@ impl Directory {
         }
     }
 
-    /// Where the small state lives.
+    /// Returns the directory of the state store.
     pub(crate) fn state(&self) -> PathBuf {
         self.path.join("state")
     }
 
-    /// Where the engine's entries live.
+    /// Returns the directory in which the engine stores log entries.
     pub(crate) fn entries(&self) -> PathBuf {
         self.path.join("entries")
     }

@@ -1,31 +1,31 @@
-//! How long something took, counted in buckets: cheap to note, and small enough to be read whole.
+//! A histogram of durations that is cheap to update and small enough to copy in full.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in microseconds. What took longer is in one more.
+/// The inclusive upper bounds of the buckets, in microseconds. One additional bucket counts longer durations.
 pub const DURATION_BOUNDS_US: [u64; 12] =
     [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 2_500_000];
 const BUCKETS: usize = DURATION_BOUNDS_US.len() + 1;
 
-/// The buckets, as somebody adds to them.
+/// A histogram of durations that can be updated concurrently.
 #[derive(Debug, Default)]
 pub struct Durations {
     counts: [AtomicU64; BUCKETS],
     sum_ns: AtomicU64,
 }
 
-/// One reading of them.
+/// A snapshot of a duration histogram.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DurationCounts {
-    /// How many were in each bucket, and above the last bound.
+    /// The count for each bucket. The last element counts durations above the highest bound.
     pub counts: [u64; BUCKETS],
-    /// All of them together, in nanoseconds.
+    /// The sum of all durations, in nanoseconds.
     pub sum_ns: u64,
 }
 
 impl Durations {
-    /// Something took so long.
+    /// Records one duration.
     pub fn note(&self, took: Duration) {
         let us = took.as_micros();
         let at = DURATION_BOUNDS_US.iter().take_while(|bound| us > u128::from(**bound)).count();
@@ -36,7 +36,7 @@ impl Durations {
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// What there is by now.
+    /// Returns a snapshot of the histogram.
     pub fn read(&self) -> DurationCounts {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         DurationCounts {

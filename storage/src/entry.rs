@@ -1,90 +1,91 @@
-//! What a log holds: entries, and the headers that can be read without their payload.
+//! Log entries, and their headers, which can be read without the payload.
 
 use crate::{Index, Offset, Position};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What an entry is to the layers above. Only [`EntryKind::Data`] takes offsets.
+/// The type of a log entry. Only [`EntryKind::Data`] entries occupy offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum EntryKind {
     /// A new leader's first entry; no payload.
     Blank = 0,
-    /// Who is a member of the group.
+    /// A change to the group's membership.
     Membership = 1,
-    /// One record batch (Kafka's RecordBatch v2), opaque here but for its 61-byte header.
+    /// One record batch (Kafka's RecordBatch v2). This crate reads only its 61-byte header.
     Data = 2,
-    /// A replicated trim: the new log start offset, 8 bytes big-endian. One that leaves no record begins
-    /// a segment, so that all before it can be purged.
+    /// A replicated trim, whose payload is the new log start offset as 8 big-endian bytes. A trim that removes all
+    /// records starts a new segment, so that everything before it can be purged.
     Trim = 3,
     /// A command of the group's own state machine.
     Command = 4,
 }
 
-/// An entry to append: the log itself assigns its offsets.
+/// An entry to append. The log assigns its offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Term and index, given by the leader.
+    /// The term and index, assigned by the leader.
     pub position: Position,
-    /// What the payload is.
+    /// The type of the payload.
     pub kind: EntryKind,
-    /// The payload. Of a data entry: exactly one record batch, which was checked before.
+    /// The payload. For a data entry, this is exactly one record batch that has already been validated.
     pub payload: Bytes,
 }
 
-/// What is known of a stored entry without reading its payload.
+/// The metadata of a stored entry, which is available without reading its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// Term and index.
+    /// The term and index of the entry.
     pub position: Position,
-    /// What the payload is.
+    /// The type of the payload.
     pub kind: EntryKind,
-    /// The offset of its first record; of a non-data entry, the next record's offset.
+    /// The offset of the entry's first record. For a non-data entry, the offset of the next record.
     pub base_offset: Offset,
-    /// Offsets it takes: those of its records, and of those that were compacted away; 0 for a non-data
-    /// entry.
+    /// The number of offsets that the entry spans, including those of records removed by compaction. It is 0 for a
+    /// non-data entry.
     pub record_count: u32,
-    /// The largest record timestamp in ms since the Unix epoch; -1 without records.
+    /// The largest record timestamp in milliseconds since the Unix epoch, or -1 if there are no records.
     pub max_timestamp: i64,
-    /// Bytes of payload.
+    /// The size of the payload in bytes.
     pub payload_len: u32,
 }
 
 impl Header {
-    /// The offset of the first record after this entry.
+    /// Returns the offset of the first record after this entry.
     ///
     /// # Panics
-    /// Past `u64::MAX`, which no log reaches.
+    /// Panics if the offset exceeds `u64::MAX`, which no log reaches in practice.
     pub fn next_offset(&self) -> Offset {
         self.base_offset.plus(u64::from(self.record_count))
     }
 
-    /// The term as Kafka's leader epoch, which has 31 bits.
+    /// Returns the term as a Kafka leader epoch, saturating at `i32::MAX`.
     pub fn leader_epoch(&self) -> i32 {
         i32::try_from(self.position.term.get()).unwrap_or(i32::MAX)
     }
 }
 
-/// An entry as read back. A data payload has its base offset and leader epoch stamped.
+/// An entry read from the log. A data payload contains the assigned base offset and leader epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// What stands before the payload.
+    /// The metadata of the entry.
     pub header: Header,
-    /// The payload; where only headers were asked for and the kind is data, only the batch's header.
+    /// The payload. If only headers were requested, a data entry contains only its record batch header.
     pub payload: Bytes,
 }
 
-/// Where a log begins after a purge: all a replica needs in place of what was purged.
+/// A purge point: the start of a log after a purge, with everything that a replica needs to know about the purged
+/// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
-    /// The last purged entry (its true term).
+    /// The term and index of the last purged entry.
     pub position: Position,
-    /// The offset of the first record after it.
+    /// The offset of the first record after the purged entries.
     pub next_offset: Offset,
 }
 
 impl Marker {
-    /// The first index that is kept.
+    /// Returns the index of the first retained entry.
     pub fn first_kept(&self) -> Index {
         self.position.index.next()
     }

@@ -1,34 +1,34 @@
-//! What sort of trouble an error of the disk is: whether it passes by itself, or somebody has to look.
+//! Classifies disk errors as transient or as requiring an operator.
 //!
-//! | error | fault | what follows |
+//! | error | fault | consequence |
 //! |---|---|---|
-//! | `ENOSPC`, `EDQUOT` | [`Fault::NoSpace`] | the log stops, and is opened again once there is room |
-//! | `EMFILE`, `ENFILE` | [`Fault::NoDescriptors`] | the same, once files were closed |
-//! | a checksum, a file that is too short or gone | [`Fault::Damaged`] | an operator has to look |
-//! | anything else (`EIO`) | [`Fault::Device`] | an operator has to look |
+//! | `ENOSPC`, `EDQUOT` | [`Fault::NoSpace`] | the log stops, and is reopened once space is available |
+//! | `EMFILE`, `ENFILE` | [`Fault::NoDescriptors`] | the log stops, and is reopened once files have been closed |
+//! | a checksum mismatch, or a truncated or missing file | [`Fault::Damaged`] | an operator must intervene |
+//! | anything else (`EIO`) | [`Fault::Device`] | an operator must intervene |
 
 use rustix::io::Errno;
 use std::fmt;
 use std::io;
 
-/// The sort of an error.
+/// The category of a disk error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fault {
-    /// The disk is full, or a quota is.
+    /// The disk is full, or a disk quota is exhausted.
     NoSpace,
     /// This process, or the system, has no file descriptor left.
     NoDescriptors,
-    /// What was read is not what was written.
+    /// The data read from disk differs from what was written.
     Damaged,
     /// The device or its file system failed.
     Device,
 }
 
 impl Fault {
-    /// All of them.
+    /// All fault categories.
     pub const ALL: [Self; 4] = [Self::NoSpace, Self::NoDescriptors, Self::Damaged, Self::Device];
 
-    /// The sort of an error, also after it got a context by this crate.
+    /// Classifies an error, including one that this crate has wrapped with context.
     pub fn of(error: &io::Error) -> Self {
         if let Some(fault) = of_storage(error) {
             return fault;
@@ -50,7 +50,7 @@ impl Fault {
         }
     }
 
-    /// Whether it passes without anybody repairing something.
+    /// Returns whether the fault is transient, so that it can clear without a repair.
     pub const fn passes(self) -> bool {
         match self {
             Self::NoSpace | Self::NoDescriptors => true,
@@ -58,12 +58,12 @@ impl Fault {
         }
     }
 
-    /// An error of this sort.
+    /// Creates an error of this category with the message `text`.
     pub(crate) fn error(self, text: &str) -> io::Error {
         io::Error::other(Named { text: text.to_owned(), fault: self })
     }
 
-    /// Its name, as in metrics.
+    /// Returns the name used in metric labels.
     pub const fn name(self) -> &'static str {
         match self {
             Self::NoSpace => "no_space",
@@ -74,7 +74,7 @@ impl Fault {
     }
 }
 
-/// An error with a context, which still knows its sort.
+/// An error message with added context that preserves the fault category.
 #[derive(Debug)]
 struct Named {
     text: String,
@@ -89,18 +89,18 @@ impl fmt::Display for Named {
 
 impl std::error::Error for Named {}
 
-/// The sort of an error that got its context in this crate; `None` of any other.
+/// Returns the category of an error that this crate has wrapped with context, or `None` for any other error.
 pub fn of_storage(error: &io::Error) -> Option<Fault> {
     let inner = error.get_ref()?;
     inner.downcast_ref::<Named>().map(|named| named.fault)
 }
 
-/// The same error once more, for somebody else who is to hear of it.
+/// Duplicates an error, so that it can be reported to another caller.
 pub(crate) fn copied(error: &io::Error) -> io::Error {
     named(error, error.to_string())
 }
 
-/// The error in other words: its kind and its sort stay.
+/// Replaces the message of `error` with `text`, preserving its kind and fault category.
 pub fn named(error: &io::Error, text: String) -> io::Error {
     io::Error::new(error.kind(), Named { text, fault: Fault::of(error) })
 }

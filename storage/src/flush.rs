@@ -1,21 +1,21 @@
-//! When appended entries count as flushed.
+//! Flush policies, which determine when appended entries count as flushed.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// When the commit thread completes an append, per log. Votes are always durable first.
+/// A per-log policy for when the commit thread completes an append. Votes are always made durable before they complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum FlushPolicy {
-    /// After a barrier that made it durable: the safe default.
+    /// Completes an append after a barrier has made it durable. This is the safe default.
     #[default]
     Always,
-    /// After the write; a barrier follows within `every`, or after `messages` records.
+    /// Completes an append after the write. A barrier follows within `every`, or after `messages` records.
     Interval {
-        /// The longest time between a write and its barrier.
+        /// The maximum time between a write and its barrier.
         every: Duration,
-        /// The most records between two barriers.
+        /// The maximum number of records between two barriers.
         messages: u64,
     },
-    /// After the write; the operating system decides when it reaches the disk.
+    /// Completes an append after the write. The operating system decides when it reaches the disk.
     Os,
 }

@@ -1,4 +1,5 @@
-//! What the fuzzer (`tests/fuzz`) reaches of this crate: an engine without threads, and rows whose types are private.
+//! Entry points for the fuzzer (`tests/fuzz`): an engine without threads, and decoders for rows whose types are
+//! private.
 
 use crate::disk::Disk;
 use crate::engine::segment::{Helpers, SegmentEngine};
@@ -9,10 +10,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Decodes bytes, and encodes again what they said.
+/// A function that decodes bytes and re-encodes the resulting value.
 pub type Reread = fn(&[u8]) -> io::Result<Vec<u8>>;
 
-/// Each row of a log in the state.
+/// Each type of row that a log keeps in the state store, with its round-trip function.
 pub const ROWS: &[(&str, Reread)] = &[
     ("segment", value::<Row>),
     ("purge marker", value::<Marker>),
@@ -24,7 +25,7 @@ fn value<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(codec::encode(&codec::decode::<T>(bytes)?))
 }
 
-/// An engine that does everything when it is called.
+/// Opens a segment engine that does all its work on the calling thread.
 pub fn engine(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<SegmentEngine> {
     SegmentEngine::open_with(disk, dir, segment_bytes, Helpers::None)
 }

@@ -1,4 +1,4 @@
-//! Positions, each its own type: an index is never an offset.
+//! Distinct types for positions and ids, so that a Raft index cannot be confused with a record offset.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -13,7 +13,7 @@ macro_rules! position {
         pub struct $name(u64);
 
         impl $name {
-            /// Zero, where everything starts.
+            /// The initial value, zero.
             pub const ZERO: Self = Self(0);
 
             /// Wraps the number.
@@ -21,15 +21,15 @@ macro_rules! position {
                 Self(value)
             }
 
-            /// The id as a number.
+            /// Returns the value as a number.
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The position `count` further on.
+            /// Returns this position advanced by `count`.
             ///
             /// # Panics
-            /// At the end of the number's range, which no log reaches.
+            /// Panics if the result exceeds `u64::MAX`, which no log reaches in practice.
             #[must_use]
             pub const fn plus(self, count: u64) -> Self {
                 match self.0.checked_add(count) {
@@ -38,13 +38,13 @@ macro_rules! position {
                 }
             }
 
-            /// The position right after this one.
+            /// Returns the next position.
             #[must_use]
             pub const fn next(self) -> Self {
                 self.plus(1)
             }
 
-            /// The position right before this one, if there is one.
+            /// Returns the previous position, or `None` for zero.
             pub const fn previous(self) -> Option<Self> {
                 match self.0.checked_sub(1) {
                     Some(value) => Some(Self(value)),
@@ -62,33 +62,33 @@ macro_rules! position {
 }
 
 position! {
-    /// Where an entry stands in a group's Raft log. Dense, from 0.
+    /// The position of an entry in a group's Raft log. Indexes are contiguous and start at 0.
     Index
 }
 position! {
-    /// Where a record stands in a partition. Dense, from 0; what consumers see.
+    /// The position of a record in a partition, as consumers see it. Offsets are contiguous and start at 0.
     Offset
 }
 position! {
-    /// A Raft term; for a partition also Kafka's leader epoch.
+    /// A Raft term. For a partition, it is also the Kafka leader epoch.
     Term
 }
 position! {
-    /// One Raft group: 0 is the cluster's metadata.
+    /// The id of a Raft group. Group 0 holds the cluster metadata.
     GroupId
 }
 
-/// A Raft log id: which entry, written in which term.
+/// A Raft log id: the index of an entry and the term in which it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// The leader's term.
     pub term: Term,
-    /// The entry's place in the log.
+    /// The entry's index in the log.
     pub index: Index,
 }
 
 impl Position {
-    /// The entry at `index`, written in `term`.
+    /// Creates the position of the entry at `index`, written in `term`.
     pub const fn new(term: Term, index: Index) -> Self {
         Self { term, index }
     }

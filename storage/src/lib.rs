@@ -1,17 +1,17 @@
-//! Floor 0: durable logs, and the small state beside them. Synchronous; knows no openraft, no tokio,
-//! no HTTP.
+//! The storage layer: durable logs and the small state that accompanies them. This is the lowest layer. It is
+//! synchronous and does not depend on openraft, tokio or HTTP.
 //!
 //! ```text
 //!   Store ── one per node: opens everything, owns the commit thread
-//!     ├── Log ── one per Raft group: positions, offsets, tail cache, segments' catalogue
+//!     ├── Log ── one per Raft group: positions, offsets, tail cache, segment catalogue
 //!     ├── commit ── one thread: drain → write → one barrier → votes → every callback
-//!     ├── engine ── where frames live: `segment` (files) or `sled`
+//!     ├── engine ── stores the frames: `segment` (files) or `sled`
 //!     ├── State ── sled: votes, committed, purge points, checkpoints, catalogue, identity
-//!     ├── space ── how full the disk is, and what is kept in reserve
-//!     └── disk ── the seam to the file system; a seeded faulty one for tests
-//!   durations ── how long things took, in buckets
-//!   codec ── the one place that speaks bincode
-//!   sabotage ── planted bugs, in builds that prove the harness
+//!     ├── space ── tracks free disk space and keeps a reserve
+//!     └── disk ── the file system abstraction, with a seeded faulty disk for tests
+//!   durations ── histograms of durations
+//!   codec ── the only module that uses bincode
+//!   sabotage ── planted bugs, in builds that verify the test harness
 //! ```
 
 mod backing;

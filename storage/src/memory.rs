@@ -1,23 +1,24 @@
-//! Figures of the memory that the caches and the bounded queues of a node take.
+//! The memory usage of a node's caches and bounded queues.
 
-/// One cache or bounded queue, and the memory that it takes.
+/// The memory usage of one cache or bounded queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryPart {
-    /// Its name, which is the label of its metrics.
+    /// The name of the component, which is used as a metric label.
     pub name: &'static str,
-    /// The bytes that it takes now: counted where they are known, else its entries times an estimate.
+    /// The current usage in bytes. If the exact size is unknown, it is the number of entries times an estimated entry
+    /// size.
     pub bytes: u64,
-    /// The most bytes that it may take, if it has a limit of its own.
+    /// The maximum usage in bytes, if the component has its own limit.
     pub limit: Option<u64>,
 }
 
 impl MemoryPart {
-    /// A part with a limit.
+    /// Creates the usage report of a component with a byte limit.
     pub fn new(name: &'static str, bytes: usize, limit: usize) -> Self {
         Self { limit: Some(wide(limit)), ..Self::without_limit(name, bytes) }
     }
 
-    /// A part that other limits than one in bytes keep small.
+    /// Creates the usage report of a component that is bounded by something other than a byte limit.
     pub fn without_limit(name: &'static str, bytes: usize) -> Self {
         Self { name, bytes: wide(bytes), limit: None }
     }

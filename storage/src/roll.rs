@@ -1,14 +1,14 @@
-//! When a log begins its next segment.
+//! The limits at which a log starts a new segment.
 
 use serde::{Deserialize, Serialize};
 
-/// When the segment that takes entries is ended, per log: what is smaller holds. Both are functions of the
-/// log alone, so that replicas that have it from its beginning have the same segments.
+/// The per-log limits at which the active segment is sealed, whichever is reached first. Both depend only on the log's
+/// contents, so replicas that have the log from its beginning have identical segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Roll {
-    /// When the next entry would take it beyond so many bytes; `None`: the store's.
+    /// The size in bytes that the next entry must not make the segment exceed. `None` uses the store's segment size.
     pub bytes: Option<u64>,
-    /// When the next batch is newer than the first of the segment by more than so many milliseconds, by
-    /// their largest timestamps; `None`: never.
+    /// The maximum time in milliseconds between the max timestamps of the segment's first batch and the next batch.
+    /// `None` disables rolling by time.
     pub ms: Option<u64>,
 }

@@ -275,7 +275,7 @@ impl From<u64> for Double {
 }
 
 impl Double {
-    /// The whole number that is nearest; 0 for what is below and for what is none.
+    /// Rounds to the nearest integer. Returns 0 for a negative number, `NaN`, or a number that does not fit in a `u64`.
     pub fn whole(self) -> u64 {
         let number = f64::from_bits(self.0);
         format!("{:.0}", number.max(0.0)).parse().unwrap_or(0)

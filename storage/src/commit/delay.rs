@@ -1,15 +1,17 @@
-//! The commit delay: a pause between two cycles, so that more small writes share one barrier, as with `commit_delay` of Postgres.
+//! The commit delay: a pause between two cycles, so that more small writes share one barrier, like `commit_delay` in
+//! Postgres.
 //!
-//! While every core is busy, writes wait for a core anyway, and fewer barriers leave them more of it. Where a core is idle, a pause
-//! would only add to their latency. So the delay follows the idle time of the machine:
+//! When all cores are busy, writes wait for CPU time anyway, and fewer barriers leave more of it for them. When a core
+//! is idle, a pause would only add latency. The delay therefore adapts to the machine's idle time:
 //!
-//! | idle, of all cores | the delay |
+//! | idle time across all cores | delay |
 //! |---|---|
 //! | less than [`IDLE_PERCENT_LOW`] | grows by [`STEP`], up to [`DELAY_MAX`] |
 //! | more than [`IDLE_PERCENT_HIGH`] | is halved |
-//! | not known | is zero |
+//! | unknown | is zero |
 //!
-//! It counts from the beginning of a cycle, so a slow disk has none. Neither has a cycle of few operations, or of large ones.
+//! The delay is measured from the start of a cycle, so a slow disk causes no additional pause. There is also no delay
+//! after a cycle with few operations or with large ones.
 
 use super::op::Op;
 use std::fs::File;
@@ -22,9 +24,9 @@ const IDLE_PERCENT_LOW: u64 = 10;
 const IDLE_PERCENT_HIGH: u64 = 20;
 /// The kernel counts idle time in hundredths of a second.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-/// Fewer operations in a cycle do not promise more for the next one.
+/// The minimum number of operations in a cycle that suggests that a delay would collect more of them.
 const OPS_MIN: usize = 3;
-/// With more bytes than this, a cycle is worth its barrier.
+/// The cycle size above which no delay is applied, because the barrier's cost is already amortized.
 const BYTES_MAX: usize = 64 << 10;
 
 /// The delay of one commit thread.
@@ -35,7 +37,7 @@ pub(super) struct CommitDelay {
     sample: Option<CpuTime>,
 }
 
-/// The time of all cores since the machine started, in ticks.
+/// The CPU time of all cores since boot, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CpuTime {
     idle: u64,
@@ -47,7 +49,7 @@ impl CommitDelay {
         Self { delay: Duration::ZERO, sampled_at: now, sample: None }
     }
 
-    /// How long after the beginning of a cycle with these operations the next one may begin.
+    /// Returns the minimum time between the start of a cycle with `ops` and the start of the next cycle.
     pub(super) fn after(&mut self, ops: &[Op], now: Instant) -> Duration {
         if !is_worth_waiting(ops.iter().map(|op| op.bytes)) {
             return Duration::ZERO;
@@ -71,7 +73,7 @@ impl CommitDelay {
     }
 }
 
-/// Whether operations of these sizes are many and small.
+/// Returns whether the operations are numerous and small enough to justify a delay.
 fn is_worth_waiting(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
     sizes.len() >= OPS_MIN && sizes.sum::<usize>() <= BYTES_MAX
 }
@@ -82,7 +84,8 @@ impl CpuTime {
         Self::parse(&BufReader::new(file).lines().next()?.ok()?)
     }
 
-    /// Reads the first line of `proc_stat(5)`. A core that waits for a disk is idle; guests' time is part of the user's.
+    /// Parses the first line of `proc_stat(5)`. I/O wait counts as idle. Guest time is skipped, because user time
+    /// already includes it.
     fn parse(line: &str) -> Option<Self> {
         let columns = line.strip_prefix("cpu ")?.split_whitespace().take(8);
         let ticks: Vec<u64> = columns.map(|ticks| ticks.parse().ok()).collect::<Option<_>>()?;
@@ -99,7 +102,7 @@ impl CpuTime {
 mod tests {
     use super::*;
 
-    /// The delay in microseconds after each of these samples, which are percent of idle time.
+    /// Returns the delay in microseconds after each sample. A sample is a percentage of idle time.
     fn delays<const N: usize>(samples: [Option<u64>; N]) -> [u128; N] {
         let (mut delay, mut time) =
             (CommitDelay::new(Instant::now()), CpuTime { idle: 0, total: 0 });
@@ -126,7 +129,7 @@ mod tests {
     fn there_is_no_delay_without_two_samples_in_a_row() {
         assert_eq!(delays([Some(0), None, Some(0), Some(0)]), [1000, 0, 0, 1000]);
         let standing = CpuTime { idle: 0, total: 0 };
-        assert_eq!(standing.idle_percent_since(standing), None, "as in some sandboxes");
+        assert_eq!(standing.idle_percent_since(standing), None, "the counters stand still in some sandboxes");
     }
 
     #[test]

@@ -1,21 +1,21 @@
-//! The commit thread: one per node, the only writer of all logs. In a simulation its cycles are run by the caller
-//! (`stepped`).
+//! The commit thread, of which each node has one. It is the only writer of all logs. In a simulation, the caller runs
+//! its cycles instead (see `stepped`).
 //!
-//! One cycle takes what the queue holds and does, for all groups together:
+//! Each cycle drains the queue and performs these steps for all groups together:
 //!
 //! ```text
-//!   writes, per log in order                (rolls and cuts between them, each durable by itself)
-//!   purge points, one state flush, removals (before anything later of the same logs is written)
-//!   callbacks of logs that asked for no barrier
+//!   writes, in order per log                (rolls and truncations in between are synced separately)
+//!   purge points, one state flush, removals (before any later write to the same logs)
+//!   callbacks of logs that need no barrier
 //!   one barrier over every segment that needs it
 //!   votes, one state flush                  (so a vote is never durable before its log)
-//!   all other callbacks, in the order of the queue
-//!   a short pause, if writes are many and small and no core is idle (`delay`)
+//!   all other callbacks, in queue order
+//!   a short pause, if there are many small writes and no core is idle (`delay`)
 //! ```
 //!
-//! Invariants: a callback is called exactly once. None reports success for what the disk has refused:
-//! an error breaks the log for good, and an `fsync` is never asked again, because a second one
-//! reports success for pages that the first one lost.
+//! Invariants: each callback is called exactly once, and never reports success for a write that the disk rejected. An
+//! error fails the log permanently. A failed `fsync` is never retried, because the retry would report success for pages
+//! that the first call lost.
 
 mod cycle;
 mod delay;

@@ -1,4 +1,4 @@
-//! What the commit thread is asked to do.
+//! The operations that the commit thread executes.
 
 use crate::engine::{Frame, SegmentId};
 use crate::log::{Core, Cut, Sealed};
@@ -17,50 +17,50 @@ pub(crate) struct Op {
 
 /// What the commit thread does for an operation.
 pub(crate) enum Work {
-    /// Write entries; with none, only the completion matters.
+    /// Writes entries. An append without entries is queued only for its completion.
     Append {
-        /// What to write, in order.
+        /// The steps to execute, in order.
         steps: Vec<Step>,
-        /// When it counts as flushed.
+        /// The policy that determines when the entries count as flushed.
         policy: FlushPolicy,
         /// The index after the last entry.
         next: Index,
-        /// Records in the entries.
+        /// The number of records in the entries.
         records: u64,
     },
-    /// Store the encoded vote after everything before it is durable.
+    /// Persists the encoded vote once all earlier operations are durable.
     Vote(Vec<u8>),
-    /// Remove the end of the log.
+    /// Truncates the end of the log.
     Cut {
-        /// The index after the last entry that stays.
+        /// The index after the last retained entry.
         next: Index,
-        /// What that means for the segments.
+        /// The resulting changes to the segments.
         cut: Cut,
     },
-    /// Remove the beginning of the log.
+    /// Removes a prefix of the log.
     Purge {
-        /// Where it begins afterwards.
+        /// The new start of the log.
         marker: Marker,
-        /// Segments that go as a whole.
+        /// The first indexes of the segments to remove entirely.
         remove: Vec<Index>,
     },
-    /// End the segment that takes entries.
+    /// Seals the active segment.
     Seal(Sealed),
-    /// Make everything durable, whatever the policy.
+    /// Makes all earlier writes durable, regardless of the flush policy.
     Sync,
-    /// Remove the log.
+    /// Removes the log.
     Remove,
 }
 
 /// A step of an append.
 pub(crate) enum Step {
-    /// Begin a new segment, after the one before it is durable.
+    /// Creates a new segment once the previous one is durable.
     Create {
-        /// The new one.
+        /// The segment to create.
         segment: SegmentId,
         /// The offset of its first record.
         base_offset: Offset,
-        /// The one before it, if it ends here.
+        /// The previous segment, if this step seals it.
         seals: Option<Sealed>,
     },
     /// Writes frames to a segment.
@@ -72,7 +72,7 @@ pub(crate) enum Step {
     },
 }
 
-/// A callback that is called exactly once: dropped uncalled, it reports an error.
+/// A callback that is called exactly once. If it is dropped without being called, it reports an error.
 pub(crate) struct Completion(Option<Done>);
 
 impl Completion {
@@ -80,7 +80,7 @@ impl Completion {
         Self(Some(done))
     }
 
-    /// For operations that nobody waits for.
+    /// Returns a completion without a callback, for operations that no caller waits for.
     pub(crate) fn nobody() -> Self {
         Self(None)
     }

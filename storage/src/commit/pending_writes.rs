@@ -1,4 +1,4 @@
-//! What the commit thread knows of one log between and within its cycles.
+//! The commit thread's per-log state, kept within and across cycles.
 
 use crate::FlushPolicy;
 use crate::engine::{Engine, Frame, SegmentId};
@@ -12,28 +12,28 @@ use std::time::Instant;
 /// How soon a log's writes have to be made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
-    /// When a roll or a clean shutdown comes.
+    /// At the next segment roll or clean shutdown.
     Never,
-    /// When the log's interval ends.
+    /// When the log's flush interval expires.
     Later,
     /// In this cycle.
     Now,
 }
 
-/// One log's stage.
+/// The writes of one log that are not yet written or not yet durable.
 pub(super) struct PendingWrites {
     pub(super) log: Arc<Core>,
-    /// Frames of this cycle that are not written yet, of one segment.
+    /// The frames of this cycle that are not written yet. They all belong to one segment.
     gathered: Option<(SegmentId, Vec<Frame>)>,
     /// Segments with writes that no barrier covers.
     pub(super) dirty: BTreeSet<SegmentId>,
     /// The index after the last write.
     pub(super) written: Index,
-    /// Records written since the last barrier.
+    /// The number of records written since the last barrier.
     records: u64,
-    /// When the next barrier is due, under an interval.
+    /// The deadline of the next barrier under an interval flush policy.
     due: Option<Instant>,
-    /// What this cycle has to do.
+    /// The most urgent durability requirement among this cycle's operations.
     pub(super) need: Need,
 }
 
@@ -55,7 +55,7 @@ impl PendingWrites {
         self.log.group()
     }
 
-    /// Adds frames to this cycle's write; one segment's are written in one call.
+    /// Buffers `frames`, so that consecutive frames of one segment are written in a single call.
     pub(super) fn gather(
         &mut self,
         engine: &dyn Engine,
@@ -72,7 +72,7 @@ impl PendingWrites {
         Ok(())
     }
 
-    /// Writes what was gathered.
+    /// Writes the buffered frames to the engine.
     pub(super) fn settle(&mut self, engine: &dyn Engine) -> io::Result<()> {
         let Some((segment, frames)) = self.gathered.take() else { return Ok(()) };
         self.dirty.insert(segment);
@@ -84,7 +84,7 @@ impl PendingWrites {
         Ok(())
     }
 
-    /// Notes what an append asks for.
+    /// Records the durability requirement of an append of `records` records under `policy`.
     pub(super) fn ask(&mut self, policy: FlushPolicy, records: u64, now: Instant) {
         self.records += records;
         let is_early = planted!(AckBeforeFsync) && records > 0;
@@ -100,12 +100,12 @@ impl PendingWrites {
         self.need = self.need.max(need);
     }
 
-    /// When it wants a barrier without being asked.
+    /// Returns the deadline of the next barrier under an interval flush policy.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    /// Everything written is durable now.
+    /// Records that all written entries are now durable.
     pub(super) fn synced(&mut self) {
         self.dirty.clear();
         self.records = 0;
@@ -113,12 +113,12 @@ impl PendingWrites {
         self.log.synced(self.written);
     }
 
-    /// The log ends at `next` on disk.
+    /// Records that the log was truncated on disk to end before `next`.
     pub(super) fn cut(&mut self, next: Index) {
         self.written = self.written.min(next);
     }
 
-    /// Gives up: what is gathered will not be written.
+    /// Discards the buffered frames and the pending barrier after a failure.
     pub(super) fn abandon(&mut self) {
         self.gathered = None;
         self.dirty.clear();

@@ -1,4 +1,4 @@
-//! The queue to the commit thread: in order, bounded by bytes.
+//! The commit thread's FIFO queue of operations, bounded by payload bytes.
 
 use super::op::Op;
 use crate::MemoryPart;
@@ -8,25 +8,27 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-/// Payload that may wait for the disk. A full second of a fast disk; beyond it appends wait, which is
-/// the last brake: the floors above should refuse earlier, by [`crate::Counters::queue_bytes`].
+/// The maximum payload that may wait for the disk, about one second of writes on a fast disk. Beyond it, appends block.
+/// This is backpressure of last resort: higher layers should reject writes earlier, based on
+/// [`crate::Counters::queue_bytes`].
 const WAITING_BYTES_MAX: usize = 256 << 20;
-/// What one cycle takes, so that the first waiter's answer does not wait for the last one's write.
+/// The payload limit of one cycle, so that the first operation in a long queue does not wait for the last one to be
+/// written.
 const CYCLE_BYTES_MAX: usize = 16 << 20;
-/// The same in operations: one per group and vote in the worst election.
+/// The maximum number of operations in one cycle, sized for one vote per group in the worst-case election.
 const CYCLE_OPS_MAX: usize = 8192;
 
-/// The queue; closed once, for good.
+/// The commit queue. Closing it is permanent.
 #[derive(Default)]
 pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     filled: Condvar,
     drained: Condvar,
-    /// Called when there is work, where no thread waits for it.
+    /// The callback that announces new work when no commit thread waits on the queue.
     on_work: OnceLock<OnWork>,
 }
 
-/// Tells whoever runs the commit cycles that there is work.
+/// A callback that notifies the driver of the commit cycles that there is work.
 type OnWork = Box<dyn Fn() + Send + Sync>;
 
 #[derive(Default)]
@@ -37,17 +39,17 @@ struct Waiting {
     closed: bool,
 }
 
-/// What the commit thread finds.
+/// The result of draining the queue.
 pub(super) enum Drained {
-    /// Work, perhaps none: the deadline has come.
+    /// The operations for one cycle. Empty if the deadline passed first.
     Ops(Vec<Op>),
-    /// No work, and none will come.
+    /// The queue is closed and empty.
     Closed,
 }
 
 impl Queue {
-    /// Waits until `bytes` more may be queued. Call it before taking any lock that the commit thread
-    /// takes.
+    /// Waits until the queue has capacity for `bytes` more bytes, and reserves them. Call it before acquiring any lock
+    /// that the commit thread acquires.
     pub(crate) fn reserve(&self, bytes: usize) -> io::Result<()> {
         let mut waiting = self.lock();
         while waiting.is_full_for(bytes) && !waiting.closed {
@@ -76,17 +78,17 @@ impl Queue {
         }
     }
 
-    /// Calls `tell` for each operation that comes from now on.
+    /// Registers `tell` to be called for each operation that is pushed from now on.
     pub(crate) fn on_work(&self, tell: OnWork) {
         assert!(self.on_work.set(tell).is_ok(), "only one caller runs the cycles");
     }
 
-    /// Whether `bytes` more would have to wait.
+    /// Returns whether reserving `bytes` would block.
     pub(crate) fn is_full_for(&self, bytes: usize) -> bool {
         self.lock().is_full_for(bytes)
     }
 
-    /// Gives reserved bytes back.
+    /// Releases reserved bytes.
     pub(crate) fn release(&self, bytes: usize) {
         let mut waiting = self.lock();
         waiting.bytes -= bytes;
@@ -94,7 +96,7 @@ impl Queue {
         self.drained.notify_all();
     }
 
-    /// Takes what one cycle may take; waits for the first operation, at most until `deadline`.
+    /// Dequeues the operations for one cycle. If the queue is empty, waits for an operation until `deadline`.
     pub(super) fn drain(&self, deadline: Option<Instant>) -> Drained {
         let mut waiting = self.lock();
         while waiting.ops.is_empty() && !waiting.closed {
@@ -109,25 +111,25 @@ impl Queue {
         if waiting.ops.is_empty() { Drained::Closed } else { Drained::Ops(waiting.take()) }
     }
 
-    /// Takes what one cycle may take, perhaps nothing.
+    /// Dequeues the operations for one cycle without waiting. The result may be empty.
     pub(super) fn take(&self) -> Vec<Op> {
         self.lock().take()
     }
 
-    /// Whether there is no work, and none will come.
+    /// Returns whether the queue is closed and empty.
     pub(super) fn is_over(&self) -> bool {
         let waiting = self.lock();
         waiting.closed && waiting.ops.is_empty()
     }
 
-    /// Refuses further operations; what is queued is still worked off.
+    /// Rejects further operations. Those already queued are still executed.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.filled.notify_all();
         self.drained.notify_all();
     }
 
-    /// Refuses further operations and fails what is queued.
+    /// Rejects further operations and fails those already queued.
     pub(super) fn abandon(&self) {
         let mut waiting = self.lock();
         waiting.closed = true;
@@ -138,14 +140,14 @@ impl Queue {
         drop(abandoned);
     }
 
-    /// Operations and bytes that wait.
+    /// Returns the number of queued operations and the reserved payload bytes.
     pub(crate) fn load(&self) -> (u64, u64) {
         let waiting = self.lock();
         let wide = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         (wide(waiting.ops.len()), wide(waiting.bytes))
     }
 
-    /// The memory that the payloads take which wait.
+    /// Returns the memory used by queued payloads.
     pub(crate) fn memory(&self) -> MemoryPart {
         MemoryPart::new("write_queue", self.lock().bytes, WAITING_BYTES_MAX)
     }
@@ -160,7 +162,7 @@ impl Waiting {
         self.bytes > 0 && self.bytes + bytes > WAITING_BYTES_MAX
     }
 
-    /// What one cycle takes.
+    /// Dequeues operations up to the limits of one cycle.
     fn take(&mut self) -> Vec<Op> {
         let mut taken = Vec::new();
         let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! Commit cycles that run when the caller says so: a simulation has one thread, and time of its own.
+//! Commit cycles driven by the caller, for simulations, which have a single thread and a virtual clock.
 
 use super::cycle::Committer;
 use crate::backing::Backing;
@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-/// Stands in for the commit thread.
+/// A replacement for the commit thread that runs cycles on demand.
 pub(crate) struct Stepped {
     backing: Weak<Backing>,
-    /// Gone when the store has ended.
+    /// The committer, or `None` once the store has closed or failed.
     committer: Mutex<Option<Committer>>,
     clock: fn() -> Instant,
 }
@@ -20,7 +20,7 @@ impl Stepped {
         Self { backing: Arc::downgrade(backing), committer, clock }
     }
 
-    /// Runs one cycle if there is work for it. Returns when the next one is due although nothing may come.
+    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
     pub(crate) fn run(&self) -> Option<Instant> {
         let mut committer = self.committer.lock();
         let more = self.cycle(&mut committer);
@@ -28,14 +28,15 @@ impl Stepped {
         if more { Some((self.clock)()) } else { running.due() }
     }
 
-    /// Runs cycles until nothing waits. From a callback, which runs within a cycle, it does nothing: that cycle goes on.
+    /// Runs cycles until the queue is empty. Does nothing if called from a callback, because a cycle is already
+    /// running.
     pub(crate) fn work_off(&self) {
         if let Some(mut committer) = self.committer.try_lock() {
             while self.cycle(&mut committer) {}
         }
     }
 
-    /// Runs a cycle; whether there is more to do.
+    /// Runs one cycle and returns whether operations remain in the queue.
     fn cycle(&self, committer: &mut Option<Committer>) -> bool {
         let (Some(backing), Some(running)) = (self.backing.upgrade(), committer.as_mut()) else {
             return false;

@@ -23,12 +23,12 @@ impl CommitThread {
         Ok(Self { handle: Mutex::new(Some(thread)) })
     }
 
-    /// Waits for the thread's end; close its queue first. From a callback, which runs on the thread
-    /// itself, it only lets go.
+    /// Waits for the thread to exit. Close its queue first. If called from a callback, which runs on the commit thread
+    /// itself, it detaches the thread instead.
     pub(crate) fn join(&self) {
         let handle = self.handle.lock().take();
         if let Some(handle) = handle.filter(|handle| handle.thread().id() != current().id()) {
-            // A panic inside was caught and is the store's failure already.
+            // A panic in the thread was caught and is already recorded as the store's failure.
             drop(handle.join());
         }
     }
@@ -42,7 +42,7 @@ fn guarded(backing: &Arc<Backing>) {
     backing.queue.abandon();
 }
 
-#[expect(clippy::disallowed_methods, reason = "no operation is to wake it during the delay")]
+#[expect(clippy::disallowed_methods, reason = "operations must not wake the thread during the delay")]
 fn run(backing: &Arc<Backing>) {
     let mut committer = Committer::new(Arc::clone(backing));
     let mut delay = CommitDelay::new(Instant::now());

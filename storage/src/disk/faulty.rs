@@ -1,20 +1,20 @@
-//! A disk in memory that fails as disks do, for tests. Seeded: the same seed and the same calls give
-//! the same losses.
+//! An in-memory disk with fault injection, for tests. It is deterministic: the same seed and the same calls cause the
+//! same data loss.
 //!
 //! ```text
 //!   write, set_len ──▶ volatile bytes ──sync_data──▶ durable bytes        per file
 //!   create, rename ──▶ volatile names ──sync_dir───▶ durable names        all names in one order
 //! ```
 //!
-//! What a power cut does:
-//! - each 512-byte sector write that was not synced is kept, lost or torn on its own;
-//! - changes of a file's length survive in order: a prefix of them;
-//! - changes of names survive in order: a prefix of them, as with a journal. Syncing a directory keeps
-//!   everything up to the last change in it;
-//! - a file whose name is lost is lost, synced or not.
+//! The effects of a power loss:
+//! - Each unsynced 512-byte sector write is independently kept, lost or torn.
+//! - A prefix of the unsynced changes to each file's length survives.
+//! - A prefix of the unsynced directory changes survives, as on a journaling file system. Syncing a directory persists
+//!   all changes up to the last one in that directory.
+//! - A file whose directory entry is lost is gone, even if its data was synced.
 //!
-//! After a failed sync the written bytes are clean (a later sync says nothing of them) and yet not
-//! durable, as on Linux.
+//! As on Linux, a failed sync marks the written pages as clean although they are not durable, so a later sync neither
+//! writes them nor reports an error.
 
 mod chance;
 mod file_state;
@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How often the disk was told to make something durable.
+/// The number of sync calls of each kind that the disk has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SyncCounts {
     /// Calls of [`DiskFile::sync_data`].
@@ -45,23 +45,23 @@ pub struct SyncCounts {
     pub filesystem: u64,
 }
 
-/// What it says that it holds.
+/// The capacity that the disk reports.
 const TOTAL_BYTES: u64 = 1 << 40;
 
-/// The faulty disk; clones are the same disk.
+/// An in-memory disk with fault injection. Clones share the same disk.
 #[derive(Clone)]
 pub struct FaultyDisk {
     machine: Arc<Mutex<Machine>>,
 }
 
 impl FaultyDisk {
-    /// An empty disk.
+    /// Creates an empty disk whose random choices derive from `seed`.
     pub fn new(seed: u64) -> Self {
         Self::of(Machine::new(seed))
     }
 
-    /// Cuts the power: what was not durable survives by chance. Returns the disk as it is after the
-    /// reboot; this one and its open files answer every call with an error from now on.
+    /// Simulates a power loss, in which a random part of the unsynced data survives. Returns the disk after the reboot.
+    /// All later calls on this disk and its open files fail.
     #[must_use]
     pub fn power_cut(&self) -> Self {
         let mut machine = self.lock();
@@ -70,19 +70,19 @@ impl FaultyDisk {
         Self::of(after)
     }
 
-    /// After `count` more calls the disk answers none: [`FaultyDisk::power_cut`] and [`FaultyDisk::process_killed`] then find
-    /// what was half done.
+    /// Makes the disk fail every call after `count` more calls. [`FaultyDisk::power_cut`] and
+    /// [`FaultyDisk::process_killed`] then expose the partially completed operation.
     pub fn stop_after(&self, count: u32) {
         self.lock().calls_left = Some(count);
     }
 
-    /// Whether it still answers.
+    /// Returns whether the disk still serves calls.
     pub fn is_on(&self) -> bool {
         self.lock().power == Power::On
     }
 
-    /// The process that uses the disk is killed, and its machine goes on: nothing that was written is lost, synced or not.
-    /// Returns the disk as the next process finds it; this one and its open files answer every call with an error from now on.
+    /// Simulates killing the process while the machine keeps running, so that no writes are lost, even unsynced ones.
+    /// Returns the disk as the next process sees it. All later calls on this disk and its open files fail.
     #[must_use]
     pub fn process_killed(&self) -> Self {
         let mut machine = self.lock();
@@ -91,12 +91,12 @@ impl FaultyDisk {
         Self::of(next)
     }
 
-    /// Whether [`Disk::is_mount`] says yes (it says no at first).
+    /// Sets the result of [`Disk::is_mount`], which is initially false.
     pub fn set_mount(&self, mount: bool) {
         self.lock().mount = mount;
     }
 
-    /// The next `count` syncs of any sort fail with `EIO`.
+    /// Makes the next `count` syncs of any kind fail with `EIO`.
     pub fn fail_syncs(&self, count: u32) {
         self.lock().failing_syncs = count;
     }
@@ -109,42 +109,42 @@ impl FaultyDisk {
         self.lock().files.values_mut().for_each(FileState::fail_writeback);
     }
 
-    /// Evicts the clean pages from the page cache, so that reads return what the medium has.
+    /// Evicts the clean pages from the page cache, so that reads return the contents of the medium.
     pub fn evict_clean_pages(&self) {
         self.lock().files.values_mut().for_each(FileState::evict_clean_pages);
     }
 
-    /// Until the next process begins, syncs succeed and do nothing, as on a disk that lies about its write cache.
+    /// Makes syncs succeed without effect until the next process starts, like a disk that ignores cache flushes.
     pub fn ignore_syncs(&self) {
         self.lock().syncs = Syncs::Ignored;
     }
 
-    /// Each sync of a file takes so much longer, as on a disk that is too busy.
+    /// Adds `delay` to every file sync, to simulate an overloaded disk.
     pub fn delay_syncs(&self, delay: Duration) {
         self.lock().sync_delay = delay;
     }
 
-    /// After `bytes` more bytes writes fail with `ENOSPC`; `None` takes the limit away.
+    /// Makes writes fail with `ENOSPC` after `bytes` more bytes. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         self.lock().space = bytes;
     }
 
-    /// With `count` files open none is opened any more (`EMFILE`); `None` takes the limit away.
+    /// Makes opening a file fail with `EMFILE` while `count` files are open. `None` removes the limit.
     pub fn limit_open_files(&self, count: Option<u64>) {
         self.lock().open_max = count;
     }
 
-    /// How many files are open.
+    /// Returns the number of open files.
     pub fn open_files(&self) -> u64 {
         self.lock().open
     }
 
-    /// The next `count` reads fail with `EIO`.
+    /// Makes the next `count` reads fail with `EIO`.
     pub fn fail_reads(&self, count: u32) {
         self.lock().failing_reads = count;
     }
 
-    /// The next write writes only its first `bytes` bytes, then fails with `EIO`.
+    /// Makes the next write store only its first `bytes` bytes and then fail with `EIO`.
     pub fn shorten_next_write(&self, bytes: usize) {
         self.lock().short_write = Some(bytes);
     }
@@ -152,11 +152,11 @@ impl FaultyDisk {
     /// Flips bits of one byte, both in the page cache and on the medium.
     ///
     /// # Panics
-    /// If there is no such byte.
+    /// Panics if the file does not exist.
     pub fn flip(&self, path: &Path, at: u64, mask: u8) {
         let mut machine = self.lock();
         let id = machine.file_at(path).expect("the test names a file that exists");
-        let file = machine.files.get_mut(&id).expect("a name leads to its file");
+        let file = machine.files.get_mut(&id).expect("every directory entry has a file");
         let at = usize::try_from(at).expect("a file in memory has 64-bit positions");
         for bytes in [&mut file.volatile, &mut file.durable] {
             if let Some(byte) = bytes.get_mut(at) {
@@ -165,7 +165,7 @@ impl FaultyDisk {
         }
     }
 
-    /// How often something was synced.
+    /// Returns the number of sync calls so far.
     pub fn counts(&self) -> SyncCounts {
         self.lock().counts
     }
@@ -339,7 +339,7 @@ impl DiskFile for FaultyFile {
         })
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the delay is what a test asks for")]
+    #[expect(clippy::disallowed_methods, reason = "the test requested this delay")]
     fn sync_data(&self) -> io::Result<()> {
         let delay = self.disk.lock().sync_delay;
         if !delay.is_zero() {
@@ -383,7 +383,7 @@ impl DiskFile for FaultyFile {
         })
     }
 
-    /// What is not all zero counts as allocated, sector by sector.
+    /// Counts each sector that contains a nonzero byte as allocated.
     fn allocated(&self) -> io::Result<u64> {
         self.with(|file| {
             let sectors = file.volatile.chunks(SECTOR_BYTES);
@@ -552,7 +552,7 @@ mod tests {
             file.sync_data().unwrap();
             write(&*file, 0, b"here").unwrap();
             let after = disk.process_killed();
-            assert!(write(&*file, 0, b"gone").is_err(), "it is dead");
+            assert!(write(&*file, 0, b"gone").is_err(), "the process was killed");
             drop(file);
             assert_eq!(content(&after), b"here");
             kept += usize::from(content(&after.power_cut()) == b"here");
@@ -565,7 +565,7 @@ mod tests {
         let (disk, file) = disk_with_file(1);
         file.set_len(2).unwrap();
         write(&*file, 0, b"a").unwrap();
-        // A write is two calls: for its space, and for its bytes.
+        // A write counts as two calls: one reserves the space, and one stores the bytes.
         disk.stop_after(2);
         write(&*file, 1, b"b").unwrap();
         assert!(disk.is_on());

@@ -1,4 +1,4 @@
-//! The seam to the file system.
+//! The file system abstraction.
 //!
 //! ```text
 //!   Disk ──── names: create, open, rename, remove, list; sync_dir and sync_filesystem
@@ -7,9 +7,8 @@
 //!   FaultyDisk    in memory, seeded: power cuts, torn writes, EIO, ENOSPC, EMFILE (for tests)
 //! ```
 //!
-//! What holds of both: bytes are durable after [`DiskFile::sync_data`], names after
-//! [`Disk::sync_dir`]; nothing is durable before. Only a handle that was open during a write is sure to
-//! report that the write failed.
+//! In both implementations, file contents are durable only after [`DiskFile::sync_data`], and directory entries only
+//! after [`Disk::sync_dir`]. Only a handle that was open during a write is guaranteed to report that the write failed.
 
 mod faulty;
 mod real;
@@ -21,12 +20,12 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much a file system holds, in bytes.
+/// The capacity and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileSystemSize {
-    /// All of it.
+    /// The total capacity of the file system.
     pub total: u64,
-    /// What this process may still write.
+    /// The free space available to this process.
     pub free: u64,
 }
 
@@ -40,11 +39,11 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Makes a directory and its parents.
+    /// Creates a directory and its parents.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
-    /// The entries of a directory, sorted.
+    /// Returns the entries of a directory, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
@@ -53,19 +52,19 @@ pub trait Disk: Send + Sync + 'static {
     /// Success does not prove that earlier writes are durable, because the call can miss their errors. Use
     /// [`DiskFile::sync_data`] before acknowledging a write.
     fn sync_filesystem(&self, dir: &Path) -> io::Result<()>;
-    /// Whether the directory is a file system of its own (a mount point).
+    /// Returns whether the directory is a mount point.
     fn is_mount(&self, dir: &Path) -> io::Result<bool>;
-    /// How much the directory's file system holds.
+    /// Returns the capacity and free space of the directory's file system.
     fn room(&self, dir: &Path) -> io::Result<FileSystemSize>;
 }
 
-/// An open file. Offsets in bytes; no cursor.
+/// An open file with positional I/O. Offsets are in bytes, and there is no cursor.
 pub trait DiskFile: Send + Sync {
-    /// Writes all slices one after the other at `at`.
+    /// Writes all slices contiguously, starting at offset `at`.
     fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
-    /// Fills as much of `buffer` as the file has; returns the bytes read.
+    /// Reads at offset `at` until `buffer` is full or the file ends, and returns the number of bytes read.
     fn read_at(&self, at: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Reads `len` bytes, or as many as the file has.
+    /// Reads `len` bytes at offset `at`, or fewer if the file ends first.
     fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; len];
         let read = self.read_at(at, &mut buffer)?;
@@ -76,23 +75,24 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Sets the length; new bytes are zero.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Takes the space of the first `len` bytes now; they are zero where nothing was written.
+    /// Preallocates disk space for the first `len` bytes. Unwritten bytes read as zero.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// The length of the file.
+    /// Returns the length of the file in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Whether it has no bytes.
+    /// Returns whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// The first byte at or after `at` that may be other than zero; `None` if only a hole follows.
+    /// Returns the offset of the first possibly nonzero byte at or after `at`, or `None` if only a hole follows.
     fn next_data(&self, at: u64) -> io::Result<Option<u64>>;
-    /// Bytes allocated on disk.
+    /// Returns the number of bytes allocated on disk.
     fn allocated(&self) -> io::Result<u64>;
-    /// Whether somebody keeps it by a hard link, as in a backup: its bytes have to stay when it is removed here.
+    /// Returns whether the file has other hard links, for example from a backup. If so, its contents must stay intact
+    /// after it is removed here.
     fn has_other_names(&self) -> io::Result<bool> {
         Ok(false)
     }
-    /// When it was written last (ms since the Unix epoch), if the file system knows.
+    /// Returns the modification time in milliseconds since the Unix epoch, if the file system records it.
     fn written_ms(&self) -> io::Result<Option<i64>> {
         Ok(None)
     }

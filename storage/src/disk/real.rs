@@ -11,9 +11,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Slices one `pwritev` takes: Linux's `UIO_MAXIOV`.
+/// The maximum number of slices in one `pwritev` call (Linux's `UIO_MAXIOV`).
 const SLICES_MAX: usize = 1024;
-/// What `stat` counts blocks in, whatever the file system's own block size.
+/// The unit of the block count in `stat`, regardless of the file system's block size.
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The real disk.
@@ -65,7 +65,7 @@ impl Disk for RealDisk {
 
     fn is_mount(&self, dir: &Path) -> io::Result<bool> {
         let (own, parent) = (fs::metadata(dir)?, fs::metadata(dir.join(".."))?);
-        // The root of all is its own parent.
+        // The root directory is its own parent.
         Ok(own.dev() != parent.dev() || own.ino() == parent.ino())
     }
 
@@ -76,7 +76,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// The system's error with the path in front: its own text names none.
+/// Prefixes an OS error with the path, which the OS message does not include.
 fn named(path: &Path, error: &io::Error) -> io::Error {
     fault::named(error, format!("{}: {error}", path.display()))
 }
@@ -118,7 +118,7 @@ impl DiskFile for RealFile {
         Ok(total)
     }
 
-    /// Does not fill the buffer with zeros first, which took a tenth of a fetch.
+    /// Reads into uninitialized capacity, because zeroing the buffer first would cost about a tenth of a fetch.
     fn read_to_vec(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut buffer = Vec::with_capacity(len);
         while buffer.len() < len {
@@ -158,7 +158,7 @@ impl DiskFile for RealFile {
         match seek(&self.0, SeekFrom::Data(at)) {
             Ok(data) => Ok(Some(data)),
             Err(Errno::NXIO) => Ok(None),
-            // A file system without holes: everything may be data.
+            // The file system does not report holes, so any byte may be data.
             Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok((at < self.len()?).then_some(at)),
             Err(error) => Err(error.into()),
         }

@@ -1,8 +1,8 @@
-//! Where frames live. Two engines behind one small trait, and one contract suite that both pass.
+//! The storage engines, which store frames. Two engines implement one trait and pass the same contract tests.
 //!
-//! The log above decides *what* is appended, cut, sealed, replaced and dropped, and keeps the catalogue;
-//! an engine only keeps bytes. Writes to one log come from the commit thread alone, but for the
-//! replacement of sealed segments; reads come from any thread at any time.
+//! The log layer decides what is appended, truncated, sealed, replaced and removed, and maintains the segment
+//! catalogue. An engine only stores bytes. All writes to a log come from the commit thread, except for the replacement
+//! of sealed segments. Reads may come from any thread at any time.
 
 use crate::{GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
 use bytes::Bytes;
@@ -11,99 +11,100 @@ use std::io;
 pub mod segment;
 pub mod sled;
 
-/// Names one segment of one log: the group and the index of its first entry.
+/// The identifier of a segment: its group and the index of its first entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId {
-    /// The group whose log it is.
+    /// The group whose log contains the segment.
     pub group: GroupId,
-    /// The first entry's index; also the file's name.
+    /// The index of the first entry, which is also the file name.
     pub first: Index,
 }
 
-/// One entry on its way to disk.
+/// A log entry to be written to disk.
 #[derive(Debug, Clone)]
 pub struct Frame {
-    /// What the log decided about it, offsets included.
+    /// The entry's header, including the offsets that the log assigned.
     pub header: Header,
-    /// The payload as it came; the engine stamps base offset and leader epoch into a data payload.
+    /// The payload as received. The engine writes the base offset and leader epoch into a data payload.
     pub payload: Bytes,
-    /// All entries up to here (inclusive) were durable when the frame was made: a bad frame at or
-    /// below it is corruption, never a torn tail.
+    /// The highest index that was durable when the frame was created. Recovery treats an invalid frame at or below this
+    /// index as corruption, never as a torn tail.
     pub durable: Option<Index>,
 }
 
-/// What recovery is told about a segment before it looks.
+/// The information about a segment that recovery receives before scanning it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Known {
     /// The base offset of the segment's first entry.
     pub base_offset: Offset,
-    /// Entries up to here (inclusive) are known to have been durable, from elsewhere (a clean
-    /// shutdown's mark, a sealed row, a later segment).
+    /// The highest index known to have been durable, according to evidence outside the segment: a clean shutdown
+    /// marker, a sealed segment's catalogue row, or a later segment.
     pub durable: Option<Index>,
 }
 
-/// What a log's disk can refuse to do. The message names the file, the byte and the reason.
+/// An error while recovering a segment. The message includes the file, the byte position and the reason.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The file system failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something that was durable is gone or damaged: the log must not open.
+    /// Durable data is missing or corrupt, so the log must not be opened.
     #[error("{place}: {why}")]
     Corrupt {
-        /// File (or key) and byte.
+        /// The file (or key) and byte position of the corruption.
         place: String,
-        /// What is wrong with it.
+        /// A description of the corruption.
         why: String,
     },
 }
 
-/// Gives the next frames, none after the last.
+/// A callback that returns the next frames, or an empty vector after the last one.
 pub type NextFrames<'a> = &'a mut dyn FnMut() -> io::Result<Vec<Frame>>;
 
-/// The seam: a dozen methods, synchronous. Errors are the disk's own.
+/// The synchronous interface of a storage engine. Errors are passed through from the disk.
 pub trait Engine: Send + Sync + 'static {
-    /// The segments of a group that exist on disk, ascending.
+    /// Returns the segments of a group that exist on disk, in ascending order.
     fn segments(&self, group: GroupId) -> io::Result<Vec<SegmentId>>;
 
-    /// Every group that has at least one segment.
+    /// Returns every group that has at least one segment.
     fn groups(&self) -> io::Result<Vec<GroupId>>;
 
-    /// Makes an empty segment; its existence is durable on return. It is the group's active one from
-    /// now on: the one before it is sealed and takes no more writes (its barrier is still due).
+    /// Durably creates an empty segment and makes it the group's active segment. The previous segment becomes sealed
+    /// and accepts no more writes, but its earlier writes still need a barrier.
     fn create(&self, segment: SegmentId, base_offset: Offset) -> io::Result<()>;
 
-    /// Reads a segment's frames in order, decides its tail by `segment::recovery` (whole, cut, refuse),
-    /// cuts what is torn, and opens it for writes after the last whole frame.
+    /// Scans a segment's frames in order and classifies its tail as intact, torn or corrupt (see `segment::recovery`).
+    /// Truncates a torn tail, and opens the segment for writing after the last intact frame.
     fn recover(&self, segment: SegmentId, known: Known) -> Result<Vec<Header>, RecoverError>;
 
     /// Opens a sealed segment for reads without scanning it; checks no more than its size.
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError>;
 
-    /// Writes frames after the segment's last. In the page cache on return, not durable.
+    /// Appends frames to the segment. On return they are in the page cache, but not yet durable.
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()>;
 
-    /// Makes all earlier writes to these segments durable with as few device flushes as it can. A
-    /// segment that was removed meanwhile is passed over.
+    /// Makes all earlier writes to these segments durable, with as few device flushes as possible. Skips segments that
+    /// have been removed since.
     fn barrier(&self, dirty: &[SegmentId]) -> io::Result<()>;
 
-    /// Removes every entry after `last` (all, if `None`) from the segment; durable on return.
-    /// Cutting a sealed segment, even to its own end, makes it the active one again.
+    /// Durably truncates the segment after the entry `last`, or removes all its entries if `last` is `None`. Truncating
+    /// a sealed segment, even at its current end, makes it the active segment again.
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()>;
 
-    /// Puts other frames, of the same entries, in the place of all that a sealed segment holds; durable
-    /// on return. A crash leaves each entry as it was or as it is now. One at a time per segment, beside
-    /// reads and the commit thread's work: `NotFound` if the segment is removed meanwhile.
+    /// Durably replaces the contents of a sealed segment with new frames for the same entries. After a crash, each
+    /// entry has either its old or its new contents. Only one replacement may run per segment, but it may run
+    /// concurrently with reads and with the commit thread. Fails with `NotFound` if the segment is removed in the
+    /// meantime.
     fn replace(&self, segment: SegmentId, frames: NextFrames<'_>) -> io::Result<()>;
 
-    /// Removes a segment, durably (none if it is not there); its space returns to the file system or to the spare pool.
+    /// Durably removes a segment, if it exists. Its space returns to the file system or to the pool of spare files.
     fn remove(&self, segment: SegmentId) -> io::Result<()>;
 
-    /// Removes all that is left of a group, and returns its space to the file system.
+    /// Removes all remaining data of a group, and returns its space to the file system.
     fn remove_group(&self, group: GroupId) -> io::Result<()>;
 
-    /// Entries from `from` on (at least one if it exists in this segment), until `bytes_max` payload
-    /// bytes or the end of the segment; payloads checked against their frame's CRC.
+    /// Reads entries starting at `from`, up to `bytes_max` payload bytes or the end of the segment. Returns at least
+    /// one entry if the segment contains `from`. Verifies each payload against its frame's CRC.
     fn read(
         &self,
         segment: SegmentId,
@@ -111,8 +112,8 @@ pub trait Engine: Send + Sync + 'static {
         bytes_max: usize,
     ) -> io::Result<Vec<StoredEntry>>;
 
-    /// Headers from `from` on, at most `count_max`, with the payload of non-data entries; of a data
-    /// entry only its batch's own header, which alone is not checked against the frame's CRC.
+    /// Reads at most `count_max` entry headers starting at `from`. Non-data entries include their verified payload.
+    /// Data entries include only the record batch header, which cannot be verified against the frame's CRC on its own.
     fn headers(
         &self,
         segment: SegmentId,
@@ -120,21 +121,21 @@ pub trait Engine: Send + Sync + 'static {
         count_max: usize,
     ) -> io::Result<Vec<StoredEntry>>;
 
-    /// Bytes the group takes on disk (what `du` would say, not the apparent size).
+    /// Returns the disk space allocated to the group, as `du` reports it, not the apparent size.
     fn disk_bytes(&self, group: GroupId) -> io::Result<u64>;
 
-    /// When the segment was written last (ms since the Unix epoch), if the engine knows.
+    /// Returns the time of the segment's last write in milliseconds since the Unix epoch, if the engine records it.
     fn written_ms(&self, _segment: SegmentId) -> io::Result<Option<i64>> {
         Ok(None)
     }
 
-    /// Gives back the space that is only held to be faster.
+    /// Releases disk space that is held only as an optimization.
     fn shrink(&self) {}
 
-    /// The memory that it takes to find entries.
+    /// Returns the memory that the engine uses to locate entries.
     fn memory(&self) -> MemoryPart;
 
-    /// Files that are open for segments.
+    /// Returns the number of open segment files.
     fn open_files(&self) -> u64 {
         0
     }

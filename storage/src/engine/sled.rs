@@ -1,6 +1,7 @@
-//! Entries in sled: simple, slower, and slow to return space; for small clusters.
+//! An engine that stores entries in sled. It is simpler and slower than the segment engine, reclaims space slowly, and
+//! is intended for small clusters.
 //!
-//! A frame is cut into rows of at most 4 KiB (larger values would go to files that sled never syncs):
+//! A frame is split into rows of at most 4 KiB, because larger values would go to files that sled never syncs:
 //!
 //! ```text
 //!   entries    group, index, 0      head: CRC-32C of head and payload, header, claim │ payload …
@@ -8,10 +9,10 @@
 //!   segments   group, first index   base offset
 //! ```
 //!
-//! Segments are virtual: a segment's entries are those from its first index to the next segment's.
-//! A replacement overwrites rows, entry by entry; the rows of one entry change together or not at all.
-//! sled keeps the order of writes, so a power cut leaves a prefix of them; what is missing or damaged
-//! below a claim of durability is corruption.
+//! Segments are virtual: a segment consists of the entries from its first index up to the next segment's. A replacement
+//! overwrites rows one entry at a time, and the rows of one entry change atomically. sled preserves the order of
+//! writes, so a power loss leaves a prefix of them. An entry that is missing or invalid at or below a durability claim
+//! is corruption.
 
 use super::{Engine, Frame, Known, NextFrames, RecoverError, SegmentId};
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
@@ -23,11 +24,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 
-/// Bytes before the payload: crc, term, kind, base offset, count, timestamp, length, claim.
+/// The size of the frame header: CRC, term, kind, base offset, count, timestamp, length and claim.
 const HEAD_BYTES: usize = 4 + 8 + 1 + 8 + 4 + 8 + 4 + 8;
-/// What a row holds beside its key.
+/// The maximum size of a row's value, leaving space for its key.
 const PIECE_BYTES: usize = ROW_BYTES_MAX - 64;
-/// Rows that one batch takes, so that sled's batch stays small.
+/// The size at which a write batch is applied, so that sled's batches stay small.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The engine that keeps frames in sled.
@@ -35,20 +36,20 @@ pub struct SledEngine {
     entries: sled::Tree,
     segments: sled::Tree,
     known: Mutex<Segments>,
-    /// Held while entries are replaced or removed: nothing is written of what is gone.
+    /// Held while entries are replaced or removed, so that a replacement never rewrites a removed entry.
     replacing: Mutex<()>,
     database: Database,
 }
 
-/// What is known without reading.
+/// The segment metadata cached in memory.
 #[derive(Default)]
 struct Segments {
     base_offsets: BTreeMap<SegmentId, Offset>,
-    /// Bytes of the rows of groups that somebody asked about.
+    /// The total size of each group's rows, for the groups whose size has been queried.
     bytes: HashMap<GroupId, u64>,
 }
 
-/// A frame as it was found.
+/// A frame decoded from its rows.
 struct Found {
     header: Header,
     payload: Bytes,
@@ -65,7 +66,7 @@ impl SledEngine {
         for row in &segments {
             let (key, value) = row.map_err(|error| database.named(&from_sled(error)))?;
             let (Some(segment), Some(offset)) = (segment_of(&key), number(&value)) else {
-                return Err(database.named(&damaged("a segment's row of a wrong length")));
+                return Err(database.named(&damaged("a segment row has the wrong length")));
             };
             base_offsets.insert(segment, Offset::new(offset));
         }
@@ -73,8 +74,8 @@ impl SledEngine {
         Ok(Self { entries, segments, known, replacing: Mutex::new(()), database })
     }
 
-    /// Runs `hook` after every barrier, before it is reported: a test's place to take the picture of
-    /// the directory that a power cut would leave.
+    /// Registers `hook` to run after every barrier, before the barrier returns. Tests use it to snapshot the directory
+    /// as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.database.after_flush(Box::new(hook));
@@ -88,12 +89,12 @@ impl SledEngine {
         self.replacing.lock()
     }
 
-    /// Overwrites an entry whose frame is another now.
+    /// Overwrites the rows of an entry if its frame has changed.
     fn replace_entry(&self, segment: SegmentId, frame: &Frame) -> io::Result<()> {
         let _nothing_goes = self.lock_replacing();
         let (group, index) = (segment.group, frame.header.position.index);
         if self.end(segment)?.is_some_and(|end| index >= end) {
-            let why = format!("{}: entry {index} is not in it", place(segment));
+            let why = format!("{}: entry {index} is not in the segment", place(segment));
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         let Some(former) = self.frame(group, index, Want::Payload)? else {
@@ -125,7 +126,7 @@ impl SledEngine {
         Ok(())
     }
 
-    /// The index where the next segment begins, if there is one.
+    /// Returns the first index of the next segment, if there is one.
     fn end(&self, segment: SegmentId) -> io::Result<Option<Index>> {
         let known = self.known();
         if !known.base_offsets.contains_key(&segment) {
@@ -139,8 +140,8 @@ impl SledEngine {
         Ok(later.filter(|(later, _)| later.group == segment.group).map(|(later, _)| later.first))
     }
 
-    /// Reads a frame; `None` if its first row is not there. Its rows are read one by one: where they do
-    /// not fit together because the entry was replaced in between, it is read again.
+    /// Reads a frame, or returns `None` if its first row is missing. The rows are read individually, so the read is
+    /// retried if a concurrent replacement made them inconsistent.
     fn frame(&self, group: GroupId, index: Index, want: Want) -> io::Result<Option<Found>> {
         loop {
             let Some(row) = self.row(group, index, 0)? else { return Ok(None) };
@@ -154,7 +155,7 @@ impl SledEngine {
         }
     }
 
-    /// The frame that begins with this row.
+    /// Reads the frame whose first row is `row`.
     fn frame_of(
         &self,
         group: GroupId,
@@ -164,10 +165,10 @@ impl SledEngine {
     ) -> io::Result<Found> {
         let at =
             |why: &str| damaged(format!("{}: {why}", place(SegmentId { group, first: index })));
-        let (mut found, crc) = decode_head(index, row).ok_or_else(|| at("a head that is none"))?;
+        let (mut found, crc) = decode_head(index, row).ok_or_else(|| at("invalid frame header"))?;
         let len = usize::try_from(found.header.payload_len).map_err(io::Error::other)?;
         if matches!(want, Want::Header) && found.header.kind == EntryKind::Data {
-            // The first row is longer than a batch's header.
+            // The first row always contains the whole record batch header.
             let header = row.get(HEAD_BYTES..).unwrap_or_default();
             let header = header.get(..len.min(BATCH_HEADER_BYTES)).unwrap_or(header);
             found.payload = Bytes::copy_from_slice(header);
@@ -183,7 +184,7 @@ impl SledEngine {
             payload.extend_from_slice(&row);
         }
         if payload.len() != len {
-            return Err(at("a payload of a wrong length"));
+            return Err(at("the payload has the wrong length"));
         }
         let payload = payload.freeze();
         if checksum(index, row.get(4..HEAD_BYTES).unwrap_or_default(), &[&payload]) != crc {
@@ -233,7 +234,7 @@ impl SledEngine {
         Ok(())
     }
 
-    /// The first claim at or above `index` that a later frame makes, if any does.
+    /// Returns the first durability claim at or above `index` that a later frame contains, if any.
     fn claim_after(
         &self,
         segment: SegmentId,
@@ -259,11 +260,11 @@ impl SledEngine {
     }
 }
 
-/// What to read of a frame.
+/// The parts of a frame to read.
 #[derive(Clone, Copy)]
 enum Want {
     Payload,
-    /// The payload only of non-data entries.
+    /// The header, and the full payload only for non-data entries.
     Header,
 }
 
@@ -343,7 +344,7 @@ impl Engine for SledEngine {
                 why: format!("begins at offset {found}, not {base_offset}"),
             }),
             None => {
-                Err(RecoverError::Corrupt { place: place(segment), why: "is not there".into() })
+                Err(RecoverError::Corrupt { place: place(segment), why: "the segment is missing".into() })
             }
         }
     }
@@ -395,7 +396,7 @@ impl Engine for SledEngine {
 
     fn remove(&self, segment: SegmentId) -> io::Result<()> {
         let _no_replacement = self.lock_replacing();
-        // The rows first: a segment that is listed may be empty, one that is not may not have rows.
+        // Remove the rows first: a listed segment may be empty, but an unlisted one must not have rows.
         self.remove_rows(segment.group, segment.first, self.end(segment)?)?;
         self.forget(segment)?;
         self.database.durable_flush()
@@ -422,7 +423,7 @@ impl Engine for SledEngine {
         let mut bytes = 0_usize;
         let mut index = from;
         while end.is_none_or(|end| index < end) {
-            // The length first: an entry beyond the limit is not read for nothing.
+            // Check the length first, to avoid reading an entry that exceeds the limit.
             let Some(row) = self.row(segment.group, index, 0)? else { break };
             let len = decode_head(index, &row).map_or(0, |(found, _)| found.header.payload_len);
             bytes = bytes.saturating_add(usize::try_from(len).map_err(io::Error::other)?);
@@ -471,10 +472,10 @@ impl Engine for SledEngine {
     }
 }
 
-/// What is reserved at once on the word of a length that no checksum has confirmed yet.
+/// The most memory that is reserved for a payload length that has not been verified by its checksum yet.
 const VALUE_BYTES_SANE: usize = 16 << 20;
 
-/// The beginning of a frame's payload as it is stored: stamped, if it is a batch.
+/// Returns the prefix of a data payload with the base offset and leader epoch written into it. Empty for other entries.
 fn head(frame: &Frame) -> Vec<u8> {
     let header = &frame.header;
     match header.kind {
@@ -488,13 +489,13 @@ fn head(frame: &Frame) -> Vec<u8> {
     }
 }
 
-/// A frame's payload as it is stored.
+/// Returns a frame's payload as it is stored.
 fn stamped(frame: &Frame) -> Bytes {
     let head = head(frame);
     [&head, frame.payload.get(head.len()..).unwrap_or_default()].concat().into()
 }
 
-/// The rows of a frame.
+/// Encodes a frame as rows.
 fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
     let header = &frame.header;
     let head = head(frame);
@@ -506,7 +507,7 @@ fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
     fields.put_u32(header.record_count);
     fields.put_i64(header.max_timestamp);
     fields.put_u32(header.payload_len);
-    // One more than the claimed index: 0 claims nothing.
+    // The claimed index plus one, or 0 for no claim.
     fields.put_u64(frame.durable.map_or(0, |durable| durable.next().get()));
     let crc = checksum(header.position.index, &fields, &[&head, rest]);
     let crc = crc.to_be_bytes();
@@ -523,7 +524,7 @@ fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
     rows
 }
 
-/// A frame's header, claim and checksum; its payload is still to be read.
+/// Decodes a frame's header, claim and checksum from its first row, without the payload.
 fn decode_head(index: Index, row: &[u8]) -> Option<(Found, u32)> {
     let mut fields = row.get(..HEAD_BYTES)?;
     let crc = fields.get_u32();

@@ -1,7 +1,7 @@
-//! Which segments a log has, and what is in them: searched instead of the segments themselves.
+//! The catalogue of a log's segments. It summarizes each segment, so that lookups do not have to read the files.
 //!
-//! Invariants: segments follow each other without a gap; every sealed one holds at least one entry;
-//! the active one, if there is one, is the last.
+//! Invariants: the segments are contiguous, every sealed segment holds at least one entry, and the active segment, if
+//! any, is the last.
 
 use super::terms::Terms;
 use crate::engine::segment::{HEADER_BYTES as FILE_HEADER_BYTES, frame_bytes};
@@ -9,7 +9,7 @@ use crate::{EntryKind, Header, Index, Marker, Offset, Position, Roll, SealedEnd}
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// A segment that takes no more entries.
+/// A segment that accepts no more entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sealed {
     pub(crate) first: Index,
@@ -18,13 +18,14 @@ pub(crate) struct Sealed {
     pub(crate) max_timestamp: i64,
     pub(crate) bytes: u64,
     pub(crate) terms: Terms,
-    /// When its last record came, by the clock of this node; unknown of one sealed before that was noted.
+    /// The time at which the last record was appended, by this node's clock. `None` if the segment was sealed by a
+    /// version that did not record it.
     #[serde(skip)]
     pub(crate) appended_ms: Option<i64>,
 }
 
 impl Sealed {
-    /// Its end, as the floors above see it.
+    /// Returns the public description of the segment's end.
     pub(crate) fn sealed_end(&self) -> SealedEnd {
         SealedEnd {
             marker: self.end,
@@ -35,7 +36,7 @@ impl Sealed {
     }
 }
 
-/// The segment that takes the next entries.
+/// The segment to which new entries are appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Active {
     pub(crate) first: Index,
@@ -46,12 +47,12 @@ pub(crate) struct Active {
     pub(crate) max_timestamp: i64,
     pub(crate) bytes: u64,
     pub(crate) terms: Terms,
-    /// When its last record came, by the clock of this node.
+    /// The time at which the last record was appended, by this node's clock.
     pub(crate) appended_ms: Option<i64>,
 }
 
 impl Active {
-    /// An empty segment.
+    /// Creates the summary of an empty segment.
     pub(crate) fn new(first: Index, base_offset: Offset) -> Self {
         Self {
             first,
@@ -65,7 +66,7 @@ impl Active {
         }
     }
 
-    /// A segment with these entries.
+    /// Creates the summary of a segment that contains the entries with these headers.
     pub(crate) fn with(first: Index, base_offset: Offset, headers: &[Header]) -> Self {
         let mut active = Self::new(first, base_offset);
         for header in headers {
@@ -74,7 +75,7 @@ impl Active {
         active
     }
 
-    /// Counts an entry in.
+    /// Updates the summary for an appended entry.
     pub(crate) fn push(&mut self, header: &Header) {
         self.end = Some(Marker { position: header.position, next_offset: header.next_offset() });
         self.begun_ms = self.begun_ms.or(time_of(header));
@@ -83,8 +84,8 @@ impl Active {
         self.terms.push(header.position);
     }
 
-    /// Whether an entry belongs into the next segment. The sizes are those of segment files, which should
-    /// not outgrow what was allocated ahead.
+    /// Returns whether the entry must go into a new segment. Sizes are measured as in a segment file, which should not
+    /// outgrow its preallocated length.
     pub(crate) fn is_over_for(&self, header: &Header, roll: Roll, segment_bytes: u64) -> bool {
         let bytes = FILE_HEADER_BYTES + self.bytes + frame_bytes(header.payload_len);
         let age = self
@@ -95,13 +96,13 @@ impl Active {
         self.end.is_some() && (bytes > roll.bytes.unwrap_or(segment_bytes) || is_old)
     }
 
-    /// Its end as it would be if it were sealed now; without entries there is none.
+    /// Returns the end that the segment would have if it were sealed now, or `None` if it is empty.
     pub(crate) fn sealed_end(&self) -> Option<SealedEnd> {
         let Self { max_timestamp, appended_ms, bytes, .. } = *self;
         self.end.map(|marker| SealedEnd { marker, max_timestamp, appended_ms, bytes })
     }
 
-    /// Ends the segment; without entries there is nothing to seal.
+    /// Seals the segment. Returns `None` if it is empty.
     pub(crate) fn seal(self) -> Option<Sealed> {
         Some(Sealed {
             first: self.first,
@@ -115,31 +116,31 @@ impl Active {
     }
 }
 
-/// The time of a batch, if it has one.
+/// Returns the max timestamp of a data entry, if it has one.
 fn time_of(header: &Header) -> Option<i64> {
     let is_data = header.kind == EntryKind::Data;
     Some(header.max_timestamp).filter(|time| is_data && *time >= 0)
 }
 
-/// A segment's row in the state.
+/// A segment's row in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredRow", into = "StoredRow")]
 pub(crate) enum Row {
-    /// It was created; its entries are found by reading it.
+    /// The segment was created but not sealed, so its entries are found by scanning it.
     Created {
         /// The offset of its first record.
         base_offset: Offset,
     },
-    /// It was made durable and sealed.
+    /// The segment was made durable and sealed.
     Sealed(Sealed),
-    /// A truncation takes all of it: it may be there still, or be gone.
+    /// A truncation is removing the whole segment, so it may or may not still exist.
     Leaving {
         /// The offset of its first record.
         base_offset: Offset,
     },
 }
 
-/// A row as it is stored: by number, so new ones go to the end.
+/// The stored form of a row. Variants are encoded by position, so new ones must be added at the end.
 #[derive(Serialize, Deserialize)]
 enum StoredRow {
     Created { base_offset: Offset },
@@ -181,25 +182,25 @@ pub(crate) struct Catalogue {
     pub(crate) active: Option<Active>,
 }
 
-/// What a truncation does to the segments on disk.
+/// The effect of a truncation on the segments on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Cut {
-    /// Segments that go as a whole with the offsets where they began, the last first.
+    /// The first index and base offset of each segment to remove entirely, newest first.
     pub(crate) remove: Vec<(Index, Offset)>,
-    /// The segment that loses its end.
+    /// The first index of the segment to shorten.
     pub(crate) shorten: Option<Index>,
-    /// What that segment is afterwards, if it is a sealed one.
+    /// The new summary of the shortened segment, if it is sealed.
     pub(crate) sealed: Option<Sealed>,
 }
 
 impl Catalogue {
-    /// Whether there is a segment that begins at `first`.
+    /// Returns whether a segment starts at `first`.
     pub(crate) fn has(&self, first: Index) -> bool {
         self.active.as_ref().is_some_and(|active| active.first == first)
             || self.sealed.binary_search_by_key(&first, |sealed| sealed.first).is_ok()
     }
 
-    /// The segment that holds an entry: its first index.
+    /// Returns the first index of the segment that contains the entry at `index`.
     pub(crate) fn holding(&self, index: Index) -> Option<Index> {
         match &self.active {
             Some(active) if active.first <= index => Some(active.first),
@@ -210,14 +211,14 @@ impl Catalogue {
         }
     }
 
-    /// The first sealed segment that ends after `offset`.
+    /// Returns the first sealed segment that ends after `offset`.
     pub(crate) fn holding_offset(&self, offset: Offset) -> Option<&Sealed> {
         let place = self.sealed.partition_point(|sealed| sealed.end.next_offset <= offset);
         self.sealed.get(place)
     }
 
-    /// Removes entries after `last` (all, if `None`); `left` is what remains of the segment that holds
-    /// `last` and loses entries, recounted from its headers.
+    /// Removes the entries after `last`, or all entries if it is `None`. If the segment that contains `last` loses
+    /// entries, `left` is its new summary, recomputed from the remaining headers.
     pub(crate) fn truncate(&mut self, last: Option<Index>, left: Option<Active>) -> Cut {
         let mut cut = Cut::default();
         let next = last.map_or(Index::ZERO, Index::next);
@@ -257,7 +258,7 @@ impl Catalogue {
         removed
     }
 
-    /// The last entry of all segments.
+    /// Returns the position of the last entry in any segment.
     pub(crate) fn last(&self) -> Option<Position> {
         let active = self.active.as_ref().and_then(|active| active.end);
         active.or_else(|| self.sealed.back().map(|sealed| sealed.end)).map(|end| end.position)
@@ -269,7 +270,7 @@ mod tests {
     use super::*;
     use crate::{Term, codec};
 
-    /// A row as it was stored before it was noted when records came.
+    /// A row in the older format, which does not record the append time.
     const OLD_ROW: &[u8] = &[1, 1, 7, 40, 2, 9, 50, 19, 251, 44, 1, 1, 2, 9];
 
     #[test]

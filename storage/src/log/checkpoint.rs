@@ -1,7 +1,7 @@
-//! Checkpoints of the state machine: up to 16 MiB, cut into rows.
+//! State machine checkpoints of up to 16 MiB, split into rows.
 //!
-//! Row 0 says how long the whole is, how many rows follow and their CRC-32C, so a checkpoint that is
-//! not there completely is not there at all.
+//! Row 0 holds the term, the total length and the CRC-32C of the rows that follow, so an incomplete checkpoint is
+//! treated as absent.
 
 use super::core::Core;
 use crate::backing::{about, group_key};
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 
-/// The largest checkpoint.
+/// The maximum size of a checkpoint.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
-/// What one row takes of it; the rest is for the key.
+/// The number of checkpoint bytes per row. The rest of the row limit is left for the key.
 const PIECE_BYTES: usize = State::ROW_BYTES_MAX - 64;
 
 /// The first row of a checkpoint.
@@ -65,9 +65,9 @@ impl Core {
         self.drop_checkpoints(|at| at < index)
     }
 
-    /// A state machine ahead of the log makes Raft throw the log away, to close the hole. After a
-    /// power cut that took entries which were only flushed by a relaxed policy, the checkpoint has to
-    /// go instead.
+    /// Removes checkpoints that are ahead of the log. They occur when a power loss discards entries that a relaxed
+    /// flush policy had not synced. If the state machine were ahead of the log, Raft would discard the log to close the
+    /// gap, so the checkpoint is removed instead.
     pub(super) fn drop_checkpoints_beyond_the_log(&self) -> io::Result<()> {
         let next = self.lock().next();
         self.drop_checkpoints(|at| at >= next)

@@ -1,8 +1,7 @@
-//! One log's memory, and what the commit thread tells it.
+//! The in-memory state of one log, and the updates that the commit thread makes to it.
 //!
-//! Two locks. `writer` is held by whoever changes the log (append, truncate, purge: one at a time,
-//! also while it waits for the queue); `inner` for moments only, never over the disk. The commit
-//! thread takes only `inner`.
+//! There are two locks. `writer` serializes appends, truncations and purges, and is held even while waiting for the
+//! queue. `inner` is held only briefly, never during disk I/O. The commit thread acquires only `inner`.
 
 use super::catalogue::{Catalogue, Cut, Row, Sealed};
 use super::tail_cache::TailCache;
@@ -21,61 +20,61 @@ use std::sync::{Arc, OnceLock};
 /// The state of one log, shared by its readers and its writer.
 pub(crate) struct Core {
     group: GroupId,
-    /// What it is called in log lines and errors.
+    /// The name of the log in log messages and errors.
     name: String,
     pub(super) backing: Arc<Backing>,
     pub(super) writer: Mutex<()>,
     inner: Mutex<Inner>,
     failure: OnceLock<Failure>,
-    /// The last read that failed though the log had the entries.
+    /// The most recent failure to read entries that the log contains.
     unreadable: Mutex<Option<Unreadable>>,
 }
 
-/// Why a log takes nothing any more.
+/// The reason why a log rejects all further operations.
 struct Failure {
     why: String,
-    /// `None`: it was removed.
+    /// The category of the failure, or `None` if the log was removed.
     fault: Option<Fault>,
 }
 
 /// Entries that cannot be read.
 struct Unreadable {
-    /// The segment that holds them.
+    /// The first index of the segment that contains the entries.
     first: Index,
     why: String,
     fault: Fault,
 }
 
-/// What is known of it in memory.
+/// The mutable in-memory state of a log.
 pub(super) struct Inner {
     pub(super) policy: FlushPolicy,
     pub(super) roll: Roll,
     pub(super) purged: Option<Marker>,
-    /// The last entry; the purge point's when empty.
+    /// The position of the last entry, or the purge point if the log is empty.
     pub(super) last: Option<Position>,
     pub(super) next_offset: Offset,
     pub(super) terms: Terms,
     pub(super) catalogue: Catalogue,
     pub(super) tail: TailCache,
     pub(super) marks: Watermarks,
-    /// Grows when entries go: a reader that was away with the disk looks whether it has to start over.
+    /// Incremented when entries are removed. A reader checks it after disk I/O to detect that it must start over.
     pub(super) generation: u64,
-    /// Where consumers stopped reading: the next read usually begins there.
+    /// The positions at which recent reads stopped. A consumer's next read usually starts at one of them.
     pub(super) cursors: VecDeque<(Offset, Index)>,
 }
 
 impl Inner {
-    /// The first index of the log.
+    /// Returns the first index of the log.
     pub(super) fn begin(&self) -> Index {
         self.purged.map_or(Index::ZERO, |marker| marker.first_kept())
     }
 
-    /// The index of the next entry.
+    /// Returns the index of the next entry to be appended.
     pub(super) fn next(&self) -> Index {
         self.last.map_or(Index::ZERO, |last| last.index.next())
     }
 
-    /// The offset of the first record.
+    /// Returns the offset of the first record.
     pub(super) fn begin_offset(&self) -> Offset {
         self.purged.map_or(Offset::ZERO, |marker| marker.next_offset)
     }
@@ -98,7 +97,7 @@ impl Core {
         self.group
     }
 
-    /// What it is called in log lines and errors.
+    /// Returns the name of the log in log messages and errors.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -122,25 +121,25 @@ impl Core {
         }
     }
 
-    /// Why it is broken, if it is.
+    /// Returns the reason why the log has failed, if it has.
     pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.get().map(|failure| failure.why.as_str())
     }
 
-    /// The sort of what broke it; else of the last read that failed.
+    /// Returns the category of the log's failure or, if it has not failed, of the last failed read.
     pub(crate) fn fault(&self) -> Option<Fault> {
         let unreadable = || self.unreadable().as_ref().map(|unreadable| unreadable.fault);
         self.failure.get().map_or_else(unreadable, |failure| failure.fault)
     }
 
-    /// What of it cannot be read and will not be by itself, while the log still has it.
+    /// Returns the last non-transient read error, if the log still contains the affected segment.
     pub(super) fn damage(&self) -> Option<String> {
         let unreadable = self.unreadable();
         let found = unreadable.as_ref().filter(|unreadable| !unreadable.fault.passes())?;
         self.lock().catalogue.has(found.first).then(|| found.why.clone())
     }
 
-    /// Notes a read that failed; gives the error that its reader gets.
+    /// Records a failed read, and returns the error to report to the reader.
     pub(super) fn cannot_read(&self, first: Index, error: &io::Error) -> io::Error {
         let error = about(&self.name, error);
         let (fault, why) = (Fault::of(&error), error.to_string());
@@ -157,7 +156,7 @@ impl Core {
         self.unreadable.lock()
     }
 
-    /// Breaks the log; the first reason stays.
+    /// Marks the log as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, error: &io::Error) {
         let why = format!("log of {} is broken: {error}", self.name);
         let fault = Fault::of(error);
@@ -167,13 +166,13 @@ impl Core {
             if self.backing.failure().is_none() {
                 tracing::error!(group, fault, "{why}");
             } else {
-                // The node ends, and says why once.
+                // The whole node is stopping, and it logs the reason once.
                 tracing::debug!(group, fault, "{why}");
             }
         }
     }
 
-    /// Ends a log that is being removed.
+    /// Closes a log that is being removed.
     pub(crate) fn end(&self) {
         let why = format!("log of {} was removed", self.name);
         drop(self.failure.set(Failure { why, fault: None }));
@@ -192,9 +191,9 @@ impl Core {
     }
 }
 
-/// What the commit thread reports.
+/// Progress updates from the commit thread.
 impl Core {
-    /// The index after the last entry in the engine.
+    /// Returns the index after the last entry written to the engine.
     pub(crate) fn written(&self) -> Index {
         self.lock().marks.written()
     }
@@ -218,7 +217,7 @@ impl Core {
         self.lock().marks.cut();
     }
 
-    /// Lets cached entries below `below` go, as far as they are written.
+    /// Evicts the cached entries below `below` that have already been written.
     pub(crate) fn evict(&self, below: Index) {
         let mut inner = self.lock();
         let below = below.min(inner.marks.written());
@@ -226,20 +225,20 @@ impl Core {
     }
 }
 
-/// The rows that the commit thread writes for it. None is flushed here but the one of a cut.
+/// The state rows that the commit thread writes for a log. Only the rows of a truncation are flushed here.
 impl Core {
     pub(crate) fn note_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {
         self.put_row(first, &Row::Created { base_offset })
     }
 
-    /// Notes a durable, sealed segment. One of too many terms for a row stays as created, and is
-    /// read at the next start.
+    /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the row stays `Created`
+    /// and the segment is scanned at the next start.
     pub(crate) fn note_sealed(&self, sealed: &Sealed) -> io::Result<()> {
         self.put_row(sealed.first, &Row::Sealed(sealed.clone()))
     }
 
-    /// Takes back, durably, what was claimed of entries from `next` on: a stale claim would make
-    /// recovery refuse the log, a stale row would describe entries that are no more.
+    /// Durably retracts the durability claims and catalogue rows for entries from `next` onwards. A stale claim would
+    /// make recovery reject the log, and a stale row would describe entries that no longer exist.
     pub(crate) fn note_cut(&self, next: Index, cut: &Cut) -> io::Result<()> {
         let state = &self.backing.state;
         let lowers = durable_mark(state, self.group)?.is_some_and(|mark| mark > next);
@@ -262,7 +261,7 @@ impl Core {
         state.durable_flush()
     }
 
-    /// Notes where the log begins; nothing below goes before this is durable.
+    /// Records the purge point. No segment below it may be removed until this row is durable.
     pub(crate) fn note_purged(&self, marker: &Marker) -> io::Result<()> {
         let key = group_key(self.group);
         self.backing.state.put(Table::Purged, &key, &codec::encode(marker))
@@ -273,13 +272,13 @@ impl Core {
         self.backing.state.change(Table::Catalogue, rows)
     }
 
-    /// Notes the vote and, since it will be flushed anyway, how far the log is durable.
+    /// Records the vote. Also records the log's durable index, because the state store is about to be flushed anyway.
     pub(crate) fn note_vote(&self, vote: &[u8]) -> io::Result<()> {
         self.backing.state.put(Table::Votes, &group_key(self.group), vote)?;
         self.note_durable()
     }
 
-    /// Notes how far the log is durable.
+    /// Records the index up to which the log is durable.
     pub(crate) fn note_durable(&self) -> io::Result<()> {
         let durable = self.lock().marks.durable();
         put_durable_mark(&self.backing.state, self.group, durable)
@@ -295,17 +294,17 @@ impl Core {
     }
 }
 
-/// The key of a segment's row.
+/// Returns the key of a segment's catalogue row.
 pub(super) fn row_key(group: GroupId, first: Index) -> Vec<u8> {
     [group_key(group), first.get().to_be_bytes()].concat()
 }
 
-/// The key of the row that says how far a log was durable for certain.
+/// Returns the key of the row that records the index up to which a log is known to be durable.
 pub(super) fn durable_key(group: GroupId) -> Vec<u8> {
     [b"durable/".as_slice(), &group_key(group)].concat()
 }
 
-/// The index after the last entry that is known to have been durable.
+/// Returns the index after the last entry that is known to have been durable.
 pub(super) fn durable_mark(state: &State, group: GroupId) -> io::Result<Option<Index>> {
     let row = state.get(Table::Node, &durable_key(group))?;
     row.map(|row| codec::decode(&row)).transpose()

@@ -5,8 +5,8 @@
 //!   read   ◄── tail, else ◄───────────────────────────────────────────────────── engine
 //! ```
 //!
-//! Invariants: indices and offsets are dense; an entry's base offset is a function of the log before
-//! it and nothing else; every entry is in the tail or written to the engine, or both.
+//! Invariants: indexes and offsets are contiguous. An entry's base offset depends only on the entries before it. Every
+//! entry is in the tail cache, in the engine, or in both.
 
 mod catalogue;
 mod checkpoint;
@@ -38,142 +38,147 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Called once when an operation is flushed (by the log's policy), from the commit thread.
+/// A callback that the commit thread calls once, when an operation is flushed according to the log's policy.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Where a log stands.
+/// A snapshot of a log's positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogState {
     /// The purge point, if anything was purged.
     pub purged: Option<Marker>,
-    /// The last entry (readable, perhaps not durable yet); the purge point when empty.
+    /// The last entry, which is readable but may not be durable yet. If the log is empty, the purge point.
     pub last: Option<Position>,
-    /// The last flushed entry by the log's policy; `flushed <= last`.
+    /// The last entry that is flushed according to the log's policy; `flushed <= last`.
     pub flushed: Option<Index>,
     /// The offset the next record will get.
     pub next_offset: Offset,
 }
 
-/// The end of a sealed segment: the only places where a log is purged.
+/// The end of a sealed segment. A log is purged only at these positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SealedEnd {
-    /// What a purge up to here would leave as the log's beginning.
+    /// The purge point that would result from purging through this segment.
     pub marker: Marker,
-    /// The largest record timestamp in the segment, -1 without records.
+    /// The largest record timestamp in the segment, or -1 if it has no records.
     pub max_timestamp: i64,
-    /// When its last record was appended, by the clock of this node (ms since the Unix epoch); unknown of old
-    /// segments.
+    /// The time at which the last record was appended, in milliseconds since the Unix epoch by this node's clock.
+    /// `None` for segments written by older versions.
     pub appended_ms: Option<i64>,
-    /// Payload and frame bytes of the segment.
+    /// The size of the segment's frames in bytes, including their payloads.
     pub bytes: u64,
 }
 
-/// A handle on one group's log; clones are the same log.
+/// A handle to one group's log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct Log {
     pub(crate) core: Arc<Core>,
 }
 
 impl Log {
-    /// The group it belongs to.
+    /// Returns the group that the log belongs to.
     pub fn group(&self) -> GroupId {
         self.core.group()
     }
-    /// What it is called in log lines.
+    /// Returns the name of the log in log messages.
     pub fn name(&self) -> &str {
         self.core.name()
     }
-    /// Where it stands.
+    /// Returns a snapshot of the log's positions.
     pub fn state(&self) -> LogState {
         self.core.state()
     }
-    /// Changes when appends count as flushed, from the next append on.
+    /// Sets the flush policy, starting with the next append.
     pub fn set_flush(&self, policy: FlushPolicy) {
         self.core.set_flush(policy);
     }
-    /// Changes when it begins its next segment, from the next append on.
+    /// Sets the limits at which a new segment is started, starting with the next append.
     pub fn set_roll(&self, roll: Roll) {
         self.core.lock().roll = roll;
     }
-    /// Appends entries after the last; they are readable on return. Returns their headers (offsets
-    /// assigned). `done` is called exactly once, from the commit thread: when they and everything
-    /// before them are flushed, or with an error; also when this call itself fails. Waits while too
-    /// many bytes are queued.
+    /// Appends entries and returns their headers with the assigned offsets. The entries are readable on return. Blocks
+    /// while the commit queue is full.
+    ///
+    /// `done` is called exactly once. The commit thread calls it when these and all earlier entries are flushed, or
+    /// with an error. It is also called if this method fails.
     ///
     /// # Errors
-    /// If an earlier write failed: the log is broken until the store is opened again. If a data
-    /// payload is no record batch.
+    /// Fails if a data payload is not a record batch, or if an earlier write failed. After a failed write, the log
+    /// stays failed until the store is reopened.
     ///
     /// # Panics
-    /// If the first index does not follow the last entry.
+    /// Panics if the first index does not follow the last entry.
     pub fn append(&self, entries: Vec<Entry>, done: Done) -> io::Result<Vec<Header>> {
         self.core.append(entries, Completion::new(done))
     }
-    /// Removes every entry after `last` (all that are not purged, if `None`). Ordered before later
-    /// appends; the offsets go back with it.
+    /// Removes every entry after `last`, or all unpurged entries if it is `None`, and rewinds the next offset
+    /// accordingly. The truncation is ordered before later appends.
     pub fn truncate_after(&self, last: Option<Index>) -> io::Result<()> {
         self.core.truncate_after(last)
     }
-    /// Removes every entry up to and including the marker's, whole segments of them; the marker may
-    /// lie beyond the last entry (the log is then empty and begins after it). Durable on return.
+    /// Durably removes every entry up to and including the marker's, and deletes the segments that contain only such
+    /// entries. If the marker is beyond the last entry, the log becomes empty and starts after the marker.
     pub fn purge(&self, marker: Marker) -> io::Result<()> {
         self.core.purge(marker)
     }
-    /// Entries of the range with payload: at least one if the log has any of them, then until
-    /// `bytes_max` payload bytes. The range is clipped to what the log has. A data payload may or may
-    /// not be stamped: who needs that has the header, or uses [`Log::read`].
+    /// Reads the entries in `range` with their payloads, up to `bytes_max` payload bytes but at least one entry if
+    /// there is any. The range is clamped to the log. A data payload may not contain its assigned base offset and
+    /// leader epoch; take them from the header, or use [`Log::read`].
     pub fn entries(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Vec<StoredEntry>> {
         self.core.entries(range, bytes_max)
     }
-    /// Entries of the range, whole but for data payloads, of which only the batch's header comes
-    /// ([`protocol::batch::HEADER_BYTES`]; base offset and leader epoch in it may not be stamped): what
-    /// apply needs. At least one if the range is not empty.
+    /// Reads the entries in `range` for applying them to the state machine. Data payloads are cut to the record batch
+    /// header ([`protocol::batch::HEADER_BYTES`]), whose base offset and leader epoch may not be set. Other payloads
+    /// are complete. Returns at least one entry if the range is not empty.
     pub fn headers(&self, range: Range<Index>, count_max: usize) -> io::Result<Vec<StoredEntry>> {
         self.core.headers(range, count_max)
     }
-    /// The header at an index, if it is in the log.
+    /// Returns the header of the entry at `index`, if the log contains it.
     pub fn header(&self, index: Index) -> io::Result<Option<Header>> {
         self.core.header(index)
     }
-    /// The last index of each term, ascending.
+    /// Returns the last index of each term, in ascending order.
     pub fn terms(&self) -> Vec<(Term, Index)> {
         self.core.terms()
     }
-    /// The offset of the first record after `index` (the purge point's when `index` is purged).
+    /// Returns the offset of the first record after `index`, or the purge point's next offset if `index` is purged.
     pub fn next_offset_after(&self, index: Index) -> io::Result<Offset> {
         self.core.next_offset_after(index)
     }
-    /// Whole record batches that hold offsets `from..below` in order: the first may begin before
-    /// `from`. Never one that ends beyond `below`. At least one batch with records if there is one, then
-    /// until `bytes_max`. Batches of which compaction left no record are passed over; only where they are
-    /// the last before `below` or `bytes_max`, the last of them comes too, and says how far was read. `from` below the log's first offset is the caller's mistake: empty.
+    /// Reads the whole record batches that contain the offsets `from..below`, in order. The first batch may start
+    /// before `from`, but no batch ends beyond `below`. Reads up to `bytes_max` bytes, but at least one non-empty batch
+    /// if there is any.
+    ///
+    /// Batches that compaction has emptied are skipped. If the read ends in such batches, at `below` or at `bytes_max`,
+    /// the last one is included to show how far the read advanced. The result is empty if `from` is below the log's
+    /// first offset, which is a caller error.
     pub fn read(&self, from: Offset, below: Offset, bytes_max: usize) -> io::Result<Vec<Bytes>> {
         self.core.read(from, below, bytes_max)
     }
-    /// Whether the entries from this one on are in memory now, so that reading them does not wait for the disk.
+    /// Returns whether the entries starting at `from` are in memory, so that reading them does not block on the disk.
     pub fn is_cached(&self, from: Index) -> bool {
         from >= self.core.lock().tail.first()
     }
 
-    /// The same for the records from this offset on.
+    /// Returns whether the records starting at offset `from` are in memory, so that reading them does not block on the
+    /// disk.
     pub fn is_offset_cached(&self, from: Offset) -> bool {
         let tail = &self.core.lock().tail;
         tail.get(tail.first()).is_some_and(|first| first.header.base_offset <= from)
     }
 
-    /// Ends the segment that takes entries, if it has any: durable and sealed on return. The next append
-    /// begins one.
+    /// Seals the active segment if it has entries, and waits until it is durable. The next append starts a new segment.
     pub fn seal(&self) -> io::Result<()> {
         self.core.seal()
     }
-    /// Gives every data entry of the sealed segment that ends at `end` to `edit`, once and in order, and
-    /// puts what it returns in the entry's place: another batch of the same offsets. Returns how many
-    /// bytes that took off the disk. A crash leaves each entry as it was or as it is now, durable either
-    /// way. Readers may see the former entries while this runs, not after it returned. Nothing happens
-    /// to a segment that is no longer there, or not sealed.
+    /// Rewrites the sealed segment that ends at `end`, and returns the number of bytes saved. Calls `edit` once for
+    /// each data entry, in order. If it returns a batch, which must span the same offsets, that batch replaces the
+    /// entry's payload.
+    ///
+    /// After a crash, each entry durably has either its old or its new contents. Readers may see the old entries until
+    /// this method returns. Does nothing if the segment no longer exists or is not sealed.
     ///
     /// # Errors
-    /// Of `edit`, of the disk, or if a batch takes other offsets than the one it replaces.
+    /// Fails if `edit` or the disk fails, or if a replacement batch spans different offsets than the original.
     pub fn rewrite(
         &self,
         end: Index,
@@ -181,8 +186,8 @@ impl Log {
     ) -> io::Result<u64> {
         self.core.rewrite(end, edit)
     }
-    /// The header of the first data entry that ends after `from` and whose max timestamp is at least
-    /// `timestamp` (ms).
+    /// Returns the header of the first data entry that ends after `from` and whose max timestamp is at least
+    /// `timestamp`, in milliseconds.
     pub fn find_timestamp(&self, timestamp: i64, from: Offset) -> io::Result<Option<Header>> {
         self.core.find_timestamp(timestamp, from)
     }
@@ -190,21 +195,23 @@ impl Log {
     pub fn save_vote(&self, vote: Vec<u8>, done: Done) -> io::Result<()> {
         self.core.save_vote(vote, Completion::new(done))
     }
-    /// The vote last stored.
+    /// Returns the most recently stored vote.
     pub fn vote(&self) -> io::Result<Option<Vec<u8>>> {
         self.core.backing.state.get(Table::Votes, &group_key(self.group()))
     }
-    /// Notes lazily how far the group has committed.
+    /// Records the group's committed position, without waiting for it to become durable.
     pub fn save_committed(&self, committed: Option<Position>) -> io::Result<()> {
         self.core.save_committed(committed)
     }
-    /// How far it had surely committed. The note is not ordered with the log: after a power cut it may speak of
-    /// entries that the log has lost, while the log has a tail that they had replaced. That tail is never taken
-    /// for committed: openraft would not let a leader replace it again.
+    /// Returns the highest position in the log that is known to be committed.
+    ///
+    /// The saved position is not ordered with the log's writes. After a power loss, it may refer to entries that the
+    /// log has lost, while the log still has an older tail that those entries had replaced. That tail is never reported
+    /// as committed, because openraft would then not let a leader replace it again.
     pub fn committed(&self) -> io::Result<Option<Position>> {
         self.core.committed()
     }
-    /// How far it had committed by its last note, whether or not the log still has it.
+    /// Returns the last saved committed position, even if the log no longer contains that entry.
     pub fn noted_committed(&self) -> io::Result<Option<Position>> {
         self.core.noted_committed()
     }
@@ -212,85 +219,85 @@ impl Log {
     pub fn put_checkpoint(&self, position: Position, state: &[u8]) -> io::Result<()> {
         self.core.put_checkpoint(position, state)
     }
-    /// The checkpoints that are stored, ascending: at most one per sealed segment, and the purge
-    /// point's.
+    /// Returns the stored checkpoints in ascending order: at most one per sealed segment, plus one for the purge point.
     pub fn checkpoints(&self) -> io::Result<Vec<(Position, Vec<u8>)>> {
         self.core.checkpoints()
     }
-    /// Forgets checkpoints at an index below `index`.
+    /// Removes the checkpoints below `index`.
     pub fn drop_checkpoints_below(&self, index: Index) -> io::Result<()> {
         self.core.drop_checkpoints_below(index)
     }
-    /// The ends of sealed segments, ascending.
+    /// Returns the ends of the sealed segments, in ascending order.
     pub fn sealed_ends(&self) -> Vec<SealedEnd> {
         self.core.sealed_ends()
     }
-    /// The last indices of the sealed segments that end at `from` or later, ascending.
+    /// Returns the last index of each sealed segment that ends at or after `from`, in ascending order.
     pub fn sealed_from(&self, from: Index) -> Vec<Index> {
         let sealed = &self.core.lock().catalogue.sealed;
         let end = |sealed: &Sealed| sealed.end.position.index;
         sealed.range(sealed.partition_point(|sealed| end(sealed) < from)..).map(end).collect()
     }
 
-    /// The ends of sealed segments, and what the active one's end would be were it sealed now; as of one
-    /// moment.
+    /// Returns a consistent snapshot of the ends of the sealed segments, and of the end that the active segment would
+    /// have if it were sealed now.
     pub fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
         self.core.segment_ends()
     }
-    /// The entries of each segment, ascending.
+    /// Returns the index range of each segment, in ascending order.
     pub fn segment_ranges(&self) -> Vec<Range<Index>> {
         self.core.segment_ranges()
     }
-    /// Reads the first entries of the range from the disk, up to `bytes_max` payload bytes, only to check them. Returns the
-    /// index to go on at, or `None` if there was nothing to read. Entries in the tail cache are not read, nor is a broken log.
+    /// Verifies the first entries of `range` by reading up to `bytes_max` payload bytes from disk. Returns the index at
+    /// which to continue, or `None` if there was nothing to read. Skips entries in the tail cache, and does nothing for
+    /// a failed log.
     ///
     /// # Errors
-    /// If they cannot be read; [`Log::damage`] tells of it from then on.
+    /// Fails if the entries cannot be read. [`Log::damage`] reports the error from then on.
     pub fn scrub(&self, range: Range<Index>, bytes_max: usize) -> io::Result<Option<Index>> {
         self.core.scrub(range, bytes_max)
     }
-    /// Bytes on disk.
+    /// Returns the disk space used by the log, in bytes.
     pub fn disk_bytes(&self) -> io::Result<u64> {
         self.core.backing.engine.disk_bytes(self.group())
     }
-    /// Whether all of its entries would survive a power cut.
+    /// Returns whether all entries would survive a power loss.
     pub fn is_durable(&self) -> bool {
         let inner = self.core.lock();
         inner.marks.durable() >= inner.next()
     }
 
-    /// Waits until everything appended so far is durable whatever the policy (clean shutdown).
+    /// Waits until all appended entries are durable, regardless of the flush policy. Used for a clean shutdown.
     pub fn sync(&self) -> io::Result<()> {
         self.core.push_and_wait(Work::Sync)()
     }
 
-    /// To be called by a thread that is about to wait for what it was to be told of an append or a vote: where the store has
-    /// no thread for its commit cycles, it runs them.
+    /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on the
+    /// callback of an append or a vote.
     pub fn work_off(&self) {
         self.core.backing.work_off();
     }
 
-    /// Why the log is broken, if it is.
+    /// Returns the reason why the log has failed, if it has.
     pub fn failure(&self) -> Option<String> {
         self.core.failure().map(str::to_owned)
     }
 
-    /// What sort of trouble the log has: that which broke it, else that of the last read that failed.
+    /// Returns the category of the log's failure or, if it has not failed, of the last failed read.
     pub fn fault(&self) -> Option<Fault> {
         self.core.fault()
     }
 
-    /// What of the log cannot be read any more, because it is damaged or its disk fails.
+    /// Returns a description of the part of the log that is unreadable because of corruption or a disk failure, if any.
     pub fn damage(&self) -> Option<String> {
         self.core.damage()
     }
 
-    /// Whether all logs of the node stopped: its state cannot be written.
+    /// Returns whether all logs of the node have stopped because the state store cannot be written.
     pub fn store_failed(&self) -> bool {
         self.core.backing.failure().is_some()
     }
 
-    /// Whether its disk has room for more records from another node.
+    /// Returns whether the disk has space for more records replicated from another node.
     pub fn takes_records(&self) -> bool {
         self.core.backing.space.takes_records()
     }

@@ -1,14 +1,14 @@
-//! Opening a log: what the state knows of it, checked against what the engine has.
+//! Opens a log by checking its rows in the state store against the segments in the engine.
 //!
-//! | what is found | what it means |
+//! | finding | handling |
 //! |---|---|
-//! | a segment wholly below the purge point | a removal that a crash interrupted: finished |
-//! | a sealed row and its segment | opened without reading it |
-//! | a segment without a sealed row, followed by another | was durable before the next one was made: has to be whole |
-//! | the last segment without a sealed row | may have a torn tail, above what was durable for certain |
-//! | a row without its segment | refused: it was durable; unless a truncation was removing it |
-//! | a gap between segments, or before the first | refused |
-//! | a durable mark beyond the last entry | refused |
+//! | a segment entirely below the purge point | a crash interrupted its removal, which is now finished |
+//! | a sealed row and its segment | opened without scanning it |
+//! | a segment without a sealed row, followed by another | must be intact, because it was durable before the next one was created |
+//! | the last segment without a sealed row | may have a torn tail above the index known to be durable |
+//! | a row without its segment | rejected, because the segment was durable, unless a truncation was removing it |
+//! | a gap between segments, or before the first | rejected |
+//! | a durable mark beyond the last entry | rejected |
 
 use super::catalogue::{Active, Catalogue, Row};
 use super::core::{Core, Inner, durable_mark, row_key};
@@ -23,7 +23,8 @@ use std::io;
 use std::sync::Arc;
 
 impl Core {
-    /// Opens a group's log, or an empty one. All log lines meanwhile, the engine's too, are marked with its name.
+    /// Opens a group's log, or an empty log if none exists. All messages logged in the meantime, including the
+    /// engine's, are tagged with `name`.
     pub(crate) fn open(
         backing: &Arc<Backing>,
         group: GroupId,
@@ -58,7 +59,7 @@ impl<'a> Opening<'a> {
         let mut rows = BTreeMap::new();
         for (key, row) in state.scan(Table::Catalogue, &group_key(group))? {
             let first = key.get(8..).and_then(|first| first.try_into().ok());
-            let first = first.ok_or_else(|| corrupt("a catalogue key of a wrong length"))?;
+            let first = first.ok_or_else(|| corrupt("a catalogue key has the wrong length"))?;
             rows.insert(Index::new(u64::from_be_bytes(first)), codec::decode(&row)?);
         }
         Ok(Self { backing, group, purged, rows, mark: durable_mark(state, group)? })
@@ -78,7 +79,7 @@ impl<'a> Opening<'a> {
         self.purged.map_or(Index::ZERO, |purged| purged.first_kept())
     }
 
-    /// The segments that hold anything above the purge point; removes the others.
+    /// Returns the segments that contain entries above the purge point, and removes the others.
     fn remaining(&mut self) -> io::Result<Vec<Index>> {
         let begin = self.begin_index();
         let segments = self.backing.engine.segments(self.group)?;
@@ -136,7 +137,7 @@ impl<'a> Opening<'a> {
         };
         let durable = durable.filter(|durable| *durable >= first);
         let known = Known { base_offset, durable };
-        // Before the recovery writes to it.
+        // Read the modification time before recovery writes to the file.
         let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.backing.clock.now_ms());
         let headers = engine.recover(segment, known).map_err(refused)?;
         let mut active = Active::with(first, base_offset, &headers);
@@ -155,8 +156,8 @@ impl<'a> Opening<'a> {
         if stale {
             return self.remove(first);
         }
-        // After a crash of the process alone its last writes may still be in the page cache only; the
-        // frames that follow will claim that they are durable.
+        // After a process crash, the last writes may still be only in the page cache. Sync them now, because the frames
+        // that follow will claim that they are durable.
         engine.barrier(&[segment])?;
         self.note(first, &Row::Created { base_offset })?;
         catalogue.active = Some(active);
@@ -182,7 +183,7 @@ impl<'a> Opening<'a> {
         if let Some(sealed) = catalogue.sealed.back() {
             return Ok(sealed.end.next_offset);
         }
-        // The purge point before the row: a row may be older than a truncation and what came after.
+        // Prefer the purge point to the row, because the row may predate a truncation and later appends.
         match (self.rows.get(&first), self.purged) {
             (_, Some(purged)) if purged.first_kept() == first => Ok(purged.next_offset),
             (_, None) if first == Index::ZERO => Ok(Offset::ZERO),
@@ -191,13 +192,13 @@ impl<'a> Opening<'a> {
             }
             (Some(Row::Sealed(sealed)), _) => Ok(sealed.base_offset),
             (None, _) => Err(corrupt(format!(
-                "nothing says at which offset the segment that begins at index {first} begins"
+                "the base offset of the segment that begins at index {first} is unknown"
             ))),
         }
     }
 
-    /// Notes a segment whose row was lost or is out of date: once a purge ends inside it, nothing else
-    /// says where it began.
+    /// Rewrites a segment's row if it is missing or outdated. Once a purge point falls inside the segment, the row is
+    /// the only record of its base offset.
     fn note(&self, first: Index, row: &Row) -> io::Result<()> {
         let value = codec::encode(row);
         let key = row_key(self.group, first);
@@ -207,7 +208,7 @@ impl<'a> Opening<'a> {
         self.backing.state.put(Table::Catalogue, &key, &value)
     }
 
-    /// Nothing that was durable for certain may be missing at the end.
+    /// Checks that no entry known to have been durable is missing from the end of the log.
     fn check(&self, catalogue: &Catalogue) -> io::Result<()> {
         let next = catalogue.last().map_or(self.begin_index(), |last| last.index.next());
         match self.mark.filter(|mark| *mark > next && *mark > self.begin_index()) {
@@ -244,7 +245,7 @@ impl<'a> Opening<'a> {
     }
 }
 
-/// Removes all of a group, resumably: a row says so until nothing is left.
+/// Removes all data of a group. A marker row exists until the removal is complete, so that it can resume after a crash.
 pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -> io::Result<()> {
     state.put(Table::Node, &removal_key(group), &[])?;
     state.durable_flush()?;
@@ -258,12 +259,12 @@ pub(crate) fn remove_group(engine: &dyn Engine, state: &State, group: GroupId) -
         state.delete(table, &key)?;
     }
     state.delete(Table::Node, &super::core::durable_key(group))?;
-    // Rows first, then the row that says so: sled keeps the order.
+    // Delete the marker row last. sled preserves the order of writes.
     state.delete(Table::Node, &removal_key(group))?;
     state.durable_flush()
 }
 
-/// Groups whose removal a crash interrupted.
+/// Returns the groups whose removal a crash interrupted.
 pub(crate) fn half_removed(state: &State) -> io::Result<Vec<GroupId>> {
     let rows = state.scan(Table::Node, REMOVING)?;
     let group = |key: &[u8]| key.get(REMOVING.len()..).and_then(|group| group.try_into().ok());

@@ -1,8 +1,9 @@
-//! Reads: from the tail in memory where they can, else from the engine, segment by segment.
+//! The read path. Reads are served from the tail cache if possible, and otherwise from the engine, one segment at a
+//! time.
 //!
-//! The log is not locked while the engine reads. What the engine holds below `tail.first` is always
-//! the log's own (see the tail's picture); if entries went meanwhile, the generation tells, and the
-//! reader starts over or stops at what it has.
+//! The log is not locked while the engine reads. The engine's entries below `tail.first` are always current (see the
+//! diagram in `tail_cache`). If entries are removed during the read, the generation changes, and the reader either
+//! starts over or returns what it has read so far.
 
 use super::core::Core;
 use super::tail_cache::Cached;
@@ -13,30 +14,32 @@ use protocol::batch::{self, HEADER_BYTES};
 use std::io;
 use std::ops::Range;
 
-/// Headers read at a time in a search.
+/// The number of headers read at a time during a search.
 const SEARCH_HEADERS: usize = 1024;
-/// Consumers whose place is remembered per log.
+/// The maximum number of consumer read positions cached per log.
 const CURSORS_MAX: usize = 32;
 
-/// What a reader wants.
+/// The kind and size limit of a read.
 #[derive(Clone, Copy)]
 enum Want {
-    /// Entries with payload, so many bytes of it.
+    /// Entries with their payloads, up to this many payload bytes.
     Payloads(usize),
-    /// The same, data payloads stamped.
+    /// Entries with their payloads, up to this many payload bytes, with the base offset and leader epoch set in data
+    /// payloads.
     Batches(usize),
-    /// So many entries; of data payloads only the batch's header.
+    /// Up to this many entries, with data payloads cut to the record batch header.
     Headers(usize),
 }
 
-/// Consecutive entries that were read in one go.
+/// Consecutive entries returned by a single read.
 struct Piece {
     entries: Vec<StoredEntry>,
     generation: u64,
 }
 
 impl Core {
-    /// Entries of the range that are in the log, at least one if there is one.
+    /// Returns the entries of `range` that the log contains, up to `bytes_max` payload bytes but at least one if there
+    /// is any.
     pub(super) fn entries(
         &self,
         range: Range<Index>,
@@ -109,7 +112,7 @@ impl Core {
         let mut batches: Vec<Bytes> = Vec::new();
         let mut left = bytes_max;
         let mut stopped = None;
-        // The last of the batches without records that come now.
+        // The most recent batch in the current run of empty batches.
         let mut passed = None;
         let end = self.lock().next();
         self.walk(start..end, Want::Batches(bytes_max), |entry| {
@@ -166,7 +169,7 @@ impl Core {
         Ok(None)
     }
 
-    /// The indices of segments that hold a timestamp at or above this one.
+    /// Returns the index ranges of the segments that contain a timestamp at or above `timestamp`.
     fn stretches_with(&self, timestamp: i64) -> Vec<Range<Index>> {
         let inner = self.lock();
         let sealed = inner.catalogue.sealed.iter();
@@ -182,7 +185,7 @@ impl Core {
         stretches
     }
 
-    /// The first entry that ends after `offset`, if the offset is in the log.
+    /// Returns the index of the first entry that ends after `offset`, if the log contains that offset.
     fn find_offset(&self, offset: Offset) -> io::Result<Option<Index>> {
         let (mut low, mut high) = {
             let inner = self.lock();
@@ -207,14 +210,14 @@ impl Core {
             match self.header(middle)? {
                 Some(header) if header.next_offset() <= offset => low = middle.next(),
                 Some(_) => high = middle,
-                // The log changed under the search: what the offset named is gone.
+                // The log changed during the search, and the entry with this offset was removed.
                 None => return Ok(None),
             }
         }
         Ok(Some(low))
     }
 
-    /// Keeps a consumer's place: it read from one offset and stopped at another.
+    /// Caches the position at which a consumer stopped reading, replacing the cursor that it read from.
     fn remember(&self, from: Offset, stopped: (Offset, Index)) {
         let mut inner = self.lock();
         if stopped.1 < inner.begin() || stopped.1 > inner.next() {
@@ -227,8 +230,8 @@ impl Core {
         inner.cursors.push_back(stopped);
     }
 
-    /// Gives the entries of a range to `take`, until it wants no more, the range ends, or entries of
-    /// the log went meanwhile. `take` says how much it still wants.
+    /// Passes the entries of `range` to `take` until it returns `None`, the range ends, or entries are removed from the
+    /// log. `take` returns its remaining byte or entry budget.
     fn walk(
         &self,
         range: Range<Index>,
@@ -256,7 +259,8 @@ impl Core {
         Ok(())
     }
 
-    /// The first entries of the range that lie together; none if the range has none.
+    /// Reads the first entries of `range` from a single source, either the tail cache or one segment. The result is
+    /// empty if the log has no entries in the range.
     fn piece(&self, range: Range<Index>, want: Want) -> io::Result<Piece> {
         loop {
             let inner = self.lock();
@@ -308,7 +312,8 @@ impl Core {
         }
     }
 
-    /// Cached entries as asked for. A stamped copy is left for the next reader.
+    /// Converts cached entries to the requested form. If a payload must be copied to set its base offset and leader
+    /// epoch, the copy is cached for later readers.
     fn hand_out(&self, cached: Vec<Cached>, want: Want) -> Vec<StoredEntry> {
         let mut entries = Vec::with_capacity(cached.len());
         for cached in cached {
@@ -330,7 +335,7 @@ impl Core {
     }
 }
 
-/// Takes what is wanted from the tail: references, no payload is copied.
+/// Collects the requested entries from the tail cache. Payloads are shared, not copied.
 fn take_cached<'a>(tail: impl Iterator<Item = &'a Cached>, end: Index, want: Want) -> Vec<Cached> {
     let mut taken: Vec<Cached> = Vec::new();
     let mut bytes = 0;

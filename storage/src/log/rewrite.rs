@@ -1,8 +1,8 @@
-//! Putting other batches in the place of those of a sealed segment: what compaction does to a log.
+//! Replaces the batches of a sealed segment, which is how compaction modifies a log.
 //!
-//! Invariants: indices, terms and offsets stay as they are; only sealed segments change, and only whole
-//! ones at a time. The commit thread has no part in it: what is sealed is written and durable, nobody
-//! appends to it, and the engine handles a concurrent removal.
+//! Invariants: indexes, terms and offsets do not change. Only sealed segments are rewritten, one whole segment at a
+//! time. The commit thread is not involved, because a sealed segment is durable and receives no appends, and the engine
+//! handles a concurrent removal.
 
 use super::catalogue::{Row, Sealed};
 use super::core::Core;
@@ -13,18 +13,18 @@ use bytes::Bytes;
 use protocol::batch;
 use std::io;
 
-/// What is read, and what is handed to the engine, at once.
+/// The number of payload bytes that are read and passed to the engine at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
 type Edit<'a> = &'a mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>;
 
-/// A segment being gone through.
+/// A sequential pass over a segment.
 struct Pass<'a> {
     core: &'a Core,
     segment: SegmentId,
-    /// Its last entry.
+    /// The index of the segment's last entry.
     last: Index,
-    /// The next entry.
+    /// The index of the next entry to read.
     next: Index,
 }
 
@@ -34,12 +34,12 @@ impl Core {
         let Some(sealed) = self.sealed_at(end) else { return Ok(0) };
         self.rewrite_sealed(&sealed, edit).or_else(|error| match self.sealed_at(end) {
             Some(_) => Err(self.cannot_read(sealed.first, &error)),
-            // Removed meanwhile.
+            // The segment was removed during the rewrite.
             None => Ok(0),
         })
     }
 
-    /// The sealed segment that ends at `end`, once the commit thread has made it durable.
+    /// Returns the sealed segment that ends at `end`, if the commit thread has made it durable.
     fn sealed_at(&self, end: Index) -> Option<Sealed> {
         let inner = self.lock();
         let found = inner.catalogue.sealed.iter().find(|sealed| sealed.end.position.index == end);
@@ -50,7 +50,7 @@ impl Core {
         let segment = SegmentId { group: self.group(), first: sealed.first };
         let last = sealed.end.position.index;
         let begin = || Pass { core: self, segment, last, next: sealed.first };
-        // Most segments do not change a second time: nothing is written before something does.
+        // Most segments do not change again after their first compaction, so write nothing until an entry changes.
         let Some((changed, replacement)) = begin().first_change(edit)? else { return Ok(0) };
         let mut replacement = Some(replacement);
         let mut pass = begin();
@@ -79,7 +79,7 @@ impl Core {
         Ok(sealed.bytes.saturating_sub(bytes))
     }
 
-    /// Takes note of a segment that has other batches now: those that are cached are not its own any more.
+    /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the tail cache.
     fn rewrote(&self, now: Sealed) -> io::Result<()> {
         let mut inner = self.lock();
         let last = now.end.position.index;
@@ -88,14 +88,14 @@ impl Core {
         let known = inner.catalogue.sealed.iter_mut().find(|sealed| sealed.end == now.end);
         let Some(known) = known.filter(|_| self.failure().is_none()) else { return Ok(()) };
         *known = now.clone();
-        // Under the lock: who removes the segment has to take it out of the catalogue first, and removes
-        // the row after this one was written.
+        // Write the row under the lock. A removal must first take the segment out of the catalogue, so it deletes the
+        // row only after this write.
         self.put_row(now.first, &Row::Sealed(now))
     }
 }
 
 impl Pass<'_> {
-    /// The next entries; none at the end of the segment.
+    /// Reads the next entries. The result is empty at the end of the segment.
     fn piece(&mut self) -> io::Result<Vec<StoredEntry>> {
         if self.next > self.last {
             return Ok(Vec::new());
@@ -111,7 +111,7 @@ impl Pass<'_> {
         Ok(entries)
     }
 
-    /// The first entry that is edited, and what comes in its place.
+    /// Returns the index and replacement of the first entry that `edit` changes.
     fn first_change(mut self, edit: Edit<'_>) -> io::Result<Option<(Index, Bytes)>> {
         loop {
             let entries = self.piece()?;
@@ -127,8 +127,8 @@ impl Pass<'_> {
     }
 }
 
-/// The entry as it is to be written. What it claims to be durable ends before it, although all of its
-/// segment was: what follows may be truncated, and a frame that stays must not miss it then.
+/// Builds the frame for a rewritten entry. Its durability claim covers only earlier entries, although the whole segment
+/// was durable: later entries may be truncated, and a remaining frame must not claim them.
 fn frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
     let StoredEntry { mut header, payload } = entry;
     let payload = match edited {
@@ -141,7 +141,7 @@ fn frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
             let (span, max_timestamp) =
                 batch::summary(&edited).map_err(|error| invalid(error.to_string()))?;
             if span != header.record_count {
-                let why = format!("{span} offsets in place of {}", header.record_count);
+                let why = format!("the replacement spans {span} offsets instead of {}", header.record_count);
                 return Err(invalid(why));
             }
             header.max_timestamp = max_timestamp;

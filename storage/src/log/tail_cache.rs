@@ -1,17 +1,18 @@
-//! The end of a log in memory: what was not written yet, and what was written lately.
+//! The in-memory tail of a log: the entries that are not written yet, and those written recently.
 //!
 //! ```text
 //!   begin ........ tail.first ....... written ....... next
 //!     engine only  |  engine and memory  |  memory only  |
 //! ```
 //!
-//! Only written entries are ever evicted, the oldest of the node first (the commit thread keeps the
-//! order), so what is memory-only is bounded by the queue to that thread, the rest by [`Budget`].
+//! Only written entries are evicted, oldest first across the node (the commit thread tracks the order). Unwritten
+//! entries are therefore bounded by the commit queue, and written ones by [`Budget`].
 //!
-//! A small payload gets memory of its own, since the buffer that it came in, from a socket, is larger than
-//! what is counted here. A large one is kept as it came; if it is data it is stamped in place where the log
-//! holds the only reference, else on the first consumer's read, which pays the one copy and leaves it for
-//! the next. A replica that nobody consumes from never copies large ones.
+//! A small payload is copied, because otherwise it would retain the socket buffer that it arrived in, which is larger
+//! than the size accounted for here. A large payload is kept without copying. A data payload must be stamped with its
+//! base offset and leader epoch. This happens in place if the log holds the only reference. Otherwise the first
+//! consumer read makes a stamped copy and caches it for later reads, so a replica without consumers never copies large
+//! payloads.
 
 use crate::{EntryKind, Header, Index, MemoryPart, Offset, StoredEntry};
 use bytes::{Bytes, BytesMut};
@@ -20,14 +21,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What an entry costs in memory beside its payload.
+/// The memory overhead of an entry in addition to its payload.
 const ENTRY_BYTES: usize = 128;
-/// A payload up to so long is copied. What came in one read of a socket is at least as long.
+/// The largest payload that is copied. A socket read buffer is at least this large.
 const COPIED_BYTES_MAX: usize = 16 << 10;
-/// One log may keep this part of the node's budget.
+/// One log may use at most 1/N of the node's budget.
 const SHARE_MAX: usize = 2;
 
-/// How many bytes all tails of a node keep.
+/// The memory budget shared by all tail caches of a node.
 pub(crate) struct Budget {
     used: AtomicUsize,
     max: usize,
@@ -38,17 +39,17 @@ impl Budget {
         Self { used: AtomicUsize::new(0), max }
     }
 
-    /// Bytes in use.
+    /// Returns the number of bytes in use.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The memory that the tails take.
+    /// Returns the memory usage of the tail caches.
     pub(crate) fn memory(&self) -> MemoryPart {
         MemoryPart::new("tail_cache", self.used(), self.max)
     }
 
-    /// Whether something has to go.
+    /// Returns whether the budget is exceeded, so that entries must be evicted.
     pub(crate) fn is_over(&self) -> bool {
         self.used() > self.max
     }
@@ -63,7 +64,7 @@ pub(crate) struct Cached {
 }
 
 impl Cached {
-    /// Keeps an entry; stamps it unless that costs the copy of a large payload.
+    /// Creates a cached entry, and stamps its payload unless that would require copying a large one.
     pub(crate) fn new(header: Header, payload: Bytes) -> Self {
         let payload = if payload.len() <= COPIED_BYTES_MAX {
             Ok(BytesMut::from(payload.as_ref()))
@@ -83,7 +84,7 @@ impl Cached {
         }
     }
 
-    /// The same entry with its payload stamped; copies if it has to.
+    /// Returns the entry with its payload stamped, copying the payload if necessary.
     pub(crate) fn into_stamped(self) -> Self {
         if self.stamped {
             return self;
@@ -105,7 +106,7 @@ fn stamp(header: &Header, payload: &mut BytesMut) {
     }
 }
 
-/// The cached end of one log, dense, up to its last entry.
+/// A cache of contiguous entries that ends at the log's last entry.
 pub(crate) struct TailCache {
     first: Index,
     entries: VecDeque<Cached>,
@@ -114,27 +115,27 @@ pub(crate) struct TailCache {
 }
 
 impl TailCache {
-    /// An empty tail of a log whose next entry is `next`.
+    /// Creates an empty cache for a log whose next index is `next`.
     pub(crate) fn new(next: Index, budget: Arc<Budget>) -> Self {
         Self { first: next, entries: VecDeque::new(), bytes: 0, budget }
     }
 
-    /// The first cached index; the log's next one when nothing is cached.
+    /// Returns the first cached index, or the log's next index if the cache is empty.
     pub(crate) fn first(&self) -> Index {
         self.first
     }
 
-    /// An entry of it.
+    /// Returns the cached entry at `index`.
     pub(crate) fn get(&self, index: Index) -> Option<&Cached> {
         self.entries.get(self.place(index)?)
     }
 
-    /// Entries from `from` on, which must not lie before [`TailCache::first`].
+    /// Returns the entries starting at `from`, which must not be before [`TailCache::first`].
     pub(crate) fn from(&self, from: Index) -> impl Iterator<Item = &Cached> {
         self.entries.iter().skip(self.place(from).unwrap_or(usize::MAX))
     }
 
-    /// The first entry that ends after `offset`.
+    /// Returns the index of the first cached entry that ends after `offset`.
     pub(crate) fn find_offset(&self, offset: Offset) -> Option<Index> {
         let place = self.entries.partition_point(|cached| cached.header.next_offset() <= offset);
         self.entries.get(place).map(|cached| cached.header.position.index)
@@ -147,7 +148,7 @@ impl TailCache {
         self.entries.push_back(entry);
     }
 
-    /// Leaves a stamped payload for the next reader, if the same entry is still there.
+    /// Stores a stamped payload for later readers, if the same entry is still cached.
     pub(crate) fn keep_stamped(&mut self, entry: &Cached) {
         let Some(place) = self.place(entry.header.position.index) else { return };
         if let Some(kept) = self.entries.get_mut(place).filter(|kept| kept.header == entry.header) {
@@ -156,7 +157,7 @@ impl TailCache {
         }
     }
 
-    /// Forgets entries from `next` on, which is the log's next index now.
+    /// Removes the entries from `next` onwards. `next` becomes the log's next index.
     pub(crate) fn truncate(&mut self, next: Index) {
         match self.place(next) {
             Some(kept) => {
@@ -177,7 +178,7 @@ impl TailCache {
         self.first = next;
     }
 
-    /// Forgets entries below `below`; the caller knows that they are written or purged.
+    /// Evicts the entries below `below`. The caller must ensure that they are written or purged.
     pub(crate) fn evict(&mut self, below: Index) {
         while self.first < below && !self.entries.is_empty() {
             let gone = self.entries.pop_front();
@@ -186,7 +187,7 @@ impl TailCache {
         }
     }
 
-    /// Forgets the oldest entries below `written` while this log keeps more than its share.
+    /// Evicts the oldest entries below `written` while this log exceeds its share of the budget.
     pub(crate) fn evict_share(&mut self, written: Index) {
         while self.bytes > self.budget.max / SHARE_MAX && self.first < written {
             self.evict(self.first.next());

@@ -1,15 +1,15 @@
-//! Which entries were written in which term: the last index of each.
+//! Tracks the term of each entry by storing the last index of each term.
 
 use crate::{Index, Position, Term};
 use serde::{Deserialize, Serialize};
 
-/// The last index of each term, ascending in both. (Kafka's leader-epoch cache; openraft's key log
-/// ids.)
+/// The last index of each term, ascending by both term and index. It corresponds to Kafka's leader epoch cache and to
+/// openraft's key log ids.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Terms(Vec<(Term, Index)>);
 
 impl Terms {
-    /// Adds an entry after all others.
+    /// Records an appended entry.
     pub(crate) fn push(&mut self, entry: Position) {
         match self.0.last_mut() {
             Some((term, last)) if *term == entry.term => *last = entry.index,
@@ -17,14 +17,14 @@ impl Terms {
         }
     }
 
-    /// Adds the entries of a later stretch of the log.
+    /// Appends the terms of a later part of the log.
     pub(crate) fn extend(&mut self, later: &Self) {
         for (term, last) in &later.0 {
             self.push(Position::new(*term, *last));
         }
     }
 
-    /// Forgets entries from `next` on; the one before it is in this stretch.
+    /// Removes the entries from `next` onwards. The entry before `next` must be covered by these terms.
     pub(crate) fn truncate(&mut self, next: Index) {
         let Some(last) = next.previous() else {
             self.0.clear();
@@ -40,26 +40,27 @@ impl Terms {
         }
     }
 
-    /// Forgets entries below `first`.
+    /// Removes the terms that end below `first`.
     pub(crate) fn purge(&mut self, first: Index) {
         self.0.retain(|(_, last)| *last >= first);
     }
 
-    /// The last entry that is surely among those that were committed when `committed` was: one of the same term,
-    /// at or before it. A term has one leader and that has one log, so whoever has an entry of it has all
-    /// before. An entry of an older term may be a tail that nobody else has.
+    /// Returns the last entry that is known to be committed, given that `committed` was: an entry of the same term, at
+    /// or before it. A term has a single leader with a single log, so a replica that has an entry of that term also has
+    /// all of that leader's earlier entries. An entry of an older term may belong to a divergent tail that no other
+    /// replica has.
     ///
-    /// | the log has of the term of `committed` | |
+    /// | the log's entries in the term of `committed` | result |
     /// |---|---|
-    /// | an entry there or beyond | `committed` |
-    /// | entries before it only | the last of them |
-    /// | none | unknown |
+    /// | include `committed` or a later one | `committed` |
+    /// | are all before `committed` | the last of them |
+    /// | none | `None` |
     pub(crate) fn surely_committed(&self, committed: Position) -> Option<Position> {
         let (term, last) = self.0.iter().find(|(term, _)| *term == committed.term)?;
         Some(Position::new(*term, committed.index.min(*last)))
     }
 
-    /// The last index of each term.
+    /// Returns the last index of each term.
     pub(crate) fn as_slice(&self) -> &[(Term, Index)] {
         &self.0
     }

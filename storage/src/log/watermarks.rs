@@ -1,28 +1,28 @@
-//! How far a log is written, durable and flushed.
+//! Tracks the indexes up to which a log is written, durable and flushed.
 //!
 //! ```text
 //!   durable <= written <= next        (each is the index after the last such entry)
 //!   flushed <= written
 //! ```
 //!
-//! A truncation acts in memory at once and on disk later, in the order of the queue. Between the two
-//! the commit thread still reports progress of entries that are gone: a pending cut caps it.
+//! A truncation takes effect immediately in memory, and later on disk, in queue order. In between, the commit thread
+//! still reports progress for entries that were removed, so a pending truncation caps that progress.
 
 use crate::Index;
 use std::collections::VecDeque;
 
-/// The chain of watermarks of one log; all exclusive.
+/// The watermarks of one log. All of them are exclusive.
 #[derive(Debug, Clone)]
 pub(crate) struct Watermarks {
     durable: Index,
     written: Index,
     flushed: Index,
-    /// Truncation points that the disk has not seen yet, in order.
+    /// The truncation points that have not been applied on disk yet, in order.
     cuts: VecDeque<Index>,
 }
 
 impl Watermarks {
-    /// Everything below `next` is on disk.
+    /// Creates watermarks for a log whose entries below `next` are all durable.
     pub(crate) fn at(next: Index) -> Self {
         Self { durable: next, written: next, flushed: next, cuts: VecDeque::new() }
     }
@@ -39,22 +39,22 @@ impl Watermarks {
         self.flushed
     }
 
-    /// Entries below `next` are in the engine.
+    /// Records that the entries below `next` are written to the engine.
     pub(crate) fn write(&mut self, next: Index) {
         self.written = self.written.max(self.capped(next));
     }
 
-    /// Entries below `next` survive a power cut.
+    /// Records that the entries below `next` are durable.
     pub(crate) fn sync(&mut self, next: Index) {
         self.durable = self.durable.max(next.min(self.written));
     }
 
-    /// Entries below `next` are reported as flushed.
+    /// Records that the entries below `next` were reported as flushed.
     pub(crate) fn flush(&mut self, next: Index) {
         self.flushed = self.flushed.max(next.min(self.written));
     }
 
-    /// Entries from `next` on are gone; the disk will learn it later.
+    /// Records a truncation at `next` that has not been applied on disk yet.
     pub(crate) fn truncate(&mut self, next: Index) {
         self.durable = self.durable.min(next);
         self.written = self.written.min(next);
@@ -62,13 +62,13 @@ impl Watermarks {
         self.cuts.push_back(next);
     }
 
-    /// The disk has seen the oldest pending truncation.
+    /// Records that the oldest pending truncation has been applied on disk.
     pub(crate) fn cut(&mut self) {
         self.cuts.pop_front();
     }
 
-    /// The log is empty and begins at `next`. (A purge inside the log moves nothing: that an entry
-    /// was purged does not make it durable, and what is durable is claimed in the frames that follow.)
+    /// Records that the log is empty and starts at `next`. A purge within the log does not move the watermarks: purging
+    /// an entry does not make it durable, and later frames use the durable watermark as their claim.
     pub(crate) fn restart(&mut self, next: Index) {
         self.durable = self.durable.max(next);
         self.written = self.written.max(next);
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(marks.written(), index(12), "12..20 were truncated before they were written");
         marks.cut();
         marks.write(index(15));
-        assert_eq!(marks.written(), index(15), "and this is the new 12..15");
+        assert_eq!(marks.written(), index(15), "12..15 were written again after the truncation");
     }
 
     #[test]

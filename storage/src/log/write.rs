@@ -1,4 +1,5 @@
-//! Appends, truncations and purges: at once in memory, in order through the commit thread on disk.
+//! Appends, truncations and purges. They take effect immediately in memory, and the commit thread applies them to disk
+//! in order.
 
 use super::catalogue::Active;
 use super::core::{Core, Inner};
@@ -12,7 +13,7 @@ use protocol::batch;
 use std::io;
 use std::sync::{Arc, mpsc};
 
-/// An entry with what its batch says of itself.
+/// An entry with the values read from its record batch header.
 struct Summed {
     entry: Entry,
     payload_len: u32,
@@ -21,7 +22,7 @@ struct Summed {
 }
 
 impl Core {
-    /// Appends; `done` is completed exactly once, also when this returns an error.
+    /// Appends entries. `done` is completed exactly once, even if this returns an error.
     pub(super) fn append(
         self: &Arc<Self>,
         entries: Vec<Entry>,
@@ -53,7 +54,7 @@ impl Core {
         Ok(headers)
     }
 
-    /// Takes entries into memory and says what to write.
+    /// Adds the entries to the in-memory state, and returns their headers and the work for the commit thread.
     fn take(&self, inner: &mut Inner, summed: Vec<Summed>) -> (Vec<Header>, Work) {
         let mut headers = Vec::with_capacity(summed.len());
         let mut steps: Vec<Step> = Vec::new();
@@ -89,8 +90,9 @@ impl Core {
         (headers, Work::Append { steps, policy: inner.policy, next: inner.next(), records })
     }
 
-    /// Begins a segment where there is none, where the one that is there is over, or where it `empties` the
-    /// log: then the records before it go with their segment, although nothing fills that any more.
+    /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry
+    /// `empties` the log. In the last case, the earlier records can then be removed with their segment even though it
+    /// is not full.
     fn roll(&self, inner: &mut Inner, header: &Header, empties: bool) -> Option<Step> {
         let roll = inner.roll;
         let is_over = |active: &mut Active| {
@@ -109,7 +111,7 @@ impl Core {
         Some(Step::Create { segment, base_offset: header.base_offset, seals })
     }
 
-    /// Ends the segment that takes entries; the next append begins one.
+    /// Seals the active segment. The next append starts a new one.
     pub(super) fn seal(self: &Arc<Self>) -> io::Result<()> {
         let writer = self.lock_writer();
         self.check()?;
@@ -119,7 +121,7 @@ impl Core {
             let Some(active) = catalogue.active.take_if(|active| active.end.is_some()) else {
                 return Ok(());
             };
-            let sealed = active.seal().expect("it has an end");
+            let sealed = active.seal().expect("the segment is not empty");
             catalogue.sealed.push_back(sealed.clone());
             sealed
         };
@@ -143,7 +145,7 @@ impl Core {
         if next >= end {
             return Ok(());
         }
-        // Everything goes if nothing above the purge point stays, also what a partial purge left.
+        // If no entry above the purge point remains, remove all segments, including one that was partially purged.
         let last = next.previous().filter(|_| next > begin);
         let kept = last.map(|last| self.must_have(last)).transpose()?;
         let left = last.map(|last| self.recount(last)).transpose()?.flatten();
@@ -167,7 +169,8 @@ impl Core {
         Ok(())
     }
 
-    /// What is left of the segment that holds `last` and more; nothing if `last` is its end.
+    /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None` if a sealed segment
+    /// ends exactly at `last`.
     fn recount(&self, last: Index) -> io::Result<Option<Active>> {
         let (first, base_offset, begin, appended_ms) = {
             let inner = self.lock();
@@ -234,7 +237,7 @@ impl Core {
         answer()
     }
 
-    /// Queues work that somebody waits for; the returned function waits.
+    /// Queues `work` and returns a function that blocks until it completes.
     pub(crate) fn push_and_wait(
         self: &Arc<Self>,
         work: Work,
@@ -253,7 +256,7 @@ impl Core {
         self.backing.queue.push(Op { log: Arc::clone(self), work, bytes, done });
     }
 
-    /// The header of an entry that the log has to have.
+    /// Returns the header of an entry that the log must contain, or fails with `NotFound`.
     pub(super) fn must_have(&self, index: Index) -> io::Result<Header> {
         self.header(index)?.ok_or_else(|| {
             let why = format!("no entry at index {index}");
@@ -262,11 +265,11 @@ impl Core {
     }
 }
 
-/// Headers read at a time while a segment is counted again.
+/// The number of headers read at a time when a segment's summary is recomputed.
 const RECOUNT_HEADERS: usize = 4096;
 
 impl Inner {
-    /// Counts the next entry in; returns its segment.
+    /// Updates the log's state for an appended entry, and returns the first index of its segment.
     fn count_in(&mut self, header: &Header, now_ms: i64) -> Index {
         let position: Position = header.position;
         self.last = Some(position);
@@ -281,14 +284,14 @@ impl Inner {
     }
 }
 
-/// Whether an entry is a trim that leaves no record of a log that ends at `next_offset`. A function of
-/// the log alone, so that every replica rolls at the same entry.
+/// Returns whether `entry` is a trim that removes all records of a log that ends at `next_offset`. The result depends
+/// only on the log's contents, so every replica rolls at the same entry.
 fn is_trim_of_everything(entry: &Entry, next_offset: Offset) -> bool {
     let to = || entry.payload.as_ref().try_into().map(u64::from_be_bytes).ok();
     entry.kind == EntryKind::Trim && to().is_some_and(|to| to >= next_offset.get())
 }
 
-/// Reads what the batches say of themselves, before anything changes.
+/// Validates the entries and reads their record batch headers, before any state is modified.
 fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<Summed>> {
     let mut next: Option<Index> = None;
     let mut summed = Vec::with_capacity(entries.len());

@@ -3,7 +3,7 @@
 use super::{length, position};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Seeded chance: `SplitMix64` (Steele, Lea and Flood, 2014).
+/// A seeded `SplitMix64` generator (Steele, Lea and Flood, 2014).
 pub(super) struct Chance(u64);
 
 impl Chance {
@@ -21,7 +21,7 @@ impl Chance {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..bound`; `bound` is at least 1.
+    /// Returns a number in `0..bound`. `bound` must be at least 1.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         let bound = length(bound);
         position(self.next() % bound)

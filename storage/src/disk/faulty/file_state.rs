@@ -1,8 +1,8 @@
-//! One file's bytes: as the page cache has them, as the medium has them, and what lies between.
+//! The contents of one file: the page cache's view, the medium's view, and the unsynced changes between them.
 
 use super::chance::Chance;
 
-/// What is written as a whole or torn.
+/// The unit in which a write is kept, lost or torn by a power loss.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A change of a file that a sync makes durable.
@@ -31,14 +31,14 @@ pub(super) struct FileState {
     pub(super) volatile: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pending: Vec<FileChange>,
-    /// Bytes that it takes without any content.
+    /// The number of bytes preallocated for the file, regardless of its contents.
     pub(super) reserved: u64,
     /// How many background writebacks of the file have failed.
     pub(super) writeback_errors: u64,
 }
 
 impl FileState {
-    /// A file all of whose bytes are on the medium.
+    /// Creates a file whose contents are fully durable.
     pub(super) fn durable(bytes: Vec<u8>) -> Self {
         Self { volatile: bytes.clone(), durable: bytes, ..Self::default() }
     }
@@ -65,7 +65,8 @@ impl FileState {
         self.pending.push(FileChange::SetLen(len));
     }
 
-    /// A failed sync forgets the sectors it should have written; lengths stay in the journal.
+    /// Applies the pending changes to the medium. A failed sync discards the pending sector writes, but keeps the
+    /// length changes pending, as a file system journal would.
     pub(super) fn sync(&mut self, works: bool) {
         if works {
             for change in self.pending.drain(..) {
@@ -93,7 +94,7 @@ impl FileState {
         let mut image = self.durable.clone();
         let lengths = self.pending.iter().filter(|c| matches!(c, FileChange::SetLen(_))).count();
         let mut lengths_kept = chance.below(lengths + 1);
-        // Now and then nothing or everything reached the medium, the most common cases in life.
+        // Sometimes keep all sectors or none, because these are the most common outcomes on real disks.
         let (all, none) = (chance.below(6) == 0, chance.below(6) == 0);
         for change in &self.pending {
             match change {

@@ -1,4 +1,4 @@
-//! The machine the faulty disk is in: its names, its files, its power and the faults to come.
+//! The state of the simulated machine behind the faulty disk: directory entries, files, power and scheduled faults.
 
 use super::chance::Chance;
 use super::file_state::FileState;
@@ -28,7 +28,7 @@ pub(super) enum Syncs {
 pub(super) struct Machine {
     pub(super) seed: u64,
     pub(super) power: Power,
-    /// So many more calls are answered.
+    /// The number of calls that succeed before the power goes off.
     pub(super) calls_left: Option<u32>,
     pub(super) mount: bool,
     pub(super) names: BTreeMap<PathBuf, Node>,
@@ -40,7 +40,7 @@ pub(super) struct Machine {
     pub(super) failing_syncs: u32,
     pub(super) sync_delay: Duration,
     pub(super) space: Option<u64>,
-    /// Handles that are open, and the most there may be.
+    /// The number of open handles, which `open_max` limits.
     pub(super) open: u64,
     pub(super) open_max: Option<u64>,
     pub(super) failing_reads: u32,
@@ -53,7 +53,7 @@ impl Machine {
         Self { seed, ..Self::default() }
     }
 
-    /// Answers a call, if there is power for it.
+    /// Counts a call against `calls_left`, and fails if the power is off.
     pub(super) fn count_call(&mut self) -> io::Result<()> {
         if let Some(left) = &mut self.calls_left {
             match left.checked_sub(1) {
@@ -67,7 +67,7 @@ impl Machine {
         }
     }
 
-    /// The root always is a directory.
+    /// Checks that `dir` is a directory. The root always exists.
     pub(super) fn check_dir(&self, dir: &Path) -> io::Result<()> {
         match self.names.get(dir) {
             Some(Node::Dir) => Ok(()),
@@ -110,7 +110,7 @@ impl Machine {
         }
     }
 
-    /// Takes space for something that is no write.
+    /// Consumes free space for a preallocation.
     pub(super) fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         match &mut self.space {
             Some(space) if *space < bytes => Err(Errno::NOSPC.into()),
@@ -141,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// How many of a write's bytes go through, and what the writer is told.
+    /// Returns how many bytes of a write are stored, and the result to return to the writer.
     pub(super) fn admit(&mut self, len: usize) -> (usize, io::Result<()>) {
         if let Some(short) = self.short_write.take() {
             return (short.min(len), Err(Errno::IO.into()));
@@ -152,8 +152,8 @@ impl Machine {
         if wanted <= space { (len, Ok(())) } else { (position(space), Err(Errno::NOSPC.into())) }
     }
 
-    /// What the next process finds. Files without a name are gone with the process that had them open, unless a power cut
-    /// could still bring their names back.
+    /// Returns the machine as the next process sees it after a kill. Unlinked files are dropped, unless a power loss
+    /// could still restore their directory entries.
     pub(super) fn after_kill(&mut self) -> Self {
         let named = self.names.values().chain(self.durable_names.values());
         let pending = self.pending.iter().filter_map(NameChange::added);
@@ -173,7 +173,8 @@ impl Machine {
         }
     }
 
-    /// The choices for one file depend on the seed and its name alone, not on what other files do.
+    /// Returns the machine after a power loss. The random choices for a file depend only on the seed and its path, not
+    /// on other files.
     pub(super) fn after_power_cut(&self) -> Self {
         let mut names = self.durable_names.clone();
         let mut chance = Chance::new(self.seed, &"names");
@@ -184,7 +185,7 @@ impl Machine {
         let mut files = HashMap::new();
         for (path, node) in &names {
             if let Node::File(id) = node {
-                let file = self.files.get(id).expect("a name leads to its file");
+                let file = self.files.get(id).expect("every directory entry has a file");
                 let image = file.after_power_cut(&mut Chance::new(self.seed, path));
                 files.insert(*id, FileState::durable(image));
             }

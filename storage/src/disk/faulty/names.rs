@@ -1,4 +1,4 @@
-//! Names on the faulty disk, and the journal of their changes.
+//! The directory entries of the faulty disk, and the journal of changes to them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ impl Node {
     }
 }
 
-/// A change of names that a directory sync makes durable.
+/// A change to the directory entries, which a directory sync makes durable.
 pub(super) enum NameChange {
     Add(PathBuf, Node),
     Rename(PathBuf, PathBuf),
@@ -35,7 +35,7 @@ impl NameChange {
         }
     }
 
-    /// What got a name by it.
+    /// Returns the file or directory that this change creates, if any.
     pub(super) fn added(&self) -> Option<&Node> {
         match self {
             Self::Add(_, node) => Some(node),
@@ -56,7 +56,7 @@ impl NameChange {
                     names.keys().filter(|path| path.starts_with(from)).cloned().collect();
                 for path in moved {
                     let node = names.remove(&path).expect("it was just listed");
-                    let inside = path.strip_prefix(from).expect("it begins with what moves");
+                    let inside = path.strip_prefix(from).expect("the path is under the renamed one");
                     // Joining an empty path would leave a trailing slash.
                     let goal =
                         if inside.as_os_str().is_empty() { to.clone() } else { to.join(inside) };

@@ -1,4 +1,4 @@
-//! The segment at the end of a log: it alone takes writes.
+//! The active segment: the last segment of a log, and the only one that accepts writes.
 
 use super::extent::Extent;
 use super::file::SegmentFile;
@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-/// Copied at once where bytes are written anew.
+/// The chunk size for rewriting bytes during recovery.
 const REWRITE_BYTES: u64 = 1 << 20;
 
-/// A segment that is written to. One writer at a time; readers go by [`Active::file`].
+/// A writable segment. It allows one writer at a time, and readers use [`Active::file`].
 pub(super) struct Active {
     file: Arc<SegmentFile>,
-    /// What the file's length is kept at, so that an append changes no metadata.
+    /// The fixed length of the file, so that an append does not have to update the file size.
     segment_bytes: u64,
     writer: Mutex<()>,
 }
@@ -30,12 +30,12 @@ impl Active {
         &self.file
     }
 
-    /// No more writes: readers that have the file go on with it.
+    /// Converts the segment to a sealed one. Readers that hold the file can continue to use it.
     pub(super) fn seal(self: Arc<Self>) -> Sealed {
         Sealed::new(self.file.id, self.file.path.clone())
     }
 
-    /// Writes frames after the last one, in one call.
+    /// Appends frames with a single write call.
     pub(super) fn write(&self, frames: &[Frame]) -> io::Result<()> {
         let _alone = self.writer.lock();
         self.file.check_health()?;
@@ -60,8 +60,8 @@ impl Active {
         Ok(())
     }
 
-    /// Removes every entry after `last`, durably. The file is shortened and made long again before
-    /// one sync: after a power cut the entries are all there or none is, and none comes back.
+    /// Durably removes every entry after `last`. The file is shortened and extended again before a single sync, so
+    /// after a power loss either all of the removed entries remain or none do, and none can reappear later.
     pub(super) fn cut(&self, last: Option<Index>) -> io::Result<()> {
         let _alone = self.writer.lock();
         self.file.check_health()?;
@@ -78,14 +78,14 @@ impl Active {
         Ok(())
     }
 
-    /// What recovery found beyond the extent is removed.
+    /// Removes the bytes that recovery found after the last intact frame.
     pub(super) fn cut_beyond_extent(&self) -> io::Result<()> {
         self.shorten(self.file.with_extent(|extent| extent.end))
     }
 
-    /// Writes what lies between `from` and the end once more, and syncs it. What was written before
-    /// the process died may be in the page cache only, and after a failed sync it may be there as
-    /// clean: a sync alone would not write it.
+    /// Rewrites the bytes from `from` to the end of the extent, and syncs them. Data written before the process died
+    /// may exist only in the page cache. After a failed sync, those pages may be marked clean, so a sync alone would
+    /// not write them.
     pub(super) fn rewrite_from(&self, from: u64) -> io::Result<()> {
         let end = self.file.with_extent(|extent| extent.end);
         let mut buffer = vec![0; in_memory(REWRITE_BYTES.min(end.saturating_sub(from)))];

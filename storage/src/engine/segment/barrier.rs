@@ -1,4 +1,4 @@
-//! How written files become durable: each by `fdatasync` on the descriptor that wrote it.
+//! Makes written files durable by calling `fdatasync` on the descriptor that wrote each one.
 //!
 //! | dirty files | barrier |
 //! |---|---|
@@ -16,21 +16,23 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{Builder, JoinHandle};
 
-/// Up to so many files `fdatasync` each is no slower than a barrier over all (measured).
+/// The largest number of files for which sequential `fdatasync` calls are, by measurement, no slower than one combined
+/// barrier.
 const ONE_BY_ONE_MAX: usize = 4;
-/// Syncs at a time, that of the commit thread included; the journal gathers them into common flushes.
+/// The maximum number of concurrent syncs, including the commit thread's. The file system's journal merges them into
+/// shared flushes.
 const SYNCS_MAX: usize = 8;
 
-/// What makes a number of files durable.
+/// A strategy for making a set of files durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Barrier {
     /// Nothing was written.
     Nothing,
-    /// `fdatasync` of each.
+    /// A sequential `fdatasync` of each file.
     OneByOne,
     /// One `syncfs` for all files. [`plan_barrier`] never returns it, because `syncfs` can miss a write error.
     Filesystem,
-    /// `fdatasync` of each, several at a time.
+    /// An `fdatasync` of each file, with several running concurrently.
     Parallel,
 }
 
@@ -43,14 +45,14 @@ pub fn plan_barrier(dirty: usize, _is_mount: bool) -> Barrier {
     }
 }
 
-/// The threads of [`Barrier::Parallel`], each with a queue of its own: a thread is woken once a barrier, and
-/// none for nothing.
+/// The threads that run a [`Barrier::Parallel`]. Each has its own queue, so a thread is woken at most once per barrier,
+/// and only if it has work.
 pub(super) struct SyncPool {
     threads: Vec<SyncThread>,
 }
 
 struct SyncThread {
-    /// Gone when the thread is to end. A barrier has at most one job for it.
+    /// The job queue, which is dropped to stop the thread. A barrier sends at most one job.
     jobs: Option<SyncSender<Job>>,
     handle: Option<JoinHandle<()>>,
 }
@@ -71,7 +73,8 @@ impl SyncPool {
         Ok(Self { threads: threads.collect::<io::Result<_>>()? })
     }
 
-    /// Syncs all, the first of them on this thread; the first error, after all have ended.
+    /// Syncs all files, using this thread for the first share. Waits for all syncs to finish, and returns the first
+    /// error.
     pub(super) fn sync(&self, files: &[Arc<SegmentFile>]) -> io::Result<()> {
         let each = files.len().div_ceil(SYNCS_MAX).max(1);
         let mut shares = files.chunks(each);
@@ -86,7 +89,7 @@ impl SyncPool {
         let own = sync_files(own);
         let outcomes: Vec<_> = outcomes.iter().collect();
         if outcomes.len() + 1 < files.len().div_ceil(each) {
-            return Err(io::Error::other("a sync thread ended within a sync"));
+            return Err(io::Error::other("a sync thread exited during a sync"));
         }
         outcomes.into_iter().chain([own]).collect()
     }
@@ -95,15 +98,16 @@ impl SyncPool {
 fn work(jobs: &Receiver<Job>) {
     for Job { files, done } in jobs {
         let outcome = sync_files(&files);
-        // Before the outcome: nobody may find a file still in use by this thread.
+        // Release the files before reporting the result, so that the caller never finds them still in use by this
+        // thread.
         drop(files);
         if done.send(outcome).is_err() {
-            tracing::debug!("nobody waits for this sync any more");
+            tracing::debug!("the caller is no longer waiting for this sync");
         }
     }
 }
 
-/// Syncs each, whatever became of the others; the first error.
+/// Syncs every file, even if some syncs fail, and returns the first error.
 fn sync_files(files: &[Arc<SegmentFile>]) -> io::Result<()> {
     let outcomes: Vec<_> = files.iter().map(|file| file.sync()).collect();
     outcomes.into_iter().collect()

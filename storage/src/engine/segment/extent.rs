@@ -1,20 +1,20 @@
-//! Where a segment's entries are: its end, and a sparse index of it.
+//! The positions of a segment's entries: the end of the segment and a sparse index.
 
 use super::header::HEADER_BYTES;
 use crate::Index;
 
-/// A row every so many bytes of the file.
+/// The minimum distance in bytes between two rows of the sparse index.
 const ROW_BYTES: u64 = 32 << 10;
 
-/// One row of the sparse index: a frame and where it begins.
+/// A row of the sparse index: an entry index and the file position of its frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) index: Index,
     pub(super) at: u64,
 }
 
-/// The whole frames of a segment. `rows` ascend; the first frame always has one; every row's `at` is
-/// below `end`, every row's `index` below `next`.
+/// The range of a segment's intact frames. `rows` is ascending and always includes the first frame. In every row, `at`
+/// is less than `end` and `index` is less than `next`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Extent {
     rows: Vec<Row>,
@@ -29,12 +29,12 @@ impl Extent {
         Self { rows: Vec::new(), next: first, end: HEADER_BYTES }
     }
 
-    /// The memory that the index takes.
+    /// Returns the memory used by the sparse index.
     pub(super) fn index_bytes(&self) -> usize {
         self.rows.capacity() * size_of::<Row>()
     }
 
-    /// Takes in the next frame.
+    /// Extends the extent by one frame of `frame_bytes` bytes.
     pub(super) fn push(&mut self, frame_bytes: u64) {
         if self.rows.last().is_none_or(|row| self.end - row.at >= ROW_BYTES) {
             self.rows.push(Row { index: self.next, at: self.end });
@@ -43,7 +43,7 @@ impl Extent {
         self.next = self.next.next();
     }
 
-    /// The last row at or before an entry of the segment.
+    /// Returns the last row at or before `index`, or `None` if the segment does not contain that entry.
     pub(super) fn row(&self, index: Index) -> Option<Row> {
         if index >= self.next {
             return None;
@@ -52,7 +52,7 @@ impl Extent {
         self.rows.get(after.checked_sub(1)?).copied()
     }
 
-    /// Forgets the entry at `next` and all that follow; it begins at `end`.
+    /// Truncates the extent before the entry `next`, whose frame starts at byte `end`.
     pub(super) fn cut(&mut self, next: Index, end: u64) {
         self.rows.retain(|row| row.index < next);
         (self.next, self.end) = (next, end);

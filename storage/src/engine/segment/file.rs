@@ -1,7 +1,7 @@
-//! A segment's open file, as readers on any thread see it.
+//! An open segment file, shared by readers on any thread.
 //!
-//! Appends never touch what the published extent covers, so reads need no lock against them. A cut
-//! does: it waits for the reads that are under way, and later reads see the shorter extent.
+//! Appends never modify bytes within the published extent, so reads need no lock against them. Truncation does modify
+//! them, so it waits for in-flight reads, and later reads see the shorter extent.
 
 use super::extent::Extent;
 use super::frame::{BadHead, HEAD_BYTES, Head, Seed, in_memory, length};
@@ -19,9 +19,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Read at once while hopping from head to head.
+/// The read buffer size for skipping from one frame header to the next.
 const HOP_BYTES: usize = 64 << 10;
-/// Read beyond the payload bytes asked for, so that heads between small payloads fit in.
+/// The extra bytes read beyond the requested payload size, to cover the frame headers between small payloads.
 const READ_SLACK_BYTES: u64 = 16 << 10;
 
 pub(super) struct SegmentFile {
@@ -32,7 +32,7 @@ pub(super) struct SegmentFile {
     extent: RwLock<Extent>,
     cutting: RwLock<()>,
     poisoned: AtomicBool,
-    /// Up to here its bytes are durable: in the file, or in the journal.
+    /// The position up to which the bytes are durable, either in this file or in the journal.
     synced: AtomicU64,
 }
 
@@ -57,12 +57,12 @@ impl SegmentFile {
         }
     }
 
-    /// Looks at the extent, briefly.
+    /// Calls `look` with the extent while holding its read lock, so `look` must be brief.
     pub(super) fn with_extent<T>(&self, look: impl FnOnce(&Extent) -> T) -> T {
         look(&self.extent.read())
     }
 
-    /// The memory that its index takes.
+    /// Returns the memory used by the sparse index.
     pub(super) fn index_bytes(&self) -> usize {
         self.with_extent(Extent::index_bytes)
     }
@@ -72,12 +72,12 @@ impl SegmentFile {
         change(&mut self.extent.write());
     }
 
-    /// Keeps readers out for the time of a cut.
+    /// Blocks readers until the guard is dropped, for the duration of a truncation.
     pub(super) fn keep_readers_out(&self) -> RwLockWriteGuard<'_, ()> {
         self.cutting.write()
     }
 
-    /// After a failed write or sync nobody knows what is on disk: no more of either until recovery.
+    /// Rejects all writes and syncs until recovery, because the disk contents are unknown after a failed write or sync.
     pub(super) fn poison(&self) {
         self.poisoned.store(true, Ordering::Release);
     }
@@ -90,7 +90,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// `fdatasync`, never tried again after it failed.
+    /// Calls `fdatasync`. A failure poisons the file, so the sync is never retried.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.check_health()?;
         let end = self.with_extent(|extent| extent.end);
@@ -99,7 +99,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// What was written and is not durable yet.
+    /// Returns the byte range that is written but not yet durable.
     pub(super) fn unsynced(&self) -> Range<u64> {
         let end = self.with_extent(|extent| extent.end);
         self.synced.load(Ordering::Acquire).min(end)..end
@@ -130,12 +130,12 @@ impl SegmentFile {
         (self.seed.checksum(payload) == head.payload_crc).then_some(rest)
     }
 
-    /// Notes that it is durable up to there.
+    /// Records that the file is durable up to byte `end`.
     pub(super) fn synced_to(&self, end: u64) {
         self.synced.store(end, Ordering::Release);
     }
 
-    /// A write or sync that failed: no more of either until recovery.
+    /// Poisons the file after a failed write or sync, and returns the error with the path and operation added.
     pub(super) fn failed(&self, what: &str, error: &io::Error) -> io::Error {
         self.poison();
         fault::named(error, format!("{}: {what}: {error}", self.path.display()))
@@ -151,7 +151,8 @@ impl SegmentFile {
         Ok(reading.entries)
     }
 
-    /// Reads a piece of the file into one allocation and slices its payloads out. Whether to go on.
+    /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns whether to continue
+    /// reading.
     fn read_chunk(&self, reading: &mut Reading, end: u64) -> io::Result<bool> {
         let rest = end - reading.at;
         let wanted = length(reading.left).saturating_add(READ_SLACK_BYTES);
@@ -171,7 +172,7 @@ impl SegmentFile {
                 if start > 0 {
                     return Ok(true);
                 }
-                // A frame larger than what was asked for.
+                // The first frame is larger than the requested size, so read all of it.
                 chunk = self.bytes_at(reading.at, in_memory(head.frame_bytes()))?;
                 if chunk.len() < payload_at + payload_len {
                     return Err(self.bad(reading.at, "the file ends within the frame"));
@@ -190,7 +191,7 @@ impl SegmentFile {
             }
         }
         if start == 0 {
-            return Err(self.bad(reading.at, "the file ends within the head"));
+            return Err(self.bad(reading.at, "the file ends within the frame header"));
         }
         Ok(true)
     }
@@ -223,7 +224,7 @@ impl SegmentFile {
         Ok(entries)
     }
 
-    /// The byte where an entry's frame begins; `None` if the segment does not have it.
+    /// Returns the file position of an entry's frame, or `None` if the segment does not contain the entry.
     pub(super) fn locate(&self, index: Index) -> io::Result<Option<u64>> {
         let Some(row) = self.with_extent(|extent| extent.row(index)) else { return Ok(None) };
         let (mut at, mut here) = (row.at, row.index);
@@ -238,7 +239,7 @@ impl SegmentFile {
     fn head_at(&self, window: &mut Window<'_>, at: u64, index: Index) -> io::Result<Head> {
         let bytes = window.bytes(at, HEAD_BYTES)?;
         if bytes.len() < HEAD_BYTES {
-            return Err(self.bad(at, "the file ends within the head"));
+            return Err(self.bad(at, "the file ends within the frame header"));
         }
         self.expect_head(bytes, at, index)
     }
@@ -274,16 +275,17 @@ impl SegmentFile {
     }
 }
 
-/// A read under way.
+/// The state of a read in progress.
 struct Reading {
     at: u64,
     next: Index,
-    /// Payload bytes that may still be taken.
+    /// The remaining payload budget, in bytes.
     left: usize,
     entries: Vec<StoredEntry>,
 }
 
-/// Hops over the heads of a file: the extent up to the first place that is not the next frame.
+/// Builds the extent of a file from its frame headers alone, stopping at the first position that does not hold the next
+/// frame.
 pub(super) fn hop(file: &dyn DiskFile, seed: Seed, first: Index) -> io::Result<Extent> {
     let len = file.len()?;
     let mut extent = Extent::empty(first);

@@ -1,4 +1,5 @@
-//! One entry in a segment file: a 64-byte head, the payload as stored, zeros up to 8 bytes.
+//! The format of an entry in a segment file: a 64-byte frame header, the payload, and zero padding to a multiple of 8
+//! bytes.
 //!
 //! ```text
 //!  0 head crc   u32   over bytes 4..64          32 base offset    u64
@@ -9,9 +10,9 @@
 //! 24 term       u64                             64 payload …
 //! ```
 //!
-//! Little endian. Both checksums are CRC-32C begun with the file's salt: a frame of a recycled file's
-//! former life is never valid. The head has its own, so that it can be trusted without its payload.
-//! A data payload is stored with base offset and leader epoch stamped into its first 16 bytes.
+//! Integers are little-endian. Both checksums are CRC-32C seeded with the file's salt, so a stale frame from a recycled
+//! file's previous use is never valid. The header has its own checksum, so it can be trusted without reading the
+//! payload. A data payload is stored with the base offset and leader epoch written into its first 16 bytes.
 
 use crate::engine::Frame;
 use crate::{EntryKind, Header, Index, Offset, Position, Term};
@@ -19,32 +20,32 @@ use protocol::batch::{self, stamped_head};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 
-/// Bytes before the payload.
+/// The size of a frame header.
 pub(super) const HEAD_BYTES: usize = 64;
-/// Frames begin at multiples of this.
+/// The alignment of frames in the file.
 pub(super) const ALIGN_BYTES: u64 = 8;
-/// Bytes of a data payload that are stamped.
+/// The length of the data payload's prefix that holds the base offset and leader epoch.
 const STAMP_BYTES: usize = 16;
-/// A payload up to this is copied beside its head: cheaper than a slice of its own.
+/// The largest payload that is copied next to its header, because copying it is cheaper than a separate I/O slice.
 const COPY_BYTES_MAX: usize = 512;
 
-/// Bytes a payload of this length takes in a segment file.
+/// Returns the size of the frame for a payload of `payload_len` bytes, including header and padding.
 pub fn frame_bytes(payload_len: u32) -> u64 {
     let unpadded = length(HEAD_BYTES) + u64::from(payload_len);
     unpadded.next_multiple_of(ALIGN_BYTES)
 }
 
-/// A length in memory as a position in a file.
+/// Converts an in-memory length to a file length.
 pub(super) fn length(bytes: usize) -> u64 {
     u64::try_from(bytes).expect("a length in memory fits 64 bits")
 }
 
-/// A length in a file as one in memory.
+/// Converts a file length to an in-memory length.
 pub(super) fn in_memory(bytes: u64) -> usize {
-    usize::try_from(bytes).expect("the house runs on 64 bits")
+    usize::try_from(bytes).expect("only 64-bit targets are supported")
 }
 
-/// What a file's checksums begin with.
+/// The initial value of a file's checksums, derived from its salt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seed(u32);
 
@@ -53,7 +54,7 @@ impl Seed {
         Self(crc32c::crc32c(&salt.to_le_bytes()))
     }
 
-    /// As it was written down.
+    /// Wraps a seed that was stored on disk.
     pub(super) fn from_raw(seed: u32) -> Self {
         Self(seed)
     }
@@ -67,7 +68,7 @@ impl Seed {
     }
 }
 
-/// What a frame's head says.
+/// A decoded frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) header: Header,
@@ -75,17 +76,18 @@ pub(super) struct Head {
     pub(super) payload_crc: u32,
 }
 
-/// Why 64 bytes are no head.
+/// The reason why 64 bytes are not a valid frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BadHead {
     /// Nothing was ever written here.
     Zero,
-    /// The checksum does not match, or no frame has such a head: torn, damaged, or of the file's former life.
+    /// The checksum does not match or a field is invalid. The header is torn, corrupt, or left over from the file's
+    /// previous use.
     Crc,
 }
 
 impl Head {
-    /// Of the frame, padding included.
+    /// Returns the size of the whole frame, including padding.
     pub(super) fn frame_bytes(&self) -> u64 {
         frame_bytes(self.header.payload_len)
     }
@@ -108,15 +110,15 @@ impl Head {
         head
     }
 
-    /// Reads a head; `bytes` are at least [`HEAD_BYTES`].
+    /// Decodes a frame header. `bytes` must be at least [`HEAD_BYTES`] long.
     pub(super) fn decode(bytes: &[u8], seed: Seed) -> Result<Self, BadHead> {
         let head: &[u8; HEAD_BYTES] =
-            bytes.first_chunk().expect("the caller reads at least a head's bytes");
+            bytes.first_chunk().expect("the caller reads at least a full header");
         if *head == [0; HEAD_BYTES] {
             return Err(BadHead::Zero);
         }
         let mut rest = head.as_slice();
-        // Nothing is a head that the search for later ones would pass over.
+        // Reject any header that recovery's search for later frames would skip as implausible.
         if u32::from_le_bytes(take(&mut rest)) != seed.checksum(rest) || !Self::plausible(bytes) {
             return Err(BadHead::Crc);
         }
@@ -140,14 +142,14 @@ impl Head {
         Ok(Self { header, durable, payload_crc })
     }
 
-    /// Whether bytes may be a head at all: cheap, before their checksum is computed.
+    /// Returns whether `bytes` could be a frame header. This is a cheap filter to apply before computing the checksum.
     pub(super) fn plausible(bytes: &[u8]) -> bool {
         matches!(bytes.get(56..HEAD_BYTES), Some([kind, 0, 0, 0, 0, 0, 0, 0]) if kind_of(*kind).is_some())
     }
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
-    let (head, rest) = bytes.split_first_chunk().expect("the fields add up to a head");
+    let (head, rest) = bytes.split_first_chunk().expect("the fields fit in the header");
     *bytes = rest;
     *head
 }
@@ -169,12 +171,12 @@ fn kind_of(byte: u8) -> Option<EntryKind> {
     KINDS.get(usize::from(byte)).copied()
 }
 
-/// Frames laid out for one write: heads, stamps, padding and small payloads in one buffer, large
-/// payloads where they are.
+/// Frames laid out for one vectored write. Headers, stamped prefixes, padding and small payloads share one buffer;
+/// large payloads are borrowed.
 pub(super) struct Run<'a> {
     buffer: Vec<u8>,
     pieces: Vec<Piece<'a>>,
-    /// Where the buffer's unfinished piece begins.
+    /// The start of the unfinished piece in the buffer.
     piece_start: usize,
 }
 
@@ -231,7 +233,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The stamped beginning of a payload as it is to be stored, and the rest of it.
+/// Splits a payload into its prefix, stamped with the base offset and leader epoch, and the unchanged rest. The prefix
+/// is empty for a non-data entry.
 fn stamp(frame: &Frame) -> io::Result<(Vec<u8>, &[u8])> {
     let header = &frame.header;
     let refuse = |why: &str| {
@@ -241,19 +244,19 @@ fn stamp(frame: &Frame) -> io::Result<(Vec<u8>, &[u8])> {
         Err(io::Error::new(io::ErrorKind::InvalidInput, text))
     };
     if u32::try_from(frame.payload.len()) != Ok(header.payload_len) {
-        return refuse("its header says another length");
+        return refuse("the header specifies a different length");
     }
     if header.kind != EntryKind::Data {
         return Ok((Vec::new(), &frame.payload));
     }
     let rest = match frame.payload.get(STAMP_BYTES..) {
         Some(rest) if frame.payload.len() >= batch::HEADER_BYTES => rest,
-        Some(_) | None => return refuse("no record batch is that short"),
+        Some(_) | None => return refuse("too short for a record batch"),
     };
     let (Ok(offset), Ok(epoch)) =
         (i64::try_from(header.base_offset.get()), i32::try_from(header.position.term.get()))
     else {
-        return refuse("base offset or term beyond what a record batch holds");
+        return refuse("the base offset or term is too large for a record batch");
     };
     Ok((stamped_head(&frame.payload, offset, epoch).to_vec(), rest))
 }
@@ -321,10 +324,10 @@ mod tests {
     fn the_search_finds_whatever_is_a_head() {
         let seed = Seed::of(1);
         let mut bytes = stored(&[frame(5, b"")], seed);
-        // One head in four billion has this checksum.
+        // A checksum of zero is legitimate: one header in four billion has it.
         bytes[..4].copy_from_slice(&[0; 4]);
         assert!(Head::plausible(&bytes));
-        // No frame has other bytes than zeros here, whatever its checksum says.
+        // The reserved bytes must be zero, even if the checksum is valid.
         bytes[60] = 1;
         let crc = seed.checksum(&bytes[4..HEAD_BYTES]).to_le_bytes();
         bytes[..4].copy_from_slice(&crc);

@@ -1,12 +1,12 @@
-//! The first block of a segment file: which segment it is, and which life of the file.
+//! The first block of a segment file, which identifies the segment and the current use of the recyclable file.
 //!
 //! ```text
 //!  0 "OttlaSeg"   8 format u32  12 zeros u32  16 group u64  24 first index u64
 //! 32 base offset u64   40 salt u64   48 crc u32 over 0..48   …zeros up to 4096
 //! ```
 //!
-//! The header is durable before the file gets its name (see `spares`), so a named segment without a
-//! valid header is damaged, unless the whole file is empty.
+//! The header is made durable before the file is renamed to its segment name (see `spares`). A segment file without a
+//! valid header is therefore corrupt, unless the whole file is empty.
 
 use super::frame::length;
 use crate::disk::DiskFile;
@@ -14,10 +14,10 @@ use crate::engine::SegmentId;
 use crate::{GroupId, Index, Offset};
 use std::io::{self, IoSlice};
 
-/// Where the first frame begins.
+/// The size of the file header, which is the position of the first frame.
 pub const HEADER_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"OttlaSeg";
-/// The layout of header and frames.
+/// The version of the header and frame layout.
 const FORMAT: u32 = 1;
 const CRC_AT: usize = 48;
 const USED_BYTES: usize = CRC_AT + 4;
@@ -27,17 +27,17 @@ const USED_BYTES: usize = CRC_AT + 4;
 pub(super) struct FileHeader {
     pub(super) id: SegmentId,
     pub(super) base_offset: Offset,
-    /// Unique for each life of a file.
+    /// A random value that changes each time the file is reused.
     pub(super) salt: u64,
 }
 
-/// What stands where a header should.
+/// The result of reading a file header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Header(FileHeader),
     /// Only zeros, or no bytes at all.
     Nothing,
-    /// Something else, and why it is not a header.
+    /// The bytes are not a valid header, for the given reason.
     Damaged(String),
 }
 
@@ -100,7 +100,7 @@ impl FileHeader {
     }
 }
 
-/// Whether a file holds nothing but zeros.
+/// Returns whether the file contains only zeros.
 pub(super) fn is_blank(file: &dyn DiskFile) -> io::Result<bool> {
     let mut block = vec![0; 1 << 16];
     let mut at = 0;

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   <dir>/segments/<group>/<first index, 20 digits>.log    header │ frame │ frame │ … │ zeros or old
-//!   <dir>/spare/    files made ahead or to be used again
+//!   <dir>/spare/    files created in advance or kept for reuse
 //!   <dir>/trash/    files to be removed
-//!   <dir>/journal   what small barriers made durable (see `journal`)
+//!   <dir>/journal   writes that small barriers made durable (see `journal`)
 //!
 //!   create ─▶ Active ──next create seals it──▶ Sealed ──remove──▶ spare or trash
 //!               ▲  └ write, cut, barrier          │ └ replace
@@ -12,13 +12,13 @@
 //! ```
 //!
 //! Invariants:
-//! - a group has at most one active segment, its last one;
-//! - what a completed barrier covered is read back byte for byte, or refused: never changed, never
-//!   skipped;
-//! - a frame of a file's former life, or one behind a cut, is never valid;
-//! - a file stays open until its writes are synced, so that the sync reports a failed writeback;
-//! - after a failed write or sync a segment takes no more of either until it is recovered, and
-//!   recovery writes anew what no claim says was durable.
+//! - A group has at most one active segment, which is its last one.
+//! - Data covered by a completed barrier is either read back byte for byte or reported as corrupt. It is never altered
+//!   or skipped.
+//! - A frame from a file's previous use, or from beyond a truncation point, is never valid.
+//! - A file stays open until its writes are synced, so that the sync reports a failed writeback.
+//! - After a failed write or sync, a segment rejects both until it is recovered. Recovery rewrites all frames that are
+//!   not known to have been durable.
 
 mod active;
 mod barrier;
@@ -59,10 +59,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a segment takes in memory beside its index: its path, twice, its place among the others and its row in the
-/// log's catalogue. An estimate.
+/// The estimated memory per segment in addition to its index: two copies of its path, its slot in the map, and its row
+/// in the log's catalogue.
 const SEGMENT_MEMORY_BYTES: usize = 512;
-/// Digits of a segment file's name: any `u64`.
+/// The number of digits in a segment file's name, enough for any `u64`.
 const NAME_DIGITS: usize = 20;
 
 /// The engine that keeps frames in segment files.
@@ -85,12 +85,13 @@ enum Slot {
 }
 
 impl SegmentEngine {
-    /// Opens the engine under a data directory. Files are made `segment_bytes` long.
+    /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
         Self::open_with(disk, dir, segment_bytes, Helpers::Threads)
     }
 
-    /// The same, and says who does what is off the commit path.
+    /// Opens the engine in a data directory. `helpers` specifies whether background threads do the work that is off the
+    /// commit path.
     pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -104,7 +105,7 @@ impl SegmentEngine {
         let journal = Journal::open(Arc::clone(&disk), dir, segment_bytes, path_of)?;
         let spares = Spares::start(Arc::clone(&disk), dir, segment_bytes, helpers)?;
         disk.sync_dir(dir)?;
-        // The same holds of directories of groups, see `recover`.
+        // A killed process may have left the entries of group directories only in the page cache. See `recover`.
         disk.sync_dir(&segments_dir)?;
         let pool = if helpers == Helpers::None { None } else { Some(SyncPool::start()?) };
         Ok(Self {
@@ -143,7 +144,7 @@ impl SegmentEngine {
         })
     }
 
-    /// The first index of the segment that follows in the group.
+    /// Returns the first index of the group's next segment after `id`.
     fn next_first(&self, id: SegmentId) -> Option<Index> {
         let slots = self.slots();
         let (next, _) = slots.range(id..).nth(1)?;
@@ -159,7 +160,7 @@ impl SegmentEngine {
         }
     }
 
-    /// Does it; a second time if there were no descriptors left and idle files were closed for it.
+    /// Runs `act`. If it fails for lack of file descriptors, closes idle files and retries once.
     fn with_descriptors<T>(&self, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match act() {
             Err(error)
@@ -185,7 +186,7 @@ impl SegmentEngine {
         let mut slots = self.slots_mut();
         for (_, slot) in slots.range_mut(SegmentId { group: id.group, first: Index::ZERO }..id) {
             if let Slot::Active(before) = slot {
-                // Kept open: its last writes may wait for a barrier, which must see their errors.
+                // Keep the file open. Its last writes may still need a barrier, which must observe their errors.
                 self.open_sealed.insert(Arc::clone(before.file()));
                 *slot = Slot::Sealed(Arc::clone(before).seal());
             }
@@ -209,7 +210,7 @@ impl SegmentEngine {
         Ok(dir)
     }
 
-    /// The file's header; a blank file that never held anything gets one.
+    /// Reads and validates the file header. Writes a new header if the file is blank and never held durable entries.
     fn header_or_newborn(
         &self,
         id: SegmentId,
@@ -239,7 +240,8 @@ impl SegmentEngine {
         }
     }
 
-    /// What a reader saw while its segment was removed says nothing of the disk.
+    /// Replaces `error` with `NotFound` if the segment has been removed, because a read that raced with the removal
+    /// does not indicate a disk fault.
     fn unless_removed(&self, id: SegmentId, error: io::Error) -> io::Error {
         self.slot(id).err().unwrap_or(error)
     }
@@ -258,7 +260,8 @@ impl SegmentEngine {
         }
     }
 
-    /// Gives a replacement the segment's name, unless the segment was removed while it was written.
+    /// Renames a replacement file over the segment, unless the segment was removed while the replacement was being
+    /// written.
     fn put_in_place(&self, segment: SegmentId, spare: &Path) -> io::Result<()> {
         let mut slots = self.slots_mut();
         let Some(slot) = slots.get_mut(&segment) else {
@@ -266,10 +269,10 @@ impl SegmentEngine {
         };
         let path = self.path(segment);
         self.disk.rename(spare, &path)?;
-        // Readers that have the former file go on with it; nobody opens it again.
+        // Readers that hold the old file continue to use it, but it is never opened again.
         *slot = Slot::Sealed(match slot {
             Slot::Sealed(sealed) => sealed.reborn(),
-            // Sealed by the log, and nothing was created after it yet.
+            // The log has sealed this segment, but has not created its successor yet.
             Slot::Active(active) => Arc::clone(active).seal().reborn(),
         });
         drop(slots);
@@ -277,10 +280,10 @@ impl SegmentEngine {
         self.disk.sync_dir(&self.group_dir(segment.group))
     }
 
-    /// A file whose segment was removed: to be used again, unless somebody still reads it.
+    /// Recycles the file of a removed segment, or discards it if it is still being read or is poisoned.
     fn lay_aside(&self, path: &Path, file: Arc<SegmentFile>) -> io::Result<()> {
         match Arc::into_inner(file) {
-            // A reader may still be at it, or its state is unknown: not to be written over.
+            // A file that still has a reader, or whose state is unknown, must not be overwritten.
             None => self.spares.throw_away(path),
             Some(file) if file.check_health().is_err() => self.spares.throw_away(path),
             Some(file) => self.spares.recycle(path, file.file),
@@ -332,7 +335,8 @@ impl Engine for SegmentEngine {
 
     fn recover(&self, segment: SegmentId, known: Known) -> Result<Vec<Header>, RecoverError> {
         let file = self.open_named(segment, known)?;
-        // A process that was killed while it made the segment may have left its name in the page cache only.
+        // A process that was killed while creating the segment may have left its directory entry only in the page
+        // cache.
         self.disk.sync_dir(&self.group_dir(segment.group))?;
         let header = self.header_or_newborn(segment, known, &*file)?;
         self.journal.recover(segment, &*file)?;
@@ -348,7 +352,7 @@ impl Engine for SegmentEngine {
             Verdict::Cut { after } => {
                 let (path, later) = (active.file().path.display(), scan.seen.later);
                 let stop = scan.seen.stop;
-                tracing::warn!(%path, byte = end, ?after, ?stop, later, "torn tail cut");
+                tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
                 active.cut_beyond_extent()?;
             }
             Verdict::Refuse { why } => {
@@ -363,12 +367,12 @@ impl Engine for SegmentEngine {
     }
 
     fn open_sealed(&self, segment: SegmentId, base_offset: Offset) -> Result<(), RecoverError> {
-        // It was durable when it was sealed: a missing file is damage.
+        // The segment was durable when it was sealed, so a missing file is corruption.
         let known = Known { base_offset, durable: Some(segment.first) };
         let file = self.open_named(segment, known)?;
         self.header_or_newborn(segment, known, &*file)?;
         let sealed = Sealed::new(segment, self.path(segment));
-        // Of an earlier life, if the log is opened again.
+        // If the log is being reopened, drop the file handle cached from before.
         self.open_sealed.forget(segment);
         self.slots_mut().insert(segment, Slot::Sealed(sealed));
         Ok(())
@@ -378,7 +382,7 @@ impl Engine for SegmentEngine {
         match self.slot(segment)? {
             Slot::Active(active) => active.write(frames),
             Slot::Sealed(sealed) => {
-                let text = format!("{}: sealed; takes no writes", sealed.path.display());
+                let text = format!("{}: the segment is sealed and accepts no writes", sealed.path.display());
                 Err(io::Error::new(io::ErrorKind::InvalidInput, text))
             }
         }
@@ -389,7 +393,7 @@ impl Engine for SegmentEngine {
         for segment in dirty {
             match self.readable(*segment) {
                 Ok(file) => files.push(file),
-                // Removed since it was written.
+                // The segment was removed after it was written.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -425,7 +429,7 @@ impl Engine for SegmentEngine {
             .and_then(|replacement| replacement.fill(frames, next))
             .and_then(|()| self.put_in_place(segment, &spare.path));
         if replaced.is_err() {
-            // It may be in its place already, or gone with its group.
+            // The spare may already have been renamed into place, or removed with its group.
             none_if_missing(self.spares.throw_away(&spare.path))?;
         }
         replaced

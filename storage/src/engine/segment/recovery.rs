@@ -1,70 +1,70 @@
-//! What to do with the end of a segment that was open when the node stopped. Pure.
+//! Decides how to treat the tail of a segment that was open when the node stopped. This module performs no I/O.
 //!
-//! A *claim* is an index of which somebody wrote down that everything up to it was durable: the caller
-//! ([`Known::durable`](crate::engine::Known)), or a valid frame, before or after the bad one. *Later
-//! frames* are valid heads of this life of the file behind the first place that is no valid frame.
+//! A *claim* is a recorded index up to which all entries were durable. It comes from the caller
+//! ([`Known::durable`](crate::engine::Known)) or from any valid frame, before or after the invalid one. *Later frames*
+//! are valid frame headers, written during the file's current use, that follow the first invalid position.
 //!
-//! | first place that is no valid frame | later frames | claim ≥ its index | verdict |
+//! | first position without a valid frame | later frames | claim ≥ its index | verdict |
 //! |---|---|---|---|
-//! | end of file, zeros, or no head of this life | none | no | whole |
-//! | end of file, zeros, or no head of this life | some | no | cut: unordered writeback |
-//! | head valid, payload torn | any | no | cut |
-//! | head valid, longer than the file | any | no | cut |
-//! | head valid, not the next index | any | no | cut |
-//! | any of them | any | yes | refuse: what was durable is gone or damaged |
-//! | frame whole and of the next index, not of the next offset | any | any | refuse: no crash writes that |
+//! | end of file, zeros, or an invalid or stale header | none | no | intact |
+//! | end of file, zeros, or an invalid or stale header | some | no | truncate: out-of-order writeback |
+//! | valid header, torn payload | any | no | truncate |
+//! | valid header, frame extends past the end of the file | any | no | truncate |
+//! | valid header, not the next index | any | no | truncate |
+//! | any of the above | any | yes | reject: durable data is missing or corrupt |
+//! | intact frame with the next index but the wrong base offset | any | any | reject: a crash cannot cause this |
 //!
 //! | header of the file | claim ≥ first index | verdict |
 //! |---|---|---|
 //! | valid | | read the frames |
-//! | absent, the whole file is zeros | no | newborn: write the header |
-//! | absent, the whole file is zeros | yes | refuse |
-//! | damaged | | refuse: it was durable before the file had its name |
+//! | absent, the whole file is zeros | no | new file: write the header |
+//! | absent, the whole file is zeros | yes | reject |
+//! | corrupt | | reject: the header was durable before the file was renamed into place |
 
 use crate::Index;
 
-/// What the first place that is no valid frame looks like.
+/// The reason why a scan stopped: the contents of the first position without a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
     /// The file ends here.
     End,
-    /// Zeros: never written.
+    /// The bytes are zero, so they were never written.
     Zero,
-    /// No head of this life of the file: torn, damaged or older.
+    /// The frame header is torn, corrupt, or left over from the file's previous use.
     Head,
     /// The payload's checksum does not match.
     Payload,
     /// The frame is longer than the rest of the file.
     Length,
-    /// A valid frame, but not of the next index.
+    /// The frame header is valid but does not have the next index.
     Gap,
-    /// A whole frame of the next index whose records do not begin where the last ones end: offsets
-    /// would be there twice, or nowhere.
+    /// The frame is intact and has the next index, but its base offset is not where the previous frame ends. Offsets
+    /// would be duplicated or missing.
     Offset,
 }
 
-/// What a scan saw.
+/// The observations of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seen {
     /// The segment's first index.
     pub(super) first: Index,
-    /// The index of the entry that should stand where the scan stopped.
+    /// The index of the entry that was expected where the scan stopped.
     pub(super) missing: Index,
     pub(super) stop: Stop,
-    /// Whether valid heads of this life follow.
+    /// Whether valid frame headers follow the position where the scan stopped.
     pub(super) later: bool,
     /// The highest claim.
     pub(super) claim: Option<Index>,
 }
 
-/// What to do.
+/// The recovery decision for a segment's tail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing of this life follows the last whole frame.
+    /// The segment is intact: no current frame follows the last intact one.
     Whole,
-    /// Remove what follows this entry (everything, if `None`).
+    /// The segment must be truncated after this entry, or emptied if `None`.
     Cut { after: Option<Index> },
-    /// Something durable is damaged.
+    /// Durable data is corrupt.
     Refuse { why: String },
 }
 
@@ -72,7 +72,7 @@ impl Seen {
     pub(super) fn decide(&self) -> Verdict {
         if let Some(claim) = self.claim.filter(|claim| *claim >= self.missing) {
             let (what, missing) = (self.stop.describe(), self.missing);
-            let why = format!("{what} where entry {missing} was durable (up to {claim} was)");
+            let why = format!("{what} where entry {missing} was durable (entries up to {claim} were durable)");
             return Verdict::Refuse { why };
         }
         match self.stop {
@@ -103,21 +103,21 @@ impl Stop {
     }
 }
 
-/// What stands at the beginning of the file.
+/// The contents of a file that has no valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Beginning {
     /// The whole file is zeros.
     Blank,
-    /// No valid header, and why.
+    /// The header is invalid, for the given reason.
     Damaged(String),
 }
 
-/// What to do with a file that has no valid header.
+/// The recovery decision for a file that has no valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Birth {
-    /// Write the header.
+    /// The file is new, so its header must be written.
     Newborn,
-    /// Something durable is damaged.
+    /// Durable data is corrupt.
     Refuse { why: String },
 }
 
@@ -141,7 +141,7 @@ mod tests {
         Index::new(value)
     }
 
-    /// A scan of a segment from 10 that stopped where 15 should stand.
+    /// Returns the verdict for a segment that starts at index 10 and whose scan stopped at index 15.
     fn seen(stop: Stop, later: bool, claim: Option<u64>) -> Verdict {
         let claim = claim.map(index);
         Seen { first: index(10), missing: index(15), stop, later, claim }.decide()
@@ -176,7 +176,7 @@ mod tests {
     fn a_frame_of_another_base_offset_is_refused_whatever_is_claimed() {
         for (later, claim) in [(false, None), (true, None), (false, Some(14)), (true, Some(99))] {
             let Verdict::Refuse { why } = seen(Stop::Offset, later, claim) else {
-                panic!("{later} {claim:?} was not refused")
+                panic!("{later} {claim:?} was not rejected")
             };
             assert!(why.contains("base offset") && why.contains("entry 15"), "{why}");
         }
@@ -194,7 +194,7 @@ mod tests {
         for stop in NOTHING_HERE.into_iter().chain(BAD_FRAME) {
             for (later, claim) in [(false, 15), (true, 15), (false, 99), (true, 99)] {
                 let Verdict::Refuse { why } = seen(stop, later, Some(claim)) else {
-                    panic!("{stop:?} {later} {claim} was not refused")
+                    panic!("{stop:?} {later} {claim} was not rejected")
                 };
                 assert!(why.contains("entry 15"), "{why}");
             }

@@ -1,11 +1,12 @@
-//! A sealed segment's next content, written beside it and put in its place when it is whole and durable.
+//! Writes the new contents of a sealed segment to a separate file, which replaces the segment once it is complete and
+//! durable.
 //!
 //! ```text
 //!   spare/<serial>.log   header │ frame │ frame …   ──fdatasync, rename──▶ the segment's own name
 //! ```
 //!
-//! The file is no longer than its frames, so that what was removed returns to the file system; for that
-//! it is never recycled either. A crash before the rename leaves a spare, which the next start removes.
+//! The file is only as long as its frames, so that the space of removed records returns to the file system. For the
+//! same reason, it is never recycled. A crash before the rename leaves a spare file, which the next start removes.
 
 use super::frame::{Run, Seed};
 use super::header::{FileHeader, HEADER_BYTES};
@@ -14,7 +15,7 @@ use crate::Index;
 use crate::engine::{NextFrames, SegmentId};
 use std::io;
 
-/// A file being filled.
+/// A replacement file that is being written.
 pub(super) struct Replacement<'a> {
     spare: &'a Spare,
     segment: SegmentId,
@@ -24,14 +25,14 @@ pub(super) struct Replacement<'a> {
 }
 
 impl<'a> Replacement<'a> {
-    /// Begins it with its header.
+    /// Starts the replacement by writing its file header.
     pub(super) fn begin(spare: &'a Spare, header: FileHeader) -> io::Result<Self> {
         header.write(&*spare.file)?;
         let (segment, seed) = (header.id, Seed::of(header.salt));
         Ok(Self { spare, segment, seed, end: HEADER_BYTES, next: segment.first })
     }
 
-    /// Writes all frames, which must be those of the entries up to `next`, and syncs.
+    /// Writes all frames and syncs the file. The frames must cover exactly the segment's entries before `next`.
     pub(super) fn fill(mut self, frames: NextFrames<'_>, next: Index) -> io::Result<()> {
         loop {
             let some = frames()?;
@@ -57,7 +58,7 @@ impl<'a> Replacement<'a> {
 
     fn refuse(&self, found: Index) -> io::Error {
         let (segment, next) = (self.segment.first, self.next);
-        let text = format!("replacing segment {segment}: entry {found} where {next} is the next");
+        let text = format!("replacing segment {segment}: entry {found} does not match the next index {next}");
         io::Error::new(io::ErrorKind::InvalidInput, text)
     }
 }

@@ -1,5 +1,5 @@
-//! Reads a segment that was open when the node stopped, frame by frame, and reports what it saw to `recovery`, which
-//! decides.
+//! Scans a segment that was open when the node stopped, frame by frame. The `recovery` module decides what to do with
+//! the result.
 
 use super::extent::Extent;
 use super::frame::{ALIGN_BYTES, BadHead, HEAD_BYTES, Head, Seed, in_memory, length};
@@ -10,19 +10,19 @@ use crate::engine::Known;
 use crate::{Header, Index, planted};
 use std::io;
 
-/// Read at once.
+/// The read buffer size of a scan.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// The whole frames of a file, and what follows them.
+/// The intact frames of a file, and a description of what follows them.
 pub(super) struct Scan {
     pub(super) headers: Vec<Header>,
     pub(super) extent: Extent,
-    /// Where the frames begin that no claim covers.
+    /// The position of the first frame that no durability claim covers.
     pub(super) unclaimed_at: u64,
     pub(super) seen: Seen,
 }
 
-/// Scans a file whose entries begin at `first`; `known` is the caller's knowledge of it.
+/// Scans a file whose first entry is `first`. `known` supplies the base offset and the caller's durability claim.
 pub(super) fn scan(
     file: &dyn DiskFile,
     seed: Seed,
@@ -59,7 +59,8 @@ pub(super) fn scan(
     Ok(Scan { headers, extent, unclaimed_at, seen: observed })
 }
 
-/// The frame at the end of the extent, or why there is none, with its head if that is valid.
+/// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with the frame header if
+/// that is valid.
 fn next_frame(
     window: &mut Window<'_>,
     seed: Seed,
@@ -79,7 +80,7 @@ fn next_frame(
         return Ok(Err((Stop::Gap, Some(head))));
     }
     let len = in_memory(head.frame_bytes());
-    // A head may say 4 GiB: no room is made for what the file does not have.
+    // A header can declare up to 4 GiB, so never allocate for bytes that the file does not contain.
     let is_there = at + length(len) <= file_bytes;
     let frame = if is_there { window.bytes(at, len)? } else { &[] };
     if frame.len() < len {
@@ -93,19 +94,19 @@ fn next_frame(
     Ok(Ok(head))
 }
 
-/// Valid heads of this life somewhere behind the stop.
+/// Evidence of valid frame headers after the position where the scan stopped, with their highest claim.
 #[derive(Clone, Copy)]
 struct Later {
     claim: Option<Index>,
 }
 
-/// Looks at every aligned place up to the end of the file; holes are skipped.
+/// Searches every aligned position from `from` to the end of the file for valid frame headers, skipping holes.
 fn search(file: &dyn DiskFile, seed: Seed, from: u64) -> io::Result<Option<Later>> {
     let mut later: Option<Later> = None;
     let mut buffer = vec![0; SCAN_BYTES];
     let mut at = from;
     while let Some(data) = file.next_data(at)? {
-        // The byte found may lie within a frame's head: go back to where that could begin.
+        // The data may start in the middle of a frame header, so step back to where that header could begin.
         at = at.max(data.saturating_sub(length(HEAD_BYTES)).next_multiple_of(ALIGN_BYTES));
         let read = file.read_at(at, &mut buffer)?;
         let bytes = buffer.get(..read).unwrap_or_default();
@@ -137,7 +138,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// Notes the most that was asked for at once.
+    /// A file wrapper that records the size of the largest read.
     struct Watched {
         file: Arc<dyn DiskFile>,
         most: AtomicUsize,

@@ -1,8 +1,8 @@
-//! Segments that take no more writes, and the bounded number of them that is open.
+//! Sealed segments, which accept no more writes, and a bounded cache of their open files.
 //!
-//! A sealed segment is only its name until somebody reads it. Then its file is opened, its heads are
-//! hopped over once to build the sparse index, and both are kept until others are read more recently.
-//! A segment whose content was replaced is in its next life: files of earlier ones are not handed out.
+//! A sealed segment is represented only by its path until it is first read. The read opens the file and scans its frame
+//! headers once to build the sparse index. Both stay cached until they are the least recently used. Replacing a
+//! segment's contents increments its generation (`life`), and files of earlier generations are never returned.
 
 use super::file::{SegmentFile, hop};
 use super::frame::Seed;
@@ -17,9 +17,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Open sealed segments: a file descriptor and up to about 32 KiB of index (64 MiB files) each.
+/// The maximum number of open sealed segments. Each uses a file descriptor and, for a 64 MiB file, up to about 32 KiB
+/// of index.
 const SEALED_OPEN_MAX: usize = 256;
-/// The part of the process's descriptors that they take at most.
+/// Sealed segments use at most 1/N of the process's file descriptor limit.
 const DESCRIPTORS_PART: u64 = 8;
 
 /// A sealed segment.
@@ -27,7 +28,7 @@ const DESCRIPTORS_PART: u64 = 8;
 pub(super) struct Sealed {
     pub(super) id: SegmentId,
     pub(super) path: PathBuf,
-    /// How often its content was replaced since the engine was opened.
+    /// The generation: the number of times that the contents were replaced since the engine was opened.
     pub(super) life: u64,
 }
 
@@ -36,7 +37,7 @@ impl Sealed {
         Self { id, path, life: 0 }
     }
 
-    /// The same segment with other content.
+    /// Returns the next generation of this segment, after its contents were replaced.
     pub(super) fn reborn(&self) -> Self {
         Self { life: self.life + 1, ..self.clone() }
     }
@@ -56,7 +57,7 @@ impl Sealed {
     }
 }
 
-/// The header of a named segment, or `InvalidData`.
+/// Returns the file header if it is valid and belongs to segment `id`. Otherwise fails with `InvalidData`.
 pub(super) fn expect_header(found: &Found, id: SegmentId, path: &Path) -> io::Result<FileHeader> {
     let why = match found {
         Found::Header(header) if header.id == id => return Ok(*header),
@@ -69,7 +70,7 @@ pub(super) fn expect_header(found: &Found, id: SegmentId, path: &Path) -> io::Re
     Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display())))
 }
 
-/// The sealed segments that are open, the most recently used ones.
+/// An LRU cache of the open files of sealed segments.
 pub(super) struct OpenSealed {
     open: Mutex<Recent>,
 }
@@ -77,7 +78,7 @@ pub(super) struct OpenSealed {
 struct Recent {
     files: HashMap<SegmentId, Open>,
     clock: u64,
-    /// How many there may be.
+    /// The maximum number of open files.
     most: usize,
 }
 
@@ -96,7 +97,7 @@ impl Open {
 }
 
 impl OpenSealed {
-    /// None yet; as many as the process's limit of descriptors allows.
+    /// Creates an empty cache whose capacity depends on the process's file descriptor limit.
     pub(super) fn new() -> Self {
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let part = usize::try_from(descriptors / DESCRIPTORS_PART).unwrap_or(usize::MAX);
@@ -104,17 +105,17 @@ impl OpenSealed {
         Self { open: Mutex::new(Recent { files: HashMap::new(), clock: 0, most }) }
     }
 
-    /// How many are open.
+    /// Returns the number of open files.
     pub(super) fn count(&self) -> usize {
         self.lock().files.len()
     }
 
-    /// The memory that their indexes take.
+    /// Returns the memory used by the indexes of the open files.
     pub(super) fn index_bytes(&self) -> usize {
         self.lock().files.values().map(|open| open.file.index_bytes()).sum()
     }
 
-    /// Closes all that nobody uses; whether there was any.
+    /// Closes all idle files, and returns whether there were any.
     pub(super) fn close_idle(&self) -> bool {
         let mut recent = self.lock();
         let before = recent.files.len();
@@ -122,7 +123,7 @@ impl OpenSealed {
         recent.files.len() < before
     }
 
-    /// The open file of a sealed segment; opens it if need be.
+    /// Returns the open file of a sealed segment, opening it if necessary.
     pub(super) fn get(
         &self,
         sealed: &Sealed,
@@ -132,12 +133,12 @@ impl OpenSealed {
         if let Some(file) = self.touch(sealed) {
             return Ok(file);
         }
-        // Built without the lock: two readers may both build it, and the first one's is kept.
+        // Open the file without holding the lock. If two readers race, the first result is kept.
         let built = Arc::new(sealed.open(disk, next)?);
         Ok(self.keep(built, sealed.life))
     }
 
-    /// Takes in the file of a segment that was just sealed.
+    /// Adds the file of a segment that was just sealed.
     pub(super) fn insert(&self, file: Arc<SegmentFile>) {
         let mut recent = self.lock();
         let used = recent.tick();
@@ -145,8 +146,7 @@ impl OpenSealed {
         recent.close_oldest();
     }
 
-    /// Keeps a file open, unless one of this life of the segment, or of a later one, is; returns the one
-    /// that is.
+    /// Caches `file` unless a file of the same or a later generation is already cached. Returns the cached file.
     fn keep(&self, file: Arc<SegmentFile>, life: u64) -> Arc<SegmentFile> {
         let mut recent = self.lock();
         let used = recent.tick();
@@ -181,7 +181,8 @@ impl Recent {
         self.clock
     }
 
-    /// A file in use is not closed: a cut must find the readers of its segment.
+    /// Closes the least recently used idle files until the cache fits. A file in use stays cached, because a truncation
+    /// must lock the same file object as its readers.
     fn close_oldest(&mut self) {
         while self.files.len() > self.most {
             let idle = self.files.iter().filter(|(_, open)| open.is_idle());

@@ -1,14 +1,14 @@
-//! Files made ahead, files used again, and files thrown away, all off the commit path.
+//! Creates spare files in advance, recycles files and deletes discarded ones, all off the commit path.
 //!
 //! ```text
 //!   segment removed ──rename──▶ spare/  ──header, fdatasync, rename──▶ segment created
 //!          └───────rename─────▶ trash/  ──shortened step by step, and unlinked, by the helper thread
 //! ```
 //!
-//! A file gets its segment's name only after its header is durable. A recycled file keeps its blocks:
-//! overwriting them needs no metadata and syncs in half the time. Spares do not outlive the process,
-//! so no file is ever taken for two things. The trash directory is the queue of what is to be removed:
-//! it takes no memory, and what a crash leaves in it is removed at the next start.
+//! A file is renamed to its segment name only after its header is durable. A recycled file keeps its blocks:
+//! overwriting them needs no metadata update and syncs in half the time. Spares are deleted at startup, so a file is
+//! never used for two purposes. The trash directory serves as the deletion queue. It uses no memory, and files that a
+//! crash leaves in it are removed at the next start.
 
 use crate::Fault;
 use crate::disk::{Disk, DiskFile};
@@ -21,36 +21,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Spare files, made or recycled; recycled ones hold their space.
+/// The maximum number of spare files, new or recycled. Recycled files keep their disk space.
 pub(super) const SPARE_SEGMENTS_MAX: usize = 4;
-/// Files made ahead when there are fewer; they take no space yet.
+/// The number of spare files that the helper keeps ready. New spares are sparse and use no space yet.
 const SPARE_SEGMENTS_AHEAD: usize = 2;
-/// A file is kept to be used again only where the disk has room for so many more.
+/// A file is recycled only if the disk has free space for this many more segments.
 const SPARE_ROOM: u64 = 64;
-/// A file in the trash is shortened by so much at a time. Freeing its blocks at once stalls every sync of the file system for tens
-/// of milliseconds, above all where they are discarded.
+/// The step by which a file in the trash is truncated. Freeing all its blocks at once stalls every sync on the file
+/// system for tens of milliseconds, especially if freed blocks are discarded.
 const FREED_BYTES_MAX: u64 = 1 << 20;
-/// After each step the disk rests so many times as long as the step took, and this long at least.
+/// The pause after each truncation step: a multiple of the step's duration, and a minimum.
 const FREEING_REST: (u32, Duration) = (3, Duration::from_millis(2));
-/// With less than one part in so many free, space comes before latency.
+/// If less than 1/N of the disk is free, files are deleted without pauses, because space matters more than latency.
 const FREE_PART_MIN: u64 = 5;
 
-/// Who makes spare files, empties the trash, and syncs many files at a time.
+/// Specifies which threads create spare files, empty the trash and run parallel syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Helpers {
-    /// Threads of the engine's own.
+    /// The engine's own background threads do the work.
     Threads,
-    /// Whoever calls the engine, at once: nothing happens beside him.
+    /// The calling thread does the work synchronously, so nothing runs in the background.
     None,
 }
 
-/// A file of segment size that belongs to nobody.
+/// A segment-sized file that is not assigned to a segment.
 pub(super) struct Spare {
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
 }
 
-/// The spare pool and the trash, with the thread that fills the one and empties the other; without one it is done at once.
+/// The spare pool and the trash, with a helper thread that fills the pool and empties the trash. Without the thread,
+/// this work runs synchronously.
 pub(super) struct Spares {
     shared: Arc<Shared>,
     helper: Option<JoinHandle<()>>,
@@ -62,7 +63,7 @@ struct Shared {
     trash_dir: PathBuf,
     segment_bytes: u64,
     serial: AtomicU64,
-    /// With no more free bytes than this the store was short of space.
+    /// The highest amount of free space, in bytes, at which the store has been short of space.
     short_at: AtomicU64,
     pool: Mutex<Pool>,
     wake: Condvar,
@@ -75,7 +76,7 @@ struct Pool {
     wanted: BTreeSet<Job>,
 }
 
-/// What the helper is asked for; asking twice is asking once.
+/// A job for the helper thread. Duplicate requests are coalesced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     Stop,
@@ -121,22 +122,22 @@ impl Spares {
         Ok(Self { shared, helper })
     }
 
-    /// A spare file; made now if none was ready.
+    /// Returns a spare file, creating one if none is ready.
     pub(super) fn take(&self) -> io::Result<Spare> {
         let ready = self.shared.lock().ready.pop();
         self.shared.ask(Job::MakeSpares);
         ready.map_or_else(|| self.shared.make(), Ok)
     }
 
-    /// A new file without bytes, of which no spare is made.
+    /// Creates an empty file outside the pool of spares.
     pub(super) fn blank(&self) -> io::Result<Spare> {
         let path = self.shared.spare_dir.join(self.shared.next_name());
         let file = self.shared.disk.create(&path)?;
         Ok(Spare { path, file })
     }
 
-    /// Takes a file that nobody uses any more, under its name `path`: for later use if there is room,
-    /// else into the trash.
+    /// Recycles the unused file at `path` as a spare. Moves it to the trash instead if the pool is full, the disk is
+    /// low on space, or the file has hard links or the wrong size.
     pub(super) fn recycle(&self, path: &Path, file: Arc<dyn DiskFile>) -> io::Result<()> {
         let room = self.shared.disk.room(&self.shared.spare_dir)?;
         if self.shared.lock().ready.len() >= SPARE_SEGMENTS_MAX
@@ -156,7 +157,7 @@ impl Spares {
     pub(super) fn throw_away(&self, path: &Path) -> io::Result<()> {
         let trash = self.shared.trash_dir.join(self.shared.next_name());
         match self.shared.disk.rename(path, &trash) {
-            // Not even a name fits: it is removed here.
+            // The disk has no space even for a directory entry, so remove the file directly.
             Err(error) if Fault::of(&error) == Fault::NoSpace => {
                 return remove(&*self.shared.disk, path);
             }
@@ -166,7 +167,8 @@ impl Spares {
         Ok(())
     }
 
-    /// Throws the spare files away that hold space. While the disk is as full as now, the trash is emptied at once.
+    /// Discards the spare files that occupy disk space. From now on, the trash is emptied without pauses whenever the
+    /// disk is this full.
     pub(super) fn shrink(&self) {
         if let Ok(room) = self.shared.disk.room(&self.shared.trash_dir) {
             self.shared.short_at.fetch_max(room.free, Ordering::Relaxed);
@@ -175,19 +177,19 @@ impl Spares {
         let held: Vec<Spare> = self.shared.lock().ready.extract_if(.., holds).collect();
         for spare in held {
             if let Err(error) = self.throw_away(&spare.path) {
-                tracing::warn!(%error, "a spare segment file stays");
+                tracing::warn!(%error, "cannot remove a spare segment file");
             }
         }
     }
 
-    /// How many spare files there are.
+    /// Returns the number of spare files that are ready.
     pub(super) fn ready(&self) -> usize {
         self.shared.lock().ready.len()
     }
 }
 
-/// Removes what an earlier process left in a data directory to be removed or used again. Only for a start on
-/// a full disk, which needs the space before there is an engine.
+/// Removes the spare and trash files that an earlier process left in a data directory. Used only when starting on a
+/// full disk, where the space is needed before the engine can be opened.
 pub(crate) fn discard_left(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     for dir in [dir.join("spare"), dir.join("trash")] {
         match disk.list(&dir) {
@@ -216,7 +218,7 @@ impl Drop for Spares {
         let Some(helper) = self.helper.take() else { return };
         self.shared.ask(Job::Stop);
         if helper.join().is_err() {
-            tracing::error!("the helper thread of the segment files had panicked");
+            tracing::error!("the segment file helper thread panicked");
         }
     }
 }
@@ -263,8 +265,8 @@ impl Shared {
             Job::EmptyTrash => self.empty_trash(),
         };
         if let Err(error) = outcome {
-            // Not tried again until asked again; whoever needs a file makes it himself.
-            tracing::warn!(%error, ?job, "segment files");
+            // The job is not retried until it is requested again. A caller that needs a file creates one itself.
+            tracing::warn!(%error, ?job, "segment file maintenance failed");
         }
     }
 
@@ -290,7 +292,7 @@ impl Shared {
         for path in self.disk.list(&self.trash_dir)? {
             if self.helpers == Helpers::Threads {
                 for file in self.disk.list(&path).unwrap_or_else(|_| vec![path.clone()]) {
-                    // Whatever is left of it goes at once.
+                    // Ignore errors: the removal below frees whatever remains in one step.
                     drop(self.free_slowly(&file));
                 }
             }
@@ -302,14 +304,15 @@ impl Shared {
         Ok(())
     }
 
-    /// Frees the blocks of a file in the trash step by step, for as long as there is no hurry.
+    /// Frees the blocks of a file in the trash gradually. Stops early if the disk is low on space or the engine is
+    /// closing.
     fn free_slowly(&self, path: &Path) -> io::Result<()> {
         let file = self.disk.open(path)?;
         let mut len = file.allocated()?.min(file.len()?);
         if len <= FREED_BYTES_MAX || file.has_other_names()? {
             return Ok(());
         }
-        // A power cut must not bring it back under its old name, and shorter.
+        // Make the rename durable first, so that a power loss cannot restore the truncated file under its old name.
         self.disk.sync_dir(&self.trash_dir)?;
         while len > 0 {
             let room = self.disk.room(&self.trash_dir)?;

@@ -1,16 +1,16 @@
-//! Reads a file forward through a buffer, so that small frames cost no system call each and large
-//! payloads that are skipped are not read.
+//! A buffered forward reader for a file. Small frames do not cost one system call each, and large payloads that are
+//! skipped are not read.
 
 use super::frame::{in_memory, length};
 use crate::disk::DiskFile;
 use std::io;
 
-/// What is read where the last request did not continue the one before.
+/// The read size when a request skips past the end of the buffer.
 const SKIPPING_BYTES: usize = 4 << 10;
 
 pub(super) struct Window<'a> {
     file: &'a dyn DiskFile,
-    /// What is read at once.
+    /// The read-ahead size for sequential requests.
     ahead: usize,
     at: u64,
     bytes: Vec<u8>,
@@ -21,7 +21,7 @@ impl<'a> Window<'a> {
         Self { file, ahead, at: 0, bytes: Vec::new() }
     }
 
-    /// The bytes from `at` on, `len` of them; fewer at the end of the file.
+    /// Returns `len` bytes starting at `at`, or fewer at the end of the file.
     pub(super) fn bytes(&mut self, at: u64, len: usize) -> io::Result<&[u8]> {
         let end = self.at + length(self.bytes.len());
         if at < self.at || at + length(len) > end {

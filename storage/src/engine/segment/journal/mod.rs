@@ -1,18 +1,19 @@
 //! The journal: one file that makes small writes to many segments durable with one sync.
 //!
-//! A barrier over many segments would sync each of their files. Instead, what of them is not synced yet is written once more, one
-//! after the other, into the journal, and that is synced. The segments have the same bytes in the page cache; they are synced once
-//! the journal is full, and it begins anew. What a power cut takes from them is written again at the next start.
+//! Without the journal, a barrier over many segments would sync each of their files. Instead, their unsynced bytes are
+//! copied sequentially into the journal, and only the journal is synced. The segments hold the same bytes in the page
+//! cache. When the journal is full, they are synced and the journal starts a new lap from its beginning. Bytes that the
+//! segments lose in a power loss are replayed from the journal at the next start.
 //!
 //! ```text
 //!   write ──▶ segment files, in the page cache
 //!   barrier ─▶ few bytes: the journal, one sync        many bytes: a sync of each file
 //!   full ────▶ a sync of each file that is in the journal, then the next lap
-//!   open ────▶ what the journal has is written to its files, then the next lap
+//!   open ────▶ the journal is replayed into the segment files, then the next lap
 //! ```
 //!
-//! Whoever changes bytes that may be in the journal, instead of adding some, settles the segment first: from then on nothing of it
-//! is written again.
+//! Code that modifies bytes that may be in the journal, as opposed to appending, must first settle the segment.
+//! Settling syncs the file and ensures that its earlier journal records are never replayed.
 
 mod record;
 
@@ -32,15 +33,16 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Its length, where segments are as long.
+/// The maximum size of the journal, which is otherwise as large as a segment.
 const BYTES_MAX: u64 = 8 << 20;
-/// Its least length.
+/// The minimum size of the journal.
 const BYTES_MIN: u64 = 64 << 10;
-/// More than this in one barrier is synced where it is: writing it twice would cost more than the syncs.
+/// The most bytes that one barrier copies to the journal. Above this, writing them twice costs more than syncing each
+/// file.
 const GATHERED_BYTES_MAX: u64 = 256 << 10;
-/// The same for the mean of its files.
+/// The largest average number of bytes per file that one barrier copies to the journal.
 const BYTES_PER_FILE_MAX: u64 = 64 << 10;
-/// Room that barriers leave, so that segments can be settled in a full journal.
+/// The space that barriers leave free, so that segments can still be settled when the journal is full.
 const RESERVED_BYTES: u64 = 4 * PAGE_BYTES;
 
 /// The journal of an engine.
@@ -53,22 +55,22 @@ pub(super) struct Journal {
 
 #[derive(Default)]
 struct State {
-    /// None while there is no room for it.
+    /// The journal file, or `None` while it cannot be created, for example on a full disk.
     file: Option<Arc<dyn DiskFile>>,
     lap: u64,
     salt: u64,
-    /// Where the next record goes.
+    /// The file position of the next record.
     at: u64,
     /// The number of the next record.
     number: u64,
-    /// That of the last durable one, plus one.
+    /// The number of the last durable record, plus one.
     after: u64,
-    /// Segments with bytes in this lap, each with its file as long as that may not have them itself.
+    /// The segments that have bytes in this lap. Each holds its file until the file itself has been synced.
     held: BTreeMap<SegmentId, Option<Arc<SegmentFile>>>,
 }
 
 impl Journal {
-    /// Opens the journal of an engine's directory, after what it has was written to its segments.
+    /// Opens the journal in an engine's directory, and replays its records into the segments.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -109,21 +111,22 @@ impl Journal {
             for (segment, pieces) in &segments {
                 match self.disk.open(&path_of(*segment)) {
                     Ok(file) => restore(&*file, *segment, pieces)?,
-                    // Removed since.
+                    // The segment was removed after the record was written.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
             }
             if !segments.is_empty() {
                 let count = segments.len();
-                tracing::debug!(count, "what the journal had was written to its segments");
+                tracing::debug!(count, "replayed the journal into its segments");
             }
         }
         state.file = Some(file);
         state.next_lap()
     }
 
-    /// Makes what was written to these files durable, if that is little enough; whether it was. `sync` syncs files.
+    /// Makes the unsynced bytes of `files` durable through the journal, if they are small enough, and returns whether
+    /// it did. `sync` is used to sync the segment files if the journal fills up.
     pub(super) fn gather(
         &self,
         files: &[Arc<SegmentFile>],
@@ -142,12 +145,13 @@ impl Journal {
             return Ok(false);
         }
         for file in files {
-            // Also of what could not be synced something may be there after a crash.
+            // Register the file before writing, because a record may survive a crash even if its sync fails.
             state.held.insert(file.id, Some(Arc::clone(file)));
         }
         match state.write_spans(&spans) {
             Ok(()) => {}
-            // Until it has all of its space; the files have theirs.
+            // The journal is sparse until it has been filled once, so it can run out of space. The segment files
+            // already have space for these bytes, so sync them instead.
             Err(error) if Fault::of(&error) == Fault::NoSpace => return Ok(false),
             Err(error) => {
                 for file in files {
@@ -163,7 +167,8 @@ impl Journal {
         Ok(true)
     }
 
-    /// Makes the file if there is none yet; whether there is one then. Without it files are synced one by one.
+    /// Creates the journal file if it does not exist, and returns whether it exists afterwards. Without a journal,
+    /// files are synced individually.
     fn make(&self, state: &mut State) -> bool {
         if state.file.is_some() {
             return true;
@@ -175,16 +180,16 @@ impl Journal {
             self.disk.sync_dir(&self.dir)
         });
         if let Err(error) = &made {
-            tracing::warn!(%error, "there is no journal for now");
+            tracing::warn!(%error, "cannot create the journal; files are synced individually for now");
             state.file = None;
-            // An unfinished one would be taken for a damaged one.
+            // Remove the incomplete file, which would otherwise be mistaken for a corrupt journal.
             drop(self.disk.remove(&self.path()));
         }
         made.is_ok()
     }
 
-    /// Begins anew once there is no room for what the next barrier may bring. That fails as long as a file cannot be synced: what
-    /// it should have is in here alone.
+    /// Starts a new lap if the next barrier might not fit. This fails while any journaled file cannot be synced,
+    /// because the journal holds the only durable copy of that file's bytes.
     fn renew(&self, state: &mut State, sync: impl Fn(&[Arc<SegmentFile>]) -> io::Result<()>) {
         if state.file.is_none() || state.at + self.bytes / 4 + RESERVED_BYTES <= self.bytes {
             return;
@@ -197,11 +202,11 @@ impl Journal {
             .cloned()
             .collect();
         if let Err(error) = sync(&held).and_then(|()| state.next_lap()) {
-            tracing::warn!(%error, "the journal cannot begin anew: files are synced one by one");
+            tracing::warn!(%error, "cannot restart the journal; files are synced individually");
         }
     }
 
-    /// Notes that files were synced whole.
+    /// Records that `files` were fully synced.
     pub(super) fn synced(
         &self,
         files: &[Arc<SegmentFile>],
@@ -209,7 +214,7 @@ impl Journal {
     ) {
         let mut state = self.state.lock();
         for file in files {
-            // What stands in the journal would still be written again.
+            // Keep the segment's entry, because its journal records would still be replayed.
             if let Some(held) = state.held.get_mut(&file.id) {
                 held.take_if(|held| Arc::ptr_eq(held, file));
             }
@@ -217,7 +222,8 @@ impl Journal {
         self.renew(&mut state, sync);
     }
 
-    /// Has a file's own bytes count from now on, whatever the journal has of it: it is about to be changed.
+    /// Syncs the file and marks its journal records as obsolete, so that they are never replayed. Call it before
+    /// modifying existing bytes of the file.
     pub(super) fn settle(&self, file: &SegmentFile) -> io::Result<()> {
         let mut state = self.state.lock();
         if !state.held.contains_key(&file.id) {
@@ -238,7 +244,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes to a segment's file what the journal has of it, before it is recovered: after a failed sync it may be nowhere else.
+    /// Replays a segment's journal records into its file before the segment is recovered. After a failed sync, the
+    /// journal may hold the only copy.
     pub(super) fn recover(&self, segment: SegmentId, file: &dyn DiskFile) -> io::Result<()> {
         let mut state = self.state.lock();
         let (true, Some(journal)) = (state.held.contains_key(&segment), state.file.clone()) else {
@@ -253,24 +260,24 @@ impl Journal {
         }
     }
 
-    /// Its open file, if there is one.
+    /// Returns the number of files that the journal has open, which is 0 or 1.
     pub(super) fn open_files(&self) -> usize {
         usize::from(self.state.lock().file.is_some())
     }
 
-    /// Lets the file of a segment go that is removed.
+    /// Releases the files of the segments for which `removed` returns true.
     pub(super) fn forget(&self, removed: impl Fn(SegmentId) -> bool) {
         self.state.lock().held.retain(|segment, _| !removed(*segment));
     }
 }
 
 impl State {
-    /// Begins anew: nothing of the lap before counts any more.
+    /// Starts a new lap, which invalidates all records of the previous one.
     fn next_lap(&mut self) -> io::Result<()> {
         let (salt, _) = uuid::Uuid::new_v4().as_u64_pair();
         let salt = if planted!(JournalOldLap) { 0 } else { salt };
         let head = Head { lap: self.lap + 1, salt };
-        let file = self.file.as_ref().expect("a lap begins in a file");
+        let file = self.file.as_ref().expect("the journal file exists");
         file.write_all_at(Head::place(head.lap), &mut [IoSlice::new(&head.encode())])?;
         file.sync_data()?;
         (self.lap, self.salt) = (head.lap, head.salt);
@@ -279,7 +286,7 @@ impl State {
         Ok(())
     }
 
-    /// Writes what files have between two places.
+    /// Copies the given byte range of each file into one journal record.
     fn write_spans(&mut self, spans: &[(&Arc<SegmentFile>, Range<u64>)]) -> io::Result<()> {
         let piece = |(file, span): &(&Arc<SegmentFile>, Range<u64>)| {
             let what = What::Bytes { at: span.start, len: span.end - span.start };
@@ -295,9 +302,9 @@ impl State {
 
     fn write(&mut self, draft: Draft) -> io::Result<()> {
         let record = draft.finish(self.salt);
-        let file = self.file.as_ref().expect("a record goes into a file");
+        let file = self.file.as_ref().expect("the journal file exists");
         let (at, number) = (self.at, self.number);
-        // Neither its place nor its number is used again, whatever becomes of it.
+        // A record's position and number are never reused, even if the write fails.
         self.at += u64::try_from(record.len()).unwrap_or(u64::MAX);
         self.number += 1;
         file.write_all_at(at, &mut [IoSlice::new(&record)])?;
@@ -307,10 +314,10 @@ impl State {
     }
 }
 
-/// What a segment has in the journal: the seed of its file, places and bytes.
+/// The journaled writes of one segment, each as the file's seed, a file position and the bytes.
 type Pieces = Vec<(Seed, u64, Vec<u8>)>;
 
-/// All that was not settled, by segment.
+/// Returns the journaled writes that have not been settled, grouped by segment.
 fn left(content: &[u8], head: Head) -> io::Result<BTreeMap<SegmentId, Pieces>> {
     let mut segments: BTreeMap<SegmentId, Pieces> = BTreeMap::new();
     let records = read_records(content, head)?;
@@ -328,7 +335,8 @@ fn left(content: &[u8], head: Head) -> io::Result<BTreeMap<SegmentId, Pieces>> {
     Ok(segments)
 }
 
-/// Writes pieces to their file and syncs it, unless it is another one by now.
+/// Writes `pieces` to `file` and syncs it. Skips pieces that belong to a different segment or to a previous use of the
+/// file.
 fn restore(file: &dyn DiskFile, segment: SegmentId, pieces: &Pieces) -> io::Result<()> {
     let Found::Header(header) = FileHeader::read(file)? else { return Ok(()) };
     let seed = Seed::of(header.salt);

@@ -1,4 +1,4 @@
-//! What stands in the journal: two heads, then records, each at the beginning of a page.
+//! The journal's file format: two headers followed by records, each aligned to a page.
 //!
 //! ```text
 //!   head    "OttlaJnl" │ format u32 │ zeros u32 │ lap u64 │ salt u64 │ crc u32 over all before
@@ -7,18 +7,20 @@
 //!           data …
 //! ```
 //!
-//! Little endian. A lap is the time from one beginning of the journal to the next. The heads take turns, so that a torn one leaves
-//! the other. `after` is the number of the last record before that was durable, plus one: one that is missing though a later one
-//! names it is damage, and a record whose sync failed is not missed.
+//! Integers are little-endian. A lap is one pass through the journal from its beginning. Laps alternate between the two
+//! headers, so one header stays valid if the other is torn. `after` is the number of the last earlier record that was
+//! durable, plus one. A missing record that a later record refers to in this way indicates corruption, whereas a record
+//! whose sync failed may be missing.
 
 use super::super::frame::{Seed, in_memory, length};
 use crate::engine::SegmentId;
 use crate::{GroupId, Index, planted};
 use std::io;
 
-/// What is written at once and alone: what is durable is never written over.
+/// The unit of journal writes. Records never share a page, so a write never overwrites a durable record of the same
+/// lap.
 pub(super) const PAGE_BYTES: u64 = 4096;
-/// Where the records begin.
+/// The file position of the first record.
 pub(super) const RECORDS_AT: u64 = 2 * PAGE_BYTES;
 
 const MAGIC: &[u8; 8] = b"OttlaJnl";
@@ -27,36 +29,36 @@ const HEAD_BYTES: usize = 36;
 const RECORD_BYTES: usize = 40;
 const PIECE_BYTES: usize = 40;
 
-/// Which lap it is, and what its checksums begin with.
+/// A journal header: the lap number and the salt of the lap's checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) lap: u64,
     pub(super) salt: u64,
 }
 
-/// What a record says of one segment.
+/// The part of a record that concerns one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Piece {
     pub(super) segment: SegmentId,
-    /// Of the file: another one of the same name is not meant.
+    /// The seed of the segment's file, which distinguishes it from other files that had the same name.
     pub(super) seed: Seed,
     pub(super) what: What,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum What {
-    /// So many bytes of the record's data belong at this place of the file.
+    /// The next `len` bytes of the record's data belong at position `at` of the file.
     Bytes { at: u64, len: u64 },
-    /// The file has all that was said before.
+    /// The file durably contains all its earlier pieces, so they must not be replayed.
     Settled,
 }
 
-/// A record on its way into the journal.
+/// A journal record that is being built.
 pub(super) struct Draft {
     bytes: Vec<u8>,
 }
 
-/// A record as it was read.
+/// A decoded journal record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
     number: u64,
@@ -65,7 +67,7 @@ pub(super) struct Record {
 }
 
 impl Head {
-    /// Where the head of a lap stands.
+    /// Returns the file position of the header for `lap`.
     pub(super) fn place(lap: u64) -> u64 {
         (lap % 2) * PAGE_BYTES
     }
@@ -82,7 +84,7 @@ impl Head {
         page
     }
 
-    /// The later one of the two heads; `None` if nothing was ever written.
+    /// Returns the valid header with the higher lap, or `None` if no header was ever written.
     pub(super) fn read(journal: &[u8]) -> io::Result<Option<Self>> {
         let mut last: Option<Self> = None;
         let mut is_blank = true;
@@ -92,7 +94,7 @@ impl Head {
             last = last.into_iter().chain(head).max_by_key(|head| head.lap);
         }
         if last.is_none() && !is_blank {
-            return Err(damaged("none of its two heads is whole"));
+            return Err(damaged("neither of its two headers is intact"));
         }
         Ok(last)
     }
@@ -116,13 +118,13 @@ impl Head {
 }
 
 impl Draft {
-    /// A record of these pieces; the data of each follow in their order.
+    /// Starts a record of `pieces`. Their data must then be added in the same order.
     pub(super) fn new(lap: u64, number: u64, after: u64, pieces: &[Piece]) -> Self {
         let mut bytes = vec![0; 8];
         for field in [lap, number, after] {
             bytes.extend_from_slice(&field.to_le_bytes());
         }
-        let count = u32::try_from(pieces.len()).expect("a barrier has fewer segments");
+        let count = u32::try_from(pieces.len()).expect("the piece count fits in a u32");
         bytes.extend_from_slice(&count.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
         for Piece { segment, seed, what } in pieces {
@@ -139,7 +141,7 @@ impl Draft {
         Self { bytes }
     }
 
-    /// Adds data; `fill` says how many bytes it has written.
+    /// Appends `len` bytes of data, which `fill` writes. `fill` returns the number of bytes that it wrote.
     pub(super) fn add(
         &mut self,
         len: u64,
@@ -151,10 +153,10 @@ impl Draft {
         if length(filled) == len { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
-    /// Whole pages, ready to be written.
+    /// Sets the length and checksum, and returns the record padded to whole pages.
     pub(super) fn finish(mut self, salt: u64) -> Vec<u8> {
         let len = u32::try_from(self.bytes.len()).expect("a record is smaller than the journal");
-        let begun = "a draft begins with these two";
+        let begun = "a draft begins with the checksum and the length";
         let (crc, rest) = self.bytes.split_first_chunk_mut::<4>().expect(begun);
         *rest.first_chunk_mut::<4>().expect(begun) = len.to_le_bytes();
         *crc = Seed::of(salt).checksum(rest).to_le_bytes();
@@ -164,17 +166,18 @@ impl Draft {
     }
 }
 
-/// The bytes that a record takes.
+/// Returns the padded size of a record with `pieces` pieces and `data` bytes of data.
 pub(super) fn record_bytes(pieces: usize, data: u64) -> u64 {
     (length(RECORD_BYTES + pieces * PIECE_BYTES) + data).next_multiple_of(PAGE_BYTES)
 }
 
-/// All records of a lap, in order. One that is missing though a later one came after it is an error.
+/// Returns all records of a lap, in order. Fails if a record is missing although a later record shows that it was
+/// durable.
 pub(super) fn read_records(journal: &[u8], head: Head) -> io::Result<Vec<Record>> {
     let mut records: Vec<Record> = Vec::new();
     let mut at = RECORDS_AT;
     while let Some(rest) = journal.get(in_memory(at)..).filter(|rest| !rest.is_empty()) {
-        // What is torn is passed over page by page: a later one may be whole.
+        // Skip a torn record page by page, because a later record may be intact.
         let (taken, record) =
             Record::read(rest, head).map_or((1, None), |(len, it)| (len, Some(it)));
         records.extend(record);
@@ -183,7 +186,7 @@ pub(super) fn read_records(journal: &[u8], head: Head) -> io::Result<Vec<Record>
     let is_there = |number: u64| records.iter().any(|record| record.number == number);
     let missing = records.iter().filter_map(|record| record.after.checked_sub(1));
     if let Some(number) = missing.into_iter().find(|number| !is_there(*number)) {
-        return Err(damaged(&format!("record {number} of lap {} is not whole", head.lap)));
+        return Err(damaged(&format!("record {number} of lap {} is not intact", head.lap)));
     }
     Ok(records)
 }
@@ -219,7 +222,7 @@ pub(super) fn damaged(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the journal is damaged: {why}"))
 }
 
-/// Numbers one after the other; zeros after the end.
+/// A reader of consecutive integer fields that returns zeros past the end of the input.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -283,12 +286,12 @@ mod tests {
     fn what_a_later_record_comes_after_must_be_there() {
         let mut torn = record(1, 1, &[2]);
         torn[4500] ^= 1;
-        // The last one is torn: its barrier never ended.
+        // The last record is torn, which means that its barrier never completed.
         assert_eq!(
             read_records(&journal(&[record(0, 0, &[1]), torn.clone()]), HEAD).unwrap().len(),
             1
         );
-        // Its sync had failed, and the next one knows that.
+        // The torn record's sync had failed, so the next record does not claim that it was durable.
         let skipped = journal(&[record(0, 0, &[1]), torn.clone(), record(2, 1, &[3])]);
         assert_eq!(read_records(&skipped, HEAD).unwrap().len(), 2);
         let lost = journal(&[record(0, 0, &[1]), torn, record(2, 2, &[3])]);
