@@ -242,7 +242,8 @@ impl Grant {
                     None => pending().await,
                 }
             };
-            // This asks the group's coordinator, so it must not delay the other checks. The handler reports other errors.
+            // This queries the group's coordinator, so it must not delay the other checks. The handler reports other
+            // errors.
             let member_denied = async {
                 if !Arc::ptr_eq(&table, &self.table)
                     && let Err(error) = Box::pin(self.check_member()).await

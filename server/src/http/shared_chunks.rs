@@ -1,4 +1,5 @@
-//! Streams that wait at the same place of a partition share their next chunk: it is fetched and rendered once.
+//! Streams that wait at the same offset of a partition share their next chunk, so that it is fetched and rendered only
+//! once.
 
 use crate::broker::Fetched;
 use bytes::Bytes;
@@ -10,41 +11,41 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
 
-/// All that decides the bytes of a chunk.
+/// Everything that determines the bytes of a chunk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct ChunkKey {
     pub(super) topic: Uuid,
     pub(super) partition: u32,
     pub(super) from: u64,
     pub(super) bytes_max: usize,
-    /// Server-sent events, or else lines.
+    /// True for server-sent events, false for NDJSON.
     pub(super) is_events: bool,
 }
 
-/// Records as streams send them.
+/// Records rendered in a stream's wire format.
 pub(super) struct Chunk {
     pub(super) bytes: Bytes,
     pub(super) records: u64,
-    /// The offset after them.
+    /// The offset after the chunk's last record.
     pub(super) next: u64,
     pub(super) fetched: Fetched,
-    /// Whether a stream has sent it: the leader has counted one reader.
+    /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that first reader.
     pub(super) is_sent: AtomicBool,
 }
 
-/// Makes a chunk; none if that fails.
+/// A future that produces a chunk, or `None` on failure.
 type Making = BoxFuture<'static, Option<Arc<Chunk>>>;
 
-/// The chunks that are waited for, at most one for each stream. None is kept once it is made.
+/// The pending chunks, at most one per stream. Completed chunks are not cached.
 #[derive(Clone, Default)]
 pub(super) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<Making>>>>);
 
-/// Takes a chunk off the list when it is made, or nobody waits for it any more.
+/// A guard that unregisters a chunk when it completes or no stream waits for it any more.
 struct Listed(SharedChunks, ChunkKey);
 
 impl SharedChunks {
-    /// The chunk that others wait for, or else the one that `make` gives. Any stream that waits takes the work on, so that a slow
-    /// one holds up nobody.
+    /// Returns the pending chunk for `key`, or starts one with `make`. Any waiting stream can drive the future, so a
+    /// slow stream does not delay the others.
     pub(super) fn get(&self, key: ChunkKey, make: impl FnOnce() -> Making) -> Shared<Making> {
         let mut all = self.0.lock();
         if let Some(shared) = all.get(&key).and_then(WeakShared::upgrade) {
@@ -73,7 +74,7 @@ mod tests {
     async fn a_chunk_is_made_once_also_if_the_first_stream_is_stuck() {
         let (chunks, key) = (SharedChunks::default(), ChunkKey::default());
         let _stuck = chunks.get(key, || ready(None).boxed());
-        assert!(chunks.get(key, || panic!("it is being made")).await.is_none());
+        assert!(chunks.get(key, || panic!("the chunk is already pending")).await.is_none());
         assert!(chunks.0.lock().is_empty());
     }
 

@@ -1,10 +1,10 @@
 //! A socket that times out on a peer that reads too slowly, and closes without losing the last response.
 //!
-//! - An answer that nobody reads must not hold its memory for ever: while a write waits, some bytes have to
-//!   be taken within a time.
-//! - A socket that is closed over bytes that were not read is reset, and the peer loses what it was just
-//!   sent: the answer that says why. So where a request was not whole, its own side is closed first, and
-//!   what still comes is passed over, up to bounds (lingering close, RFC 9112 §9.6).
+//! - An unread response must not hold memory indefinitely. While a write is blocked, the peer must read a minimum
+//!   number of bytes within a time limit.
+//! - Closing a socket with unread input resets the connection, and the peer loses the error response that it was just
+//!   sent. If a request is incomplete, the socket therefore shuts down its write side first and discards further input,
+//!   up to limits (lingering close, RFC 9112 §9.6).
 
 use super::limits::Limits;
 use super::lines::{Lines, Told};
@@ -17,18 +17,18 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How long a socket waits for its peer, and for how much.
+/// The timeouts and byte limits of a socket.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Patience {
-    /// A waiting write needs progress within this time.
+    /// The time within which a blocked write must make progress.
     pause_max: Duration,
-    /// So many bytes are progress.
+    /// The number of bytes that count as progress.
     progress_bytes: usize,
-    /// What is passed over at the end, at most.
+    /// The maximum number of bytes discarded during a lingering close.
     linger_bytes_max: usize,
-    /// For so long at most.
+    /// The maximum duration of a lingering close.
     linger_time_max: Duration,
-    /// And with such pauses at most.
+    /// The maximum time to wait for more input during a lingering close.
     linger_pause_max: Duration,
 }
 
@@ -44,25 +44,26 @@ impl From<&Limits> for Patience {
     }
 }
 
-/// The socket. Reading has no limit here: heads and bodies have theirs.
+/// A socket with write timeouts and a lingering close. Reads are not limited here; headers and bodies have their own
+/// limits.
 pub(super) struct Socket<S> {
     stream: S,
     patience: Patience,
     lines: Lines,
     told: Arc<Told>,
-    /// Runs while a write waits for the peer, and at the end.
+    /// The timer for a blocked write and for the lingering close.
     alarm: Pin<Box<Sleep>>,
-    /// While a write waits: the bytes that are missing until the alarm is set anew.
+    /// While a write is blocked, the number of bytes that the peer must still read before the timer restarts.
     waiting: Option<usize>,
     ending: Ending,
 }
 
-/// How far the end of a socket has come.
+/// The shutdown state of a socket.
 #[derive(Debug, Clone, Copy)]
 enum Ending {
     /// The connection is in use.
     Open,
-    /// Our side is closed; so much is passed over, until then.
+    /// The write side is closed. Up to `bytes_left` bytes of input are discarded, until the deadline `until`.
     Lingering {
         bytes_left: usize,
         until: Instant,
@@ -71,14 +72,15 @@ enum Ending {
 }
 
 impl<S> Socket<S> {
-    /// A socket with such patience; `told` learns what arrives.
+    /// Wraps `stream` with the given limits. The findings from scanning its input are published in `told`.
     pub(super) fn new(stream: S, patience: Patience, told: Arc<Told>) -> Self {
         let alarm = Box::pin(sleep_until(Instant::now()));
         let lines = Lines::new(Arc::clone(&told));
         Self { stream, patience, lines, told, alarm, waiting: None, ending: Ending::Open }
     }
 
-    /// Passes on what a write gave, unless it has waited too long. `taken`: how many bytes the peer took.
+    /// Returns the result of a write, or a timeout error if it has been blocked too long. `taken` extracts the number
+    /// of bytes written.
     fn watch<T>(
         &mut self,
         written: Poll<io::Result<T>>,
@@ -101,7 +103,7 @@ impl<S> Socket<S> {
         }
         self.alarm.as_mut().poll(cx).map(|()| {
             let message = format!(
-                "the peer took fewer than {} bytes in {:?}",
+                "the peer read fewer than {} bytes in {:?}",
                 self.patience.progress_bytes, self.patience.pause_max
             );
             Err(io::Error::new(io::ErrorKind::TimedOut, message))
@@ -110,7 +112,7 @@ impl<S> Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> Socket<S> {
-    /// Passes over what still comes. Whatever ends it, the connection is over.
+    /// Discards further input until EOF, an error or a limit. In each case the connection is then closed.
     fn linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         const AT_ONCE: usize = 16 * 1024;
         let Ending::Lingering { mut bytes_left, until } = self.ending else {
@@ -178,7 +180,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         if flushed.is_ready() {
-            // All was taken: the next write that waits begins anew.
+            // Everything was flushed, so the next blocked write starts a new timer.
             self.waiting = None;
         }
         self.watch(flushed, |()| 0, cx)
@@ -223,7 +225,7 @@ mod tests {
         let mut socket = socket(ours, patient(Duration::from_millis(20)));
         let error = socket.write_all(b"more than four").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert_eq!(error.to_string(), "the peer took fewer than 2 bytes in 20ms");
+        assert_eq!(error.to_string(), "the peer read fewer than 2 bytes in 20ms");
     }
 
     #[tokio::test]
@@ -242,7 +244,8 @@ mod tests {
         assert_eq!(socket.waiting, None);
     }
 
-    /// Ends a socket after a request while more comes; how many bytes more could be sent.
+    /// Shuts a socket down after `request` while the peer keeps sending. Returns how many more bytes the peer could
+    /// send.
     async fn sent_after_the_end(request: &[u8], patience: Patience) -> usize {
         let (ours, mut theirs) = duplex(8);
         let mut socket = socket(ours, patience);
@@ -271,7 +274,7 @@ mod tests {
         assert!((90..200).contains(&sent), "{sent}");
         let generous = Patience { linger_bytes_max: 2000, ..bounded };
         assert_eq!(sent_after_the_end(half, generous).await, 1000);
-        // After a whole request nothing is due.
+        // No more input is expected after a complete request.
         let whole = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
         assert!(sent_after_the_end(whole, generous).await < 100);
     }

@@ -1,4 +1,4 @@
-//! What every handler has at hand: the broker, the limits, and the counts that the limits bound.
+//! The state that all handlers share: the broker, the limits, and the counters that enforce them.
 
 use super::access::Access;
 use super::console::Console;
@@ -24,41 +24,41 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Where the partition's leader is.
+/// The response header with the id and URL of the partition's leader.
 const LEADER: HeaderName = HeaderName::from_static("leader");
-/// The term of the leader that answered.
+/// The response header with the epoch (Raft term) of the leader that served the request.
 const LEADER_EPOCH: HeaderName = HeaderName::from_static("leader-epoch");
 
-/// How long a request may take that does not say.
+/// The timeout of a request that specifies none.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// The state of the HTTP interface; clones are the same.
+/// A handle to the shared state of the HTTP interface.
 #[derive(Clone)]
 pub(super) struct HttpState(Arc<Inner>);
 
-/// What a [`HttpState`] derefs to.
+/// The shared state behind a [`HttpState`].
 pub(super) struct Inner {
-    /// What all calls go to.
+    /// The broker that serves all requests.
     pub(super) broker: Broker,
-    /// What is taken at most.
+    /// The configured resource limits.
     pub(super) limits: Limits,
-    /// What this node is called, and whose pages may use it.
+    /// The accepted host names and the allowed web origins.
     pub(super) access: Access,
-    /// Its pages for a browser.
+    /// The web console.
     pub(super) console: Console,
-    /// What this node shows its callers, if connections are encrypted.
+    /// The TLS configuration, if client connections are encrypted.
     pub(super) tls: Option<Arc<Tls>>,
-    /// Who is connected.
+    /// The connected clients.
     pub(super) callers: Arc<Callers>,
-    /// What `/metrics` tells.
+    /// The metrics that `/metrics` exposes.
     pub(super) metrics: HttpMetrics,
     /// Cancelled once the node is shutting down.
     pub(super) stopping: CancellationToken,
-    /// The API's description.
+    /// The serialized OpenAPI description.
     pub(super) openapi: bytes::Bytes,
-    /// What goes on beside the requests.
+    /// Background tasks that can outlive a request.
     pub(super) tasks: Tasks,
-    /// How often streams that follow a log get a chunk.
+    /// The rate limiter for the chunks of follow streams.
     pub(super) stream_pace: StreamPace,
     pub(super) shared_chunks: SharedChunks,
     requests: Places,
@@ -67,7 +67,7 @@ pub(super) struct Inner {
     answers: Budget,
 }
 
-/// The budget of the answer to a request.
+/// An extractor for the memory budget of a request's response.
 pub(super) struct Answers(pub(super) Budget);
 
 impl Deref for HttpState {
@@ -78,7 +78,7 @@ impl Deref for HttpState {
 }
 
 impl HttpState {
-    /// The state of a node's HTTP interface.
+    /// Creates the state of a node's HTTP interface.
     pub(super) fn new(
         broker: Broker,
         HttpOptions { limits, access, console, other_metrics, tls }: HttpOptions,
@@ -90,11 +90,11 @@ impl HttpState {
         let budget = |most, what| Budget::new(vec![Purse::new(most, what)], Arc::clone(&turns));
         let follows = Places::new(limits.follows_max, "streams that follow a log");
         let bodies = budget(limits.bodies_bytes_max, "the bytes of request bodies");
-        let answers = budget(limits.answers_bytes_max, "the bytes of answers");
+        let answers = budget(limits.answers_bytes_max, "the bytes of responses");
         let metrics = HttpMetrics::new(&broker, &bodies, &answers, other_metrics, tls.clone());
         Self(Arc::new(Inner {
-            requests: Places::new(limits.requests_max, "requests being answered"),
-            reads: Places::new(limits.reads_max, "requests that read being answered"),
+            requests: Places::new(limits.requests_max, "requests in flight"),
+            reads: Places::new(limits.reads_max, "read requests in flight"),
             bodies,
             answers: answers.with_follows(&follows),
             stream_pace: StreamPace::new(),
@@ -112,8 +112,8 @@ impl HttpState {
         }))
     }
 
-    /// The place of one more request being answered. Those that may wait for something to come have
-    /// places of their own, so that they leave room for the others; and an address has a part of them only.
+    /// Acquires a permit for a request in flight. Reads and heartbeats, which may long-poll, have a separate pool so
+    /// that they cannot starve other requests. Each client address may use only part of a pool.
     pub(super) fn admit(&self, request: &Request) -> Result<Place, Error> {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD)
             || request.uri().path().ends_with("/heartbeat");
@@ -122,32 +122,32 @@ impl HttpState {
         Place::take(of_address.into_iter().chain([of_all]))
     }
 
-    /// The budget of a request's body.
+    /// Returns the memory budget for a request's body.
     pub(super) fn bodies(&self, of: &Extensions) -> Budget {
         of.get::<Caller>().map_or_else(|| self.bodies.clone(), |who| who.bodies(&self.bodies))
     }
 
-    /// The budget of a request's answer.
+    /// Returns the memory budget for a request's response.
     pub(super) fn answers(&self, of: &Extensions) -> Budget {
         of.get::<Caller>().map_or_else(|| self.answers.clone(), |who| who.answers(&self.answers))
     }
 
-    /// How long a request waits that asks for `wait_ms`.
+    /// Validates `wait_ms` against the limit and converts it to a duration.
     pub(super) fn wait(&self, wait_ms: u64) -> Result<Duration, Error> {
         let (wait, most) = (Duration::from_millis(wait_ms), self.limits.wait_max);
         if wait > most {
-            let message = format!("wait_ms {wait_ms}: at most {} is taken", most.as_millis());
+            let message = format!("wait_ms {wait_ms}: must be at most {}", most.as_millis());
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(wait)
     }
 
-    /// When a request is to be answered that asks for `timeout_ms`.
+    /// Validates `timeout_ms` against the limit and returns the request's deadline.
     pub(super) fn deadline(&self, timeout_ms: Option<u64>) -> Result<Instant, Error> {
         let timeout = timeout_ms.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
         if timeout > self.limits.timeout_max {
             let message = format!(
-                "timeout_ms {}: at most {} is taken",
+                "timeout_ms {}: must be at most {}",
                 timeout.as_millis(),
                 self.limits.timeout_max.as_millis()
             );
@@ -156,27 +156,27 @@ impl HttpState {
         Ok(Instant::now() + timeout)
     }
 
-    /// The error of a request that came, or waited, while the node is shutting down.
+    /// Returns the error for a request that arrives or is waiting while the node shuts down.
     pub(super) fn closing() -> Error {
-        Error::new(ErrorKind::ShuttingDown, "this node is shutting down; ask another one")
+        Error::new(ErrorKind::ShuttingDown, "this node is shutting down; retry on another node")
     }
 
-    /// How the nodes of this cluster are reached.
+    /// Returns the URL scheme for links to the nodes of this cluster.
     pub(super) fn scheme(&self) -> &'static str {
         if self.0.tls.as_ref().is_some_and(|tls| !tls.takes_plain()) { "https" } else { "http" }
     }
 
-    /// Refuses changes of users and rules on a node that does not go by them.
+    /// Rejects changes to users and ACLs on an unsecured node, which does not enforce them.
     pub(super) fn check_secured(&self) -> Result<(), Error> {
         if self.broker.access().policy() != LoginPolicy::Open {
             return Ok(());
         }
         let message =
-            "this node lets everybody do everything: users and rules take effect with --secure";
+            "this node is unsecured and allows every request: users and ACLs take effect only with --secure";
         Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 
-    /// Tells a caller who leads, so that it goes straight there next time.
+    /// Adds the `Leader` and `Leader-Epoch` headers, so that the client can contact the leader directly next time.
     pub(super) fn name_leader(&self, headers: &mut HeaderMap, leader: NodeId, epoch: u64) {
         let text = match self.broker.cluster().http_address(leader) {
             Some(address) => format!("{leader}; url=\"{}://{address}\"", self.scheme()),
@@ -199,7 +199,7 @@ impl HttpState {
         }
     }
 
-    /// Tells of the ends of a partition and of its leader.
+    /// Adds the headers for a partition's log start offset, high watermark and leader.
     pub(super) fn name_tail(&self, headers: &mut HeaderMap, tail: &LogEnds) {
         headers.insert(super::response::LOG_START_OFFSET, tail.log_start.into());
         headers.insert(super::response::HIGH_WATERMARK, tail.high_watermark.into());

@@ -1,25 +1,26 @@
-//! Keeps many streams that follow a busy log from taking a node's whole time.
+//! Rate limiting that keeps many streams on a busy log from using all of a node's CPU time.
 //!
-//! A chunk costs much the same for one record as for twenty: a fetch, a system call and a packet. So beyond a rate of chunks, a
-//! stream that has caught up pauses for a moment, and finds more records afterwards. Below that rate none does.
+//! A chunk costs about the same for one record as for twenty: a fetch, a system call and a packet. Above a certain rate
+//! of chunks, a stream that has caught up therefore pauses briefly and then sends more records in one chunk. Below that
+//! rate, no stream pauses.
 
 use parking_lot::Mutex;
 use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Chunks a second and core, which take about a tenth of it.
+/// The chunk rate limit per second and core. It corresponds to about a tenth of a core.
 const CHUNKS_PER_CORE: u32 = 1000;
-/// The longest pause; the chunks of as long a time may go at once.
+/// The longest pause. It is also the burst size: this much time's worth of chunks may be sent without a pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// Pauses end at multiples of this.
+/// Pauses end at multiples of this interval.
 const STEP: Duration = Duration::from_millis(25);
 
-/// The pace of all streams of a node.
+/// The rate limiter that all streams of a node share.
 pub(super) struct StreamPace {
     each: Duration,
     began: Instant,
-    /// When all chunks so far would have been sent at the rate.
+    /// The time at which all chunks so far would have been sent at the rate limit.
     paid_until: Mutex<Instant>,
 }
 
@@ -34,7 +35,8 @@ impl StreamPace {
         }
     }
 
-    /// Counts a chunk, and returns the pause before it. Streams go on in step, so that they come to the same offset and share chunks.
+    /// Counts a chunk and returns the pause before it. Pauses are aligned, so that streams reach the same offset and
+    /// share chunks.
     pub(super) fn next_chunk(&self) -> impl Future<Output = ()> + use<> {
         let now = Instant::now();
         let in_step = |until: Instant| {
@@ -48,7 +50,7 @@ impl StreamPace {
         }
     }
 
-    /// Counts a chunk, and returns until when its stream pauses, if it does.
+    /// Counts a chunk and returns the end of its stream's pause, if there is one.
     fn pause(&self, now: Instant) -> Option<Instant> {
         let mut paid_until = self.paid_until.lock();
         *paid_until = ((*paid_until).max(now) + self.each).min(now + 2 * PAUSE_MAX);

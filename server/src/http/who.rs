@@ -18,16 +18,16 @@ use protocol::{TopicName, TopicPartition};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What a request is told that brought nothing.
+/// The `WWW-Authenticate` challenge for a request without credentials.
 pub(super) const CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
-/// The same for callers who can bring a token.
+/// The `WWW-Authenticate` challenge for clients that can send a bearer token.
 pub(super) const TOKEN_CHALLENGE: &str = "Bearer realm=\"Ottla\"";
-/// How such credentials begin.
+/// The prefix of Basic credentials in `Authorization`.
 const BASIC: &str = "basic ";
-/// The same of tokens (RFC 6750).
+/// The prefix of a bearer token in `Authorization` (RFC 6750).
 const BEARER: &str = "bearer ";
 
-/// Who makes a request, and what he may do.
+/// The authenticated principal of a request and its permissions.
 #[derive(Debug, Clone)]
 pub(super) struct Who {
     pub(super) identity: Identity,
@@ -59,18 +59,18 @@ impl Who {
         Ok(view)
     }
 
-    /// Whether he may see something.
+    /// Returns whether the caller may describe a resource.
     pub(super) fn sees(&self, resource: ResourceKind, name: &str) -> bool {
         self.rights.may(Operation::Describe, resource, name)
     }
 
-    /// Whether he may make a topic.
+    /// Checks that the caller may create a topic.
     pub(super) fn check_create(&self, topic: &str) -> Result<(), Error> {
         let may = self.rights.may_create_topic(topic);
         if may { Ok(()) } else { Err(self.refused(Operation::Create, &format!("topic {topic:?}"))) }
     }
 
-    /// As whom he has topics changed.
+    /// Returns the identity under which the caller's topic changes are made.
     pub(super) fn requester(&self) -> Requester<'_> {
         Requester { user: self.identity.user.as_str(), client_id: "", can_be_refused: true }
     }
@@ -94,7 +94,7 @@ impl Who {
         join.with_origin(&self.identity, self.ip)
     }
 
-    /// Refuses a caller who may not do this to each of these topics.
+    /// Checks that the caller may perform an operation on each of these topics.
     pub(super) fn check_topics<'a>(
         &self,
         operation: Operation,
@@ -103,7 +103,7 @@ impl Who {
         topics.into_iter().try_for_each(|topic| self.check_topic(operation, topic.as_str()))
     }
 
-    /// The same for the topics of these partitions.
+    /// Checks that the caller may perform an operation on the topic of each of these partitions.
     pub(super) fn check_partitions<'a>(
         &self,
         operation: Operation,
@@ -112,8 +112,8 @@ impl Who {
         self.check_topics(operation, partitions.into_iter().map(|at| &at.topic))
     }
 
-    /// Refuses a member's page to a caller who may not read all of the member's topics, by the rules as they are now. The check at
-    /// the join is not enough: rules change, a pattern meets topics that are denied, and others may poll for the member.
+    /// Checks against the current ACLs that the caller may read all topics of a polled member. The check at join time
+    /// is not enough: ACLs change, a pattern can match denied topics, and other users may poll for the member.
     pub(super) fn check_polled(&self, state: &HttpState, polled: &Polled) -> Result<(), Error> {
         let read = polled.partitions.iter().map(|partition| &partition.at);
         let mut partitions = read.chain(&polled.assignment.assigned);
@@ -121,7 +121,7 @@ impl Who {
         partitions.try_for_each(|at| who.check_assigned(at.topic.as_str()))
     }
 
-    /// Refuses a caller who may not read all topics that a member has.
+    /// Checks that the caller may read all topics assigned to a member.
     pub(super) async fn check_member(
         &self,
         state: &HttpState,
@@ -213,7 +213,7 @@ impl Who {
         }
     }
 
-    /// The same words whether or not there is such a thing.
+    /// Returns the authorization error. Its text does not reveal whether the resource exists.
     fn refused(&self, operation: Operation, what: &str) -> Error {
         let verb = format!("{operation:?}").to_lowercase();
         let hint = if matches!(self.identity.proof, Proof::Signed { .. }) {
@@ -230,7 +230,7 @@ impl FromRequestParts<HttpState> for Who {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &HttpState) -> Result<Self, Error> {
-        let missing = || Error::new(ErrorKind::Internal, "nobody looked who makes this request");
+        let missing = || Error::new(ErrorKind::Internal, "the request did not pass through authentication");
         parts.extensions.get::<Self>().cloned().ok_or_else(missing)
     }
 }
@@ -273,17 +273,17 @@ pub(super) async fn identify(
 }
 
 fn unreadable() -> Error {
-    let message = "Authorization: a name and a password by Basic, or a token by Bearer, are taken";
+    let message = "Authorization: expected Basic with a name and a password, or Bearer with a token";
     Error::new(ErrorKind::Unauthenticated, message)
 }
 
-/// What stands behind the name of a scheme, whose letters may be large or small.
+/// Returns the credentials that follow `scheme`, which is matched case-insensitively.
 fn after<'a>(value: &'a str, scheme: &str) -> Option<&'a str> {
     let (begin, rest) = value.split_at_checked(scheme.len())?;
     begin.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }
 
-/// `Basic BASE64(name:password)`.
+/// Parses `Basic BASE64(name:password)` into the name and the password.
 fn basic(value: &str) -> Option<(String, String)> {
     let decoded = BASE64.decode(after(value, BASIC)?).ok()?;
     let text = String::from_utf8(decoded).ok()?;

@@ -1,14 +1,14 @@
-//! A connection as its answers see it: what of them was written, and whether the peer is still there.
+//! Delivery tracking for a connection: which responses have been written, and whether the peer is still connected.
 //!
 //! ```text
-//!   answer ──► followed body ──► handed over ──flush──► written ──next request──► received
-//!                   │                 │                    │
-//!                   └── dropped ──────┴──── failure ───────┴──► lost
+//!   response ──► tracked body ──► handed over ──flush──► written ──next request──► received
+//!                    │                 │                    │
+//!                    └── dropped ──────┴──── failure ───────┴──► lost
 //! ```
 //!
-//! hyper flushes a connection only once everything before was handed to the kernel, so what was handed to
-//! hyper before a flush was written by then. On HTTP/1 a peer asks again only after it has the whole
-//! answer before; one that closes with something unread resets the connection.
+//! hyper flushes a connection only after it has passed all earlier data to the kernel, so everything handed to hyper
+//! before a flush has been written. On HTTP/1, a peer sends its next request only after it has received the whole
+//! previous response. A peer that closes with unread data resets the connection.
 
 use crate::broker::Receipt;
 use axum::body::{Body, HttpBody};
@@ -30,17 +30,17 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Written answers that a reset of the connection takes back: HTTP/2 has many at once, and no request
-/// that tells which of them arrived.
+/// The maximum number of written responses that are marked as lost if the connection is reset. HTTP/2 has many
+/// responses in flight, and a new request does not show which of them arrived.
 const WRITTEN_MAX: usize = 128;
 
-/// A connection; clones are the same.
+/// A shared handle to the delivery state of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct Wire(Arc<State>);
 
 #[derive(Debug)]
 struct State {
-    /// To ask whether the peer is still there. In a simulation it is not asked.
+    /// The socket, used to check whether the peer is still connected. The check is skipped in a simulation.
     stream: Weak<TcpStream>,
     flushes: AtomicU64,
     receipts: Mutex<Receipts>,
@@ -53,7 +53,7 @@ struct Receipts {
     kept: Vec<Kept>,
 }
 
-/// Something that is dropped once all that was handed over before is written, or cannot be.
+/// A value that is dropped once everything handed over before it has been written, or the write has failed.
 struct Kept(#[expect(dead_code, reason = "held for its drop alone")] Box<dyn Send>);
 
 impl fmt::Debug for Kept {
@@ -63,7 +63,7 @@ impl fmt::Debug for Kept {
 }
 
 impl Wire {
-    /// The connection of a stream, and the stream as it is to be served from now on.
+    /// Returns the delivery state for a socket, and the wrapped socket that must be used for all further I/O.
     pub(super) fn of(socket: Socket) -> (Self, Watched) {
         let (stream, socket) = match socket {
             Socket::Tcp(stream) => {
@@ -77,22 +77,22 @@ impl Wire {
         (wire.clone(), Watched { socket, wire })
     }
 
-    /// How often everything was written that there was to write.
+    /// Returns the number of times that the connection has been completely flushed.
     pub(super) fn flushes(&self) -> u64 {
         self.0.flushes.load(Ordering::Relaxed)
     }
 
-    /// An answer, or a page of one, is given to the connection as a whole.
+    /// Records that a complete response, or a complete page of a stream, has been handed to the connection.
     pub(super) fn hand_over(&self, receipt: Receipt) {
         self.receipts().handed_over.push(receipt);
     }
 
-    /// Drops something once all answers are written that the connection has as a whole.
+    /// Keeps a value until all responses handed to the connection so far have been written.
     pub(super) fn keep_until_written(&self, it: impl Send + 'static) {
         self.receipts().kept.push(Kept(Box::new(it)));
     }
 
-    /// Everything was written.
+    /// Marks all responses handed over so far as written.
     fn flushed(&self) {
         self.0.flushes.fetch_add(1, Ordering::Relaxed);
         let mut receipts = self.receipts();
@@ -107,14 +107,14 @@ impl Wire {
         }
     }
 
-    /// A request came.
+    /// Records a new request. On HTTP/1, it confirms that all written responses were received.
     pub(super) fn asked(&self, version: Version) {
         if version < Version::HTTP_2 {
             self.receipts().written.drain(..).for_each(|receipt| receipt.received());
         }
     }
 
-    /// Reading or writing failed: what the peer did not take is lost with the connection.
+    /// Marks all unconfirmed responses as lost after a read or write error.
     fn failed(&self) {
         let mut receipts = self.receipts();
         receipts.handed_over.clear();
@@ -122,7 +122,8 @@ impl Wire {
         receipts.written.drain(..).for_each(|receipt| receipt.lost());
     }
 
-    /// Follows an answer that has a receipt on its way. That to a `HEAD` goes without its records.
+    /// Tracks the delivery of a response that carries a receipt. A response to `HEAD` has no records, so it is not
+    /// tracked.
     pub(super) fn follow(&self, mut response: Response, method: &Method) -> Response {
         let receipt = response.extensions_mut().remove::<Receipt>();
         let Some(receipt) = receipt.filter(|_| *method != Method::HEAD) else { return response };
@@ -135,19 +136,19 @@ impl Wire {
     }
 }
 
-/// A stream that tells its [`Wire`] what becomes of it.
+/// A socket that reports its flushes and errors to its [`Wire`].
 pub(super) struct Watched {
     socket: Shared,
     wire: Wire,
 }
 
-/// A socket of which its [`Wire`] knows too.
+/// A socket that is shared with its [`Wire`].
 enum Shared {
     Tcp(Arc<TcpStream>),
     Simulated(Box<dyn Stream>),
 }
 
-/// Writes as soon as the socket takes something.
+/// Writes as soon as the socket is writable.
 fn poll_write_by(
     stream: &TcpStream,
     cx: &mut Context<'_>,
@@ -162,8 +163,9 @@ fn poll_write_by(
     }
 }
 
-/// Reads as soon as something is there. A read that leaves room has emptied the socket, so the next one waits for more without
-/// asking the kernel first; tokio's own `poll_read` does the same, but needs the stream for itself.
+/// Reads as soon as data is available. A read that does not fill the buffer has drained the socket, so the next read
+/// waits for readiness without a system call. tokio's `poll_read` does the same, but needs exclusive access to the
+/// stream.
 fn poll_read_by(
     stream: &TcpStream,
     cx: &mut Context<'_>,
@@ -173,7 +175,7 @@ fn poll_read_by(
         ready!(stream.poll_read_ready(cx))?;
         let room = to.remaining();
         let read = stream.try_io(Interest::READABLE, || match stream.try_read_buf(to)? {
-            // This error is how tokio is told that the socket is empty.
+            // Returning `WouldBlock` makes tokio clear the socket's readiness.
             count if count > 0 && count < room => Err(io::ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         });
@@ -186,7 +188,7 @@ fn poll_read_by(
 }
 
 impl Watched {
-    /// Passes on what reading or writing gave; after an error the peer lost what it did not take.
+    /// Returns the result of a read or write. On an error, marks the unconfirmed responses as lost.
     fn note<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if matches!(done, Poll::Ready(Err(_))) {
             self.wire.failed();
@@ -259,7 +261,7 @@ impl Drop for Watched {
     }
 }
 
-/// The body of an answer with a receipt.
+/// The body of a response whose delivery is tracked with a receipt.
 struct Followed {
     body: Body,
     receipt: Receipt,

@@ -24,8 +24,8 @@ pub(super) struct TopicToMake {
     /// The number of partitions, from 1 to 1000. Defaults to 1.
     #[schema(minimum = 1, maximum = 1000, example = 6)]
     partitions: Option<u32>,
-    /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3, or fewer on a
-    /// smaller cluster.
+    /// The number of replicas per partition: 1, 3 or 5, with at most one per broker. Defaults to 3, or to 1 if the
+    /// cluster has fewer than three brokers.
     #[schema(minimum = 1, maximum = 5, example = 1)]
     replication_factor: Option<u32>,
     /// Settings that override the defaults. A value may be a string, a number or a boolean.

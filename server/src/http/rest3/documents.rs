@@ -1,24 +1,24 @@
-//! JSON objects one after the other, cut apart while they arrive: each byte is looked at once.
+//! Incremental splitting of a stream of concatenated JSON objects. Each byte is scanned only once.
 
 use crate::error::{Error, ErrorKind};
 use bytes::{Buf, Bytes, BytesMut};
 
-/// What came and was not cut off yet.
+/// A buffer of received bytes that have not yet been split off as a document.
 #[derive(Debug, Default)]
 pub(super) struct Documents {
     bytes: BytesMut,
-    /// So many of them were looked at.
+    /// The number of buffered bytes that have been scanned.
     looked: usize,
     depth: usize,
     at: At,
-    /// Whether it is known that no byte order mark stands before the first one, or none any more.
+    /// Whether the check for a leading byte order mark has been done.
     is_begun: bool,
 }
 
-/// Where the last byte was that was looked at.
+/// The lexical context of the last scanned byte.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum At {
-    /// Between documents, outside of strings.
+    /// Outside any string.
     #[default]
     Beside,
     /// In a string.
@@ -28,17 +28,17 @@ enum At {
 }
 
 impl Documents {
-    /// Takes bytes that arrived.
+    /// Appends newly received bytes.
     pub(super) fn extend(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// How much is held.
+    /// Returns the number of buffered bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next object, if all of it is here. Whether it is JSON is for others to say.
+    /// Splits off the next object if it is complete. The caller must still validate it as JSON.
     pub(super) fn cut(&mut self) -> Result<Option<Bytes>, Error> {
         const MARK: &[u8] = &[0xef, 0xbb, 0xbf];
         if !self.is_begun {
@@ -69,7 +69,7 @@ impl Documents {
                 _ if self.depth > 0 || byte.is_ascii_whitespace() => {}
                 _ => {
                     let message =
-                        format!("a record is an object: {:?} does not begin one", char::from(byte));
+                        format!("a record must be an object, which cannot begin with {:?}", char::from(byte));
                     return Err(Error::new(ErrorKind::MalformedJson, message));
                 }
             }
@@ -77,7 +77,7 @@ impl Documents {
         Ok(None)
     }
 
-    /// Whether what is left is nothing.
+    /// Checks that only whitespace remains at the end of the body.
     pub(super) fn finish(&self) -> Result<(), Error> {
         if self.bytes.trim_ascii().is_empty() {
             return Ok(());

@@ -1,14 +1,14 @@
-//! A record as v3 has it, in and out: the document that appends it, and the one that tells what became of
-//! it.
+//! Records in REST Proxy v3: the request document that appends a record, and the response document that reports the
+//! result.
 //!
 //! | `type` | `data` |
 //! |---|---|
 //! | `BINARY`, or none | a base64 string |
 //! | `STRING` | a string, stored as its UTF-8 text |
-//! | `JSON` | any JSON, stored as its own text |
-//! | `AVRO`, `JSONSCHEMA`, `PROTOBUF` | refused: there is no schema registry |
+//! | `JSON` | any JSON, stored as its source text |
+//! | `AVRO`, `JSONSCHEMA`, `PROTOBUF` | rejected: there is no schema registry |
 //!
-//! `null` data is null.
+//! If `data` is `null`, the key or value is null.
 
 use crate::broker::Append;
 use crate::error::{Error, ErrorKind};
@@ -26,27 +26,27 @@ use utoipa::ToSchema;
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Entry {
-    /// In a batch, where each has its own: the name that its fate is told by.
+    /// The id under which the record's result is reported. Required and unique in a batch request.
     #[schema(max_length = 80)]
     pub(super) id: Option<String>,
-    /// Where it goes; by its key, or to the next, if missing.
+    /// The target partition. By default it is derived from the key, or chosen round-robin without a key.
     partition_id: Option<u32>,
-    /// In order, duplicates allowed.
+    /// The headers, in order; duplicate names are allowed.
     #[serde(deserialize_with = "objects::at_most::<HEADERS_MAX, _, _>")]
     headers: Vec<EntryHeader>,
     /// The key of the record.
     key: Option<EntryData>,
-    /// Its value; none is a tombstone.
+    /// The value of the record. If omitted, the record is a tombstone.
     value: Option<EntryData>,
-    /// RFC 3339, or milliseconds; the time of arrival if missing.
+    /// An RFC 3339 timestamp, or milliseconds since the Unix epoch. Defaults to the time of arrival.
     #[schema(value_type = Option<String>, example = "2026-11-21T08:00:00Z")]
     timestamp: Option<Value>,
-    /// What was made of it, once it was taken.
+    /// The resolved timestamp and sizes, set once the record is accepted.
     #[serde(skip)]
     taken: Taken,
 }
 
-/// A record as it was taken.
+/// The timestamp and the key and value sizes of an accepted record.
 #[derive(Debug, Default, Clone, Copy)]
 struct Taken {
     timestamp: i64,
@@ -72,12 +72,12 @@ pub(super) struct EntryData {
     #[serde(rename = "type")]
     #[schema(example = "JSON")]
     kind: Option<String>,
-    /// As the type says.
+    /// The content, encoded as `type` specifies.
     #[schema(value_type = Option<Value>)]
     data: Option<Box<RawValue>>,
 }
 
-/// How `data` stands for bytes.
+/// The encoding of `data`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Binary,
@@ -85,7 +85,7 @@ enum Kind {
     Json,
 }
 
-/// What became of a record.
+/// The result document for one record.
 pub(super) struct Report {
     value: Value,
     is_failure: bool,
@@ -100,8 +100,8 @@ impl EntryData {
             "JSON" => Ok(Kind::Json),
             _ => {
                 let message = format!(
-                    "type {name:?} is not taken: BINARY, STRING and JSON are; there is no schema \
-                     registry"
+                    "type {name:?} is not supported: use BINARY, STRING or JSON; there is no schema \
+                    registry"
                 );
                 Err(Error::new(ErrorKind::NotConvertible, message))
             }
@@ -128,7 +128,7 @@ impl EntryData {
         BASE64.decode(text).map(Some).map_err(|_invalid| refuse("a base64 string"))
     }
 
-    /// The answer's part, as `{"type":"JSON","size":15}`.
+    /// Returns the description of this key or value for the response, such as `{"type":"JSON","size":15}`.
     fn told(&self, size: usize) -> Value {
         let name = match self.kind() {
             Ok(Kind::String) => "STRING",
@@ -140,7 +140,7 @@ impl EntryData {
 }
 
 impl Entry {
-    /// Adds the record to an append. One that says no time gets `now_ms`.
+    /// Adds the record to an append. A record without a timestamp gets `now_ms`.
     pub(super) fn push_into(
         &mut self,
         append: &mut Append<'_>,
@@ -185,7 +185,7 @@ impl Entry {
 }
 
 impl Report {
-    /// It is in the log.
+    /// Creates the report for a record that was appended.
     pub(super) fn appended(
         cluster: &str,
         topic: &str,
@@ -206,18 +206,18 @@ impl Report {
         Self { value, is_failure: false }
     }
 
-    /// It is not, or nobody knows.
+    /// Creates the report for a record that failed or whose outcome is unknown.
     pub(super) fn failed(error: &Error) -> Self {
         let value = json!({ "error_code": error.row().status, "message": error.message });
         Self { value, is_failure: true }
     }
 
-    /// Whether it is not in the log.
+    /// Returns whether this reports a failure.
     pub(super) const fn is_failure(&self) -> bool {
         self.is_failure
     }
 
-    /// The document as a value.
+    /// Returns the report as JSON.
     pub(super) fn into_value(self) -> Value {
         self.value
     }

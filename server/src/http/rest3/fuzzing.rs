@@ -1,11 +1,11 @@
-//! A stream of records of REST Proxy v3 for the fuzzer.
+//! The fuzzer's entry point for REST Proxy v3 record streams.
 
 use super::documents::Documents;
 use super::entry::Entry;
 use crate::http::objects;
 
-/// Reads the records of a body that arrives in pieces of so many bytes; gives how many could be read, and why reading
-/// ended, if that was not with the body.
+/// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed, and the error that
+/// stopped parsing, if any.
 pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
     let (mut documents, mut count) = (Documents::default(), 0);
     for piece in body.chunks(step) {

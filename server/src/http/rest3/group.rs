@@ -13,7 +13,7 @@ use protocol::api::{GroupSummary, GroupView, MemberView, PlaceView};
 use protocol::path::segment;
 use serde_json::{Value, json};
 
-/// What v3 says of a group in a list and by itself.
+/// The fields of a consumer group that v3 returns, both in a list and individually.
 struct Group<'a> {
     name: &'a str,
     state: &'a str,
@@ -46,7 +46,7 @@ impl<'a> From<&'a GroupView> for Group<'a> {
     }
 }
 
-/// A state as Kafka calls it.
+/// Maps a group state to Kafka's name for it.
 fn state(ours: &str) -> &'static str {
     match ours {
         "empty" => "EMPTY",
@@ -58,7 +58,7 @@ fn state(ours: &str) -> &'static str {
     }
 }
 
-/// Where a group is, below its cluster.
+/// Returns the path of a group, relative to its cluster.
 pub(super) fn path(group: &str) -> String {
     format!("/consumer-groups/{}", segment(group))
 }
@@ -195,7 +195,7 @@ pub(super) async fn show_consumer(
     Ok(Json(consumer(&links, &view.group, member(&view, &named)?)))
 }
 
-/// Lists what a consumer has.
+/// Lists the partitions assigned to a consumer.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments",
     tag = "v3",
@@ -221,7 +221,7 @@ pub(super) async fn assignments(
     Ok(Json(links.list("KafkaConsumerAssignmentList", &below, &things)))
 }
 
-/// Describes one partition that a consumer has.
+/// Describes one partition assigned to a consumer.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments/{topic}/partitions/{partition}",
@@ -246,7 +246,7 @@ pub(super) async fn show_assignment(
     let member = member(&view, &named)?;
     let place = PlaceView { topic: topic.to_string(), partition: partition.0 };
     if !member.assigned.contains(&place) {
-        let message = format!("consumer {} does not have {topic}-{partition}", member.member_id);
+        let message = format!("consumer {} is not assigned {topic}-{partition}", member.member_id);
         return Err(Error::new(ErrorKind::UnknownPartition, message));
     }
     Ok(Json(assignment(&links, &view.group, &member.member_id, &place)))

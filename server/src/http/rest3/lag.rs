@@ -13,7 +13,7 @@ use protocol::api::{GroupView, LagView, MemberView};
 use protocol::path::segment;
 use serde_json::{Value, json};
 
-/// Who reads a partition.
+/// Returns the member that reads a partition.
 fn reader<'a>(view: &'a GroupView, lag: &LagView) -> Option<&'a MemberView> {
     let id = lag.member_id.as_ref()?;
     view.members.iter().find(|member| member.member_id == *id)
@@ -37,7 +37,7 @@ fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
     links.thing("KafkaConsumerLag", &below, fields)
 }
 
-/// How far a group is behind, at most and in sum.
+/// Returns a group's maximum and total lag.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", tag = "v3",
     params(
@@ -54,7 +54,7 @@ pub(super) async fn summary(
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &group).await?;
     let most = view.offsets.iter().max_by_key(|lag| lag.lag.unwrap_or(0)).ok_or_else(|| {
-        let message = format!("group {group} has read no partition: it has no lag");
+        let message = format!("group {group} has no lag because it has not read any partition");
         Error::new(ErrorKind::UnknownPartition, message)
     })?;
     let LagView { topic, partition, .. } = most;
@@ -77,7 +77,7 @@ pub(super) async fn summary(
     Ok(Json(links.thing("KafkaConsumerGroupLagSummary", &below, fields)))
 }
 
-/// How far a group is behind, by partition.
+/// Lists a group's lag in each partition.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/consumer-groups/{group}/lags", tag = "v3",
     params(
@@ -98,7 +98,7 @@ pub(super) async fn list(
     Ok(Json(links.list("KafkaConsumerLagList", &below, &things)))
 }
 
-/// How far a group is behind in one partition.
+/// Returns a group's lag in one partition.
 #[utoipa::path(
     get,
     path = "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}",

@@ -1,4 +1,4 @@
-//! Links: where a thing of v3 is, seen from the caller; and the shell around every thing and list.
+//! Links to v3 resources, based on the URL that the client used, and the envelope of every resource and list.
 
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::Named;
@@ -8,7 +8,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use serde_json::{Value, json};
 
-/// The cluster of the path, checked, and how the caller reached us.
+/// The client's base URL and the cluster id, validated against the request path.
 pub(super) struct Links {
     base: String,
     /// The cluster's id.
@@ -16,17 +16,17 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// The link to a path below the cluster's.
+    /// Returns the URL of a path relative to the cluster.
     pub(super) fn to(&self, below: &str) -> String {
         format!("{}/v3/clusters/{}{below}", self.base, self.cluster)
     }
 
-    /// The object `{"related": link}`.
+    /// Returns the object `{"related": link}`.
     pub(super) fn related(&self, below: &str) -> Value {
         json!({ "related": self.to(below) })
     }
 
-    /// A thing: its kind, its links, and its fields.
+    /// Builds a resource from its kind, its path and its fields.
     pub(super) fn thing(&self, kind: &str, below: &str, fields: Value) -> Value {
         // `/topics/t/partitions/0` is named `/topic=t/partition=0`.
         let mut name = String::new();
@@ -52,7 +52,7 @@ impl Links {
         thing
     }
 
-    /// A list of things.
+    /// Builds a list of resources.
     pub(super) fn list(&self, kind: &str, below: &str, things: &[Value]) -> Value {
         json!({
             "kind": kind,
@@ -71,7 +71,7 @@ impl FromRequestParts<HttpState> for Links {
             && let Ok(named) = named.get("cluster")
             && named != cluster
         {
-            let message = format!("no cluster {named:?} here; this one is {cluster}");
+            let message = format!("no cluster {named:?} here; this cluster is {cluster}");
             return Err(Error::new(ErrorKind::UnknownCluster, message));
         }
         let Origin(base) = Origin::from_request_parts(parts, state).await?;

@@ -1,5 +1,6 @@
-//! REST Proxy v3 (Confluent): clusters, brokers, topics, configs, partitions, records to append, consumer
-//! groups, lags and access rules. Every thing has a kind, a link to itself and links to what belongs to it; the links to what is not offered here answer 404.
+//! The Confluent REST Proxy v3 API: clusters, brokers, topics, configs, partitions, producing records, consumer groups,
+//! lags and ACLs. Every resource has a kind, a link to itself and links to related resources. Links to unsupported
+//! resources return 404.
 
 mod acl;
 mod broker;
@@ -22,7 +23,7 @@ use super::boxed::routes;
 use super::state::HttpState;
 use utoipa_axum::router::OpenApiRouter;
 
-/// All its routes.
+/// Returns all REST Proxy v3 routes.
 pub(super) fn routes() -> OpenApiRouter<HttpState> {
     OpenApiRouter::new()
         .routes(routes!(cluster::list))

@@ -10,7 +10,7 @@ use protocol::api::PartitionView;
 use protocol::{PartitionId, TopicName};
 use serde_json::{Value, json};
 
-/// One partition of a topic.
+/// Returns the description of one partition of a topic.
 pub(super) async fn find(
     state: &HttpState,
     topic: &TopicName,

@@ -1,16 +1,16 @@
 //! `POST /v3/clusters/{cluster}/topics/{topic}/records` and `…/records:batch`.
 //!
-//! `records` takes JSON documents, a record each, one after the other with or without blanks between them, as
-//! many as the caller sends as long as it sends, and answers each with a document, in their order:
+//! `records` accepts an unbounded stream of JSON documents, one per record, optionally separated by whitespace. It
+//! responds with one document per record, in the same order:
 //!
 //! ```text
-//!   body    {"value":{"type":"STRING","data":"a"}} {"value":{"type":"JSON","data":1}} …
-//!   answer  {"error_code":200,"partition_id":0,"offset":0,…}\r\n{"error_code":200,…}\r\n…
+//!   request   {"value":{"type":"STRING","data":"a"}} {"value":{"type":"JSON","data":1}} …
+//!   response  {"error_code":200,"partition_id":0,"offset":0,…}\r\n{"error_code":200,…}\r\n…
 //! ```
 //!
-//! The status is 200 once the topic is known to be there: what becomes of a record stands in its own
-//! document, and one that cannot be taken hinders no other. Records that are there at the same time are
-//! appended together. What is no object at all ends the stream: nobody can know where the next one begins.
+//! The status is 200 once the topic is known to exist. Each record's result is in its own document, and a rejected
+//! record does not affect the others. Records that arrive together are appended together. Input that is not a JSON
+//! object ends the stream, because the start of the next record cannot be found.
 
 use super::documents::Documents;
 use super::entry::{Entry, Report};
@@ -44,33 +44,33 @@ use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-/// Records that are appended together, at most.
+/// The maximum number of streamed records in one append.
 const TOGETHER_MAX: usize = 1000;
-/// Entries of a batch (the original takes 10).
+/// The maximum number of entries in a batch request. The Confluent REST Proxy accepts 10.
 const ENTRIES_MAX: usize = 1000;
 
-/// How long a stream may pause before it is ended.
+/// How long a request stream may be idle before it is ended.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 
-/// Records, each with a name of its own.
+/// A request to append a batch of records.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ProduceBatchRequest {
-    /// 1 to 1000, each with an `id` of its own.
+    /// From 1 to 1000 records, each with a unique `id`.
     #[schema(min_items = 1, max_items = 1000)]
     #[serde(deserialize_with = "objects::at_most::<ENTRIES_MAX, _, _>")]
     entries: Vec<Entry>,
 }
 
-/// Appends records, a document each, for as long as they come.
+/// Appends a stream of records, one JSON document per record.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records", tag = "v3",
     params(
         ("cluster" = String, Path, description = "The cluster's id"),
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
     ),
-    request_body(description = "One record, or several documents one after the other", content((Entry = "application/json"))),
-    responses((status = 200, description = "A document for each record", body = Value))
+    request_body(description = "One record, or several concatenated JSON documents", content((Entry = "application/json"))),
+    responses((status = 200, description = "One result document per record", body = Value))
 )]
 pub(super) async fn stream(
     State(state): State<HttpState>,
@@ -97,7 +97,7 @@ pub(super) async fn stream(
     Ok(typed("application/json", Body::from_stream(reports)))
 }
 
-/// Appends several records, each with its own fate.
+/// Appends a batch of records, each of which succeeds or fails independently.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/topics/{topic}/records:batch", tag = "v3",
     params(
@@ -105,7 +105,7 @@ pub(super) async fn stream(
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
     ),
     request_body = ProduceBatchRequest,
-    responses((status = 207, description = "What became of each, by its id", body = Value))
+    responses((status = 207, description = "The result of each record, identified by its id", body = Value))
 )]
 pub(super) async fn batch(
     State(state): State<HttpState>,
@@ -118,12 +118,12 @@ pub(super) async fn batch(
     state.broker.cluster().topic(&topic)?;
     let received = body::receive(&state, &head, body).await?;
     let ProduceBatchRequest { entries } = objects::from_slice(text(&received.bytes)?)
-        .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("the body: {error}")))?;
+        .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}")))?;
     let count = entries.len();
     let ids: Vec<String> = entries.iter().filter_map(|entry| entry.id.clone()).collect();
     if count == 0 || ids.iter().collect::<BTreeSet<_>>().len() < count {
         let message =
-            format!("{count} entries: 1 to {ENTRIES_MAX} are taken, each with its own id");
+            format!("{count} entries: 1 to {ENTRIES_MAX} are allowed, each with its own id");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     let entries = entries.into_iter().map(Ok).collect();
@@ -143,7 +143,7 @@ pub(super) async fn batch(
     Ok(response)
 }
 
-/// Appends records and reports on each, in their order; on those that could not be read as well.
+/// Appends records and returns one report per entry, in order, including the entries that failed to parse.
 async fn append(
     state: &HttpState,
     cluster: &str,
@@ -187,7 +187,7 @@ async fn append(
             Ok(entry) => entry,
             Err(error) => return Report::failed(error),
         };
-        let record = records.next().expect("every record that was taken has a result");
+        let record = records.next().expect("every accepted record has a result");
         match record.offset {
             Ok(offset) => {
                 Report::appended(cluster, topic.as_str(), entry, (record.partition, offset))
@@ -198,7 +198,7 @@ async fn append(
     entries.iter().map(report).collect()
 }
 
-/// A stream of records being read.
+/// The state of a streaming produce request.
 struct Coming {
     state: HttpState,
     cluster: String,
@@ -206,14 +206,14 @@ struct Coming {
     chunks: BodyDataStream,
     documents: Documents,
     share: Share,
-    /// Records that were answered.
+    /// The number of records that have been reported on.
     answered: u64,
     is_over: bool,
     _place: Place,
 }
 
 impl Coming {
-    /// The reports on the next records that came.
+    /// Reads and appends the next records, and returns their reports.
     async fn step(mut self) -> Option<(Bytes, Self)> {
         if self.is_over {
             return None;
@@ -234,18 +234,18 @@ impl Coming {
         }
         let mut to = BytesMut::new();
         for report in reports {
-            serde_json::to_writer((&mut to).writer(), &report.into_value()).expect("plain data");
+            serde_json::to_writer((&mut to).writer(), &report.into_value()).expect("JSON values serialize");
             to.put_slice(b"\r\n");
         }
         Some((to.freeze(), self))
     }
 
-    /// Takes the records that are here; waits for more only if there is none.
+    /// Parses the buffered records, and waits for more input only if there are none.
     async fn read(&mut self, to: &mut Vec<Result<Entry, Error>>) -> Result<(), Error> {
         loop {
             while let Some(document) = self.documents.cut()? {
                 to.push(objects::from_slice(&document).map_err(|error| {
-                    Error::new(ErrorKind::MalformedJson, format!("the record: {error}"))
+                    Error::new(ErrorKind::MalformedJson, format!("invalid record: {error}"))
                 }));
                 if to.len() >= TOGETHER_MAX {
                     return Ok(());
@@ -260,7 +260,7 @@ impl Coming {
             let chunk = match next.await {
                 None => return Err(HttpState::closing()),
                 Some(Err(_elapsed)) => {
-                    let message = format!("no record came for {PAUSE_MAX:?}");
+                    let message = format!("no record arrived for {PAUSE_MAX:?}");
                     return Err(Error::new(ErrorKind::SlowRequest, message));
                 }
                 Some(Ok(None)) => {
@@ -268,13 +268,13 @@ impl Coming {
                     return self.documents.finish();
                 }
                 Some(Ok(Some(chunk))) => chunk.map_err(|error| {
-                    Error::new(ErrorKind::InvalidRequest, format!("the body broke off: {error}"))
+                    Error::new(ErrorKind::InvalidRequest, format!("reading the body failed: {error}"))
                 })?,
             };
             let (held, most) =
                 (self.documents.len() + chunk.len(), self.state.limits.body_bytes_max);
             if held > most {
-                let message = format!("a record of more than {most} bytes");
+                let message = format!("a record has more than {most} bytes");
                 return Err(Error::new(ErrorKind::BodyTooLarge, message));
             }
             self.share.cover(held)?;

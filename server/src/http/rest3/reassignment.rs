@@ -62,7 +62,7 @@ pub(super) async fn list(
     Ok(Json(links.list("KafkaReassignmentList", &itself, &things)))
 }
 
-/// Describes the move of a partition; 404 if it is not moving.
+/// Describes the reassignment of a partition; 404 if none is in progress.
 #[utoipa::path(
     get, path = "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", tag = "v3",
     params(

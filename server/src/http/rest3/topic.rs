@@ -21,34 +21,34 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A topic to make.
+/// A request to create a topic.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CreateTopicRequest {
     topic_name: String,
-    /// 1 to 1000; 1 if missing.
+    /// The number of partitions, from 1 to 1000. Defaults to 1.
     #[schema(minimum = 1, maximum = 1000)]
     partitions_count: Option<u32>,
-    /// 1, 3 or 5.
+    /// The number of replicas per partition: 1, 3 or 5.
     #[schema(minimum = 1, maximum = 5)]
     replication_factor: Option<u32>,
-    /// The brokers of each partition from 0 on: 1, 3 or 5, the preferred leader first. If this is empty or missing, the
-    /// cluster places the replicas.
+    /// The brokers of each partition, starting with partition 0: 1, 3 or 5 brokers, with the preferred leader first. If
+    /// this is empty or omitted, the cluster places the replicas.
     #[serde(default)]
     replicas_assignments: Vec<ReplicaAssignment>,
     #[serde(default)]
     configs: Vec<ConfigValue>,
-    /// Checks the request and creates nothing.
+    /// Validate the request without creating the topic.
     #[serde(default)]
     validate_only: bool,
 }
 
-/// A setting of a topic to make.
+/// A setting of the new topic.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ConfigValue {
     name: String,
-    /// A string, or the number or truth value that it says.
+    /// The value: a string, a number or a boolean.
     #[schema(value_type = String)]
     value: Scalar,
 }
@@ -61,11 +61,11 @@ struct ReplicaAssignment {
     broker_ids: Vec<u64>,
 }
 
-/// What to change of a topic.
+/// A request to increase a topic's partition count.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UpdatePartitionCountRequest {
-    /// More than now.
+    /// The new number of partitions, which must be greater than the current number.
     #[schema(minimum = 1, maximum = 1000)]
     partitions_count: u32,
 }
@@ -102,14 +102,14 @@ pub(super) async fn list(
     Ok(Json(links.list("KafkaTopicList", "/topics", &things)))
 }
 
-/// Makes a topic.
+/// Creates a topic.
 #[utoipa::path(
     post, path = "/v3/clusters/{cluster}/topics", tag = "v3",
     params(("cluster" = String, Path, description = "The cluster's id")),
     request_body = CreateTopicRequest,
     responses(
         (status = 201, description = "A KafkaTopic", body = Value, headers(("Location" = String))),
-        (status = 200, description = "It could be made (validate_only)", body = Value),
+        (status = 200, description = "The request is valid (validate_only)", body = Value),
     )
 )]
 pub(super) async fn create(
@@ -158,7 +158,7 @@ pub(super) async fn create(
             }
             Ok((StatusCode::CREATED, headers, Json(thing(&links, &summary))))
         }
-        // Unlike a PUT of ours, a POST says that the topic is new.
+        // Unlike the native API's idempotent PUT, this POST requires the topic to be new.
         Created::Existed(summary) => {
             let message = format!("topic {} exists", summary.name);
             Err(Error::new(ErrorKind::TopicExists, message))
@@ -183,7 +183,7 @@ pub(super) async fn show(
     Ok(Json(thing(&links, &state.broker.cluster().topic(&topic)?)))
 }
 
-/// Grows a topic to more partitions.
+/// Increases a topic's partition count.
 #[utoipa::path(
     patch, path = "/v3/clusters/{cluster}/topics/{topic}", tag = "v3",
     params(
@@ -214,7 +214,7 @@ pub(super) async fn alter(
         ("cluster" = String, Path, description = "The cluster's id"),
         ("topic" = String, Path, description = "The topic", pattern = "^[a-zA-Z0-9._-]{1,249}$"),
     ),
-    responses((status = 204, description = "It is gone"))
+    responses((status = 204, description = "The topic was deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
