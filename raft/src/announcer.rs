@@ -1,4 +1,4 @@
-//! The log lines about groups that this node begins to lead: one line each, or one for many.
+//! Logs the groups of which this node becomes leader: one line per group, or one summary line for many.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -8,23 +8,23 @@ use tokio_util::sync::CancellationToken;
 
 use crate::NodeId;
 
-/// What comes within this time is told together.
+/// The interval over which leadership changes are collected before they are logged.
 const EVERY: Duration = Duration::from_secs(1);
-/// So many groups have a line of their own; more share one.
+/// The maximum number of groups logged individually per interval; more are summarized in one line.
 const LINES_MAX: usize = 4;
 
-/// What was not told yet.
+/// The leadership changes that have not been logged yet.
 #[derive(Debug, Default)]
 pub(crate) struct Announcer(Mutex<Vec<(String, Term)>>);
 
 impl Announcer {
-    /// This node leads a group.
+    /// Records that this node became leader of `group`.
     pub(crate) fn leads(&self, group: &str, term: Term) {
         self.untold().push((group.to_owned(), term));
     }
 
     fn untold(&self) -> MutexGuard<'_, Vec<(String, Term)>> {
-        self.0.lock().expect("no one panics while noting a group")
+        self.0.lock().expect("nothing panics under this lock")
     }
 
     fn tell(&self, node: NodeId) {
@@ -44,7 +44,7 @@ fn many(led: &[(String, Term)]) -> String {
     format!("leads {} more groups: {}, …", led.len(), shown.join(", "))
 }
 
-/// Tells what there is until the node closes.
+/// Logs the collected leadership changes periodically until the node shuts down.
 pub(crate) async fn run(announcer: &Announcer, node: NodeId, closing: CancellationToken) {
     let mut rounds = interval(EVERY);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,22 +1,22 @@
-//! Which groups without a leader let their election clock run, when a node has many of them.
+//! Limits how many of a node's leaderless groups run their election timers at once.
 //!
-//! When a cluster starts, or a node that led hundreds of groups is cut off, all these groups are without a
-//! leader at the same moment. Were they all to stand at once, their votes would wait for each other until the
-//! elections had timed out, and the next ones would do no better. So they stand in batches.
+//! When a cluster starts, or a node that led hundreds of groups is partitioned away, all those groups are leaderless at
+//! the same time. If they all campaigned at once, their vote requests would queue behind each other until the elections
+//! timed out, and so would every retry. They therefore campaign in batches.
 //!
-//! Groups whose preferred leader is this node go first: then leaders come up where they belong, and no two
-//! nodes begin with the same groups. A group that found no leader in its turn goes behind the others, so
-//! groups without a quorum do not hold up those that have one.
+//! Groups whose preferred leader is this node go first, so leaders are elected on the right nodes and no two nodes
+//! start with the same groups. A group that elects no leader during its time slot moves to the back of the queue, so
+//! groups without a quorum do not block the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::GroupId;
 use tokio::time::Instant;
 
-/// Groups of one node whose election clocks run at the same time.
+/// The maximum number of groups per node whose election timers run at the same time.
 pub(crate) const STANDING_MAX: usize = 128;
 
-/// A group that has not heard of a leader lately.
+/// A group that has had no recent contact with a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Leaderless {
     pub(crate) group: GroupId,
@@ -24,14 +24,14 @@ pub(crate) struct Leaderless {
     pub(crate) is_ours: bool,
 }
 
-/// The groups in their order.
+/// The queue of leaderless groups waiting to campaign.
 #[derive(Debug)]
 pub(crate) struct ElectionQueue {
-    /// How long a group's turn is.
+    /// The length of a group's time slot.
     turn: Duration,
-    /// Whose turn it is, and since when.
+    /// The groups that currently have a slot, with its start time.
     standing: BTreeMap<GroupId, Instant>,
-    /// Who had a turn in vain while others still wait for their first.
+    /// The groups whose slot ended without a leader. They queue behind groups that have not had a slot.
     passed: BTreeSet<GroupId>,
 }
 
@@ -40,7 +40,7 @@ impl ElectionQueue {
         Self { turn, standing: BTreeMap::new(), passed: BTreeSet::new() }
     }
 
-    /// The groups that may stand now: at most [`STANDING_MAX`] of those that have no leader.
+    /// Returns the groups that may campaign now: at most [`STANDING_MAX`] of those in `leaderless`.
     pub(crate) fn admit(&mut self, leaderless: &[Leaderless], now: Instant) -> BTreeSet<GroupId> {
         let all: BTreeSet<GroupId> = leaderless.iter().map(|waiting| waiting.group).collect();
         self.passed.retain(|group| all.contains(group));

@@ -1,5 +1,5 @@
-//! What the followers of this leader have stored: which follower a proposal waited for, and which has lost entries that
-//! it had acknowledged.
+//! Tracks the entries stored by a leader's followers, to report which follower a proposal waited for and which follower
+//! has lost acknowledged entries.
 
 use crate::NodeId;
 use std::collections::VecDeque;
@@ -9,57 +9,57 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use storage::{GroupId, Index, Position};
 
-/// Entries that are observed at a time: those that a follower lacks which is away must not pile up.
+/// The maximum number of entries observed at a time, so that observers do not accumulate while a follower is offline.
 const OBSERVED_MAX: usize = 32;
 /// Why the lock here is never poisoned.
 const UNPOISONED: &str = "observers do not panic";
 
-/// Who is told when followers have stored a proposal, also after its proposer was answered.
+/// An observer that is notified when followers store a proposal, even after the proposer has received its response.
 pub trait FollowerObserver: fmt::Debug + Send + Sync + 'static {
-    /// The log of a follower has taken it, and its disk has it by the log's policy.
+    /// Called when a follower has appended the entry and flushed it according to the log's flush policy.
     fn stored(&self, group: GroupId, stored: StoredBy);
 }
 
-/// What a follower did, by the clock of its leader.
+/// The timing of a follower's append, on the leader's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredBy {
     /// The follower that stored the entries.
     pub follower: NodeId,
-    /// When it began: the way there and the way back are taken to be equally long.
+    /// The estimated start of the append, assuming equal network latency in both directions.
     pub began: Instant,
-    /// How long it took, as the follower says.
+    /// The duration of the append, as reported by the follower.
     pub took: Duration,
 }
 
-/// What the followers of a group have stored.
+/// The replication progress of a group's followers.
 #[derive(Debug, Default)]
 pub(crate) struct Followers(Mutex<Known>);
 
-/// How far a follower is, as long as one leader replicates to it.
+/// The entries that a follower has acknowledged to the current leader.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
     last: Option<Index>,
-    /// It has lost entries up to this one, and does not have them again yet.
+    /// The last index that the follower has lost and not yet recovered.
     lost: Option<Index>,
 }
 
-/// What became of a follower's log.
+/// A loss or recovery of acknowledged entries on a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setback {
-    /// Its log ends before an entry that it had acknowledged.
+    /// The follower's log ends before an entry that it had acknowledged.
     Lost(Index),
-    /// It has again what it had lost.
+    /// The follower has recovered all lost entries.
     Over,
 }
 
 impl Acknowledged {
-    /// It has stored all entries up to this one.
+    /// Records that the follower has stored all entries up to `last`.
     pub(crate) fn stored(&mut self, last: Index) -> Option<Setback> {
         self.last = self.last.max(Some(last));
         self.lost.take_if(|lost| *lost <= last).map(|_| Setback::Over)
     }
 
-    /// Its log does not have the entry that others were to follow.
+    /// Records that the follower rejected an append because it lacks the entry at `previous`.
     pub(crate) fn lacks(&mut self, previous: Index) -> Option<Setback> {
         let last = self.last.take_if(|last| previous <= *last)?;
         self.lost = Some(last);
@@ -69,9 +69,9 @@ impl Acknowledged {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The last entry that any follower has, and who had it first.
+    /// The newest entry stored by any follower, and the follower that stored it first.
     newest: Option<(Position, NodeId)>,
-    /// Who has lost acknowledged entries last, and up to which one.
+    /// The follower that most recently lost acknowledged entries, and the last index it lost.
     setback: Option<(NodeId, Index)>,
     observed: VecDeque<Observed>,
 }
@@ -85,7 +85,8 @@ struct Observed {
 }
 
 impl Followers {
-    /// Has somebody told when so many followers have stored an entry that is not sent yet.
+    /// Registers `observer` to be notified as each of `followers` followers stores the entry at `index`, which has not
+    /// been sent yet.
     pub(crate) fn observe(
         &self,
         index: Index,
@@ -102,7 +103,7 @@ impl Followers {
         entries.push_back(Observed { index, missing: followers, observer });
     }
 
-    /// A follower has stored these entries.
+    /// Records that a follower has stored `entries`.
     pub(crate) fn note(&self, group: GroupId, entries: &RangeInclusive<Position>, by: StoredBy) {
         let mut known = self.0.lock().expect(UNPOISONED);
         let last = *entries.end();
@@ -118,17 +119,17 @@ impl Followers {
         });
     }
 
-    /// A follower has lost entries that it had acknowledged.
+    /// Records that a follower has lost acknowledged entries up to `last`.
     pub(crate) fn note_setback(&self, follower: NodeId, last: Index) {
         self.0.lock().expect(UNPOISONED).setback = Some((follower, last));
     }
 
-    /// The follower that has lost acknowledged entries last, and up to which one.
+    /// Returns the follower that most recently lost acknowledged entries, and the last index it lost.
     pub(crate) fn setback(&self) -> Option<(NodeId, Index)> {
         self.0.lock().expect(UNPOISONED).setback
     }
 
-    /// The follower that was the first to have an entry, or one right after it.
+    /// Returns the follower that was the first to store `entry` or a later entry.
     pub(crate) fn first_with(&self, entry: Position) -> Option<NodeId> {
         let (newest, follower) = self.0.lock().expect(UNPOISONED).newest?;
         (newest >= entry).then_some(follower)
@@ -157,11 +158,11 @@ mod tests {
     fn a_follower_that_has_lost_what_it_acknowledged_is_told_of_until_it_has_it_again() {
         let mut follower = Acknowledged::default();
         let index = Index::new;
-        assert_eq!(follower.lacks(index(9)), None, "the leader looks for where its log ends");
+        assert_eq!(follower.lacks(index(9)), None, "the leader is probing for the log end");
         assert_eq!(follower.stored(index(9)), None);
-        assert_eq!(follower.lacks(index(10)), None, "it never had that one");
+        assert_eq!(follower.lacks(index(10)), None, "this entry was never acknowledged");
         assert_eq!(follower.lacks(index(9)), Some(Setback::Lost(index(9))));
-        assert_eq!(follower.lacks(index(4)), None, "once is enough");
+        assert_eq!(follower.lacks(index(4)), None, "a loss is reported only once");
         assert_eq!(follower.stored(index(8)), None);
         assert_eq!(follower.stored(index(9)), Some(Setback::Over));
         assert_eq!(follower.stored(index(10)), None);
@@ -189,7 +190,7 @@ mod tests {
         let many = 0..u64::try_from(OBSERVED_MAX).unwrap() + 1;
         many.for_each(|index| followers.observe(Index::new(index), 2, Arc::clone(&observer)));
         assert_eq!(followers.0.lock().unwrap().observed.len(), OBSERVED_MAX);
-        // A leader that is alone has nobody to wait for.
+        // A leader without followers registers no observer.
         followers.observe(Index::new(99), 0, observer);
         assert_eq!(followers.0.lock().unwrap().observed.back().unwrap().index.get(), 32);
     }

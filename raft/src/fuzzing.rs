@@ -1,4 +1,4 @@
-//! What the fuzzer (`tests/fuzz`) reaches of this crate: decoders of messages and rows whose types are private.
+//! Entry points for the fuzzer (`tests/fuzz`): decoders for messages and stored values whose types are private.
 
 use crate::adapter::codec::{Marker, decode_append, decode_reply, encode_append, encode_reply};
 use crate::adapter::config::{Membership, Types, Vote};
@@ -12,10 +12,10 @@ use std::io;
 
 pub use crate::transport::fuzzing::frames;
 
-/// Decodes bytes, and encodes again what they said.
+/// A function that decodes bytes and re-encodes the result.
 pub type Reread = fn(Bytes) -> io::Result<Vec<u8>>;
 
-/// Each message between replicas, and each row that a replica stores.
+/// The decoders for every message between replicas and every value that a replica stores.
 pub const MESSAGES: &[(&str, Reread)] = &[
     ("append entries", |bytes| Ok(encode_append(decode_append(bytes)?).concat())),
     ("vote request", value::<VoteRequest<Types>>),

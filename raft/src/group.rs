@@ -1,4 +1,4 @@
-//! A handle on one Raft group of this node.
+//! A handle to one Raft group on this node.
 
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::blocking;
@@ -29,70 +29,72 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Entries that a follower in sync may lack.
+/// The maximum number of entries by which an in-sync follower may lag.
 const IN_SYNC_LAG_ENTRIES_MAX: u64 = 4096;
-/// Payload bytes that a follower in sync may lack: a few full AppendEntries.
+/// The maximum payload bytes by which an in-sync follower may lag: a few full AppendEntries requests.
 const IN_SYNC_LAG_BYTES_MAX: u64 = 4 << 20;
-/// How long a read waits for a majority to confirm a leader whose lease is over, before it looks elsewhere.
+/// How long a read waits for a quorum to renew an expired leader lease before it is rejected.
 const LEASE_PATIENCE: Duration = Duration::from_millis(200);
 
-/// How a group is opened on a node.
-#[expect(clippy::struct_excessive_bools, reason = "two facts, independent of each other")]
+/// The parameters for opening a group on a node.
+#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 #[derive(Debug, Clone)]
 pub struct GroupSpec {
     /// The id of the Raft group.
     pub id: GroupId,
-    /// What it is called in log lines.
+    /// The group's name in log messages.
     pub name: String,
-    /// Which of the group's replicas on this node this one is, see [`Member`].
+    /// The incarnation that distinguishes this replica from earlier replicas of the group on this node; see [`Member`].
     pub incarnation: u32,
-    /// Whether it goes on alone, with what it has: the majority of its group is gone for good (see [`crate::take_over`]).
+    /// Whether this replica becomes the only member, keeping its local log, because the quorum is permanently lost (see
+    /// [`crate::take_over`]).
     pub takes_over: bool,
-    /// The voters of a new group; the first is the preferred leader, and stands for election first.
-    /// Ignored once the group has a membership in its log. Empty: wait to be added by its leader.
+    /// The voters of a new group. The first is the preferred leader and campaigns first. Ignored once the log contains
+    /// a membership. If empty, the replica waits for the leader to add it.
     pub voters: Vec<NodeId>,
-    /// Whether all nodes know these voters from one log. Then each writes the first membership by itself, and the group gets a leader
-    /// though the preferred one may die at once. Nodes that have them from their own settings may differ: there one writes it for all.
+    /// Whether all nodes read `voters` from the same replicated log. If so, each voter writes the initial membership
+    /// itself, so the group elects a leader even if the preferred leader fails immediately. Voter lists from local
+    /// settings may differ between nodes, so in that case one node writes the membership for all.
     pub voters_are_common: bool,
-    /// When its log is flushed.
+    /// The flush policy of the group's log.
     pub flush: FlushPolicy,
-    /// When its log begins a segment.
+    /// The policy for starting a new log segment.
     pub roll: Roll,
 }
 
-/// How far a follower is, as its leader sees it.
-#[expect(clippy::struct_excessive_bools, reason = "two facts, independent of each other")]
+/// A follower's replication progress, as seen by its leader.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaProgress {
     /// The replica whose progress this is.
     pub member: Member,
-    /// Whether it votes.
+    /// Whether the replica is a voter.
     pub voter: bool,
-    /// The last entry it is known to hold.
+    /// The last entry known to be replicated to the follower.
     pub matching: Option<Index>,
-    /// Whether it answered its leader within `Timing::election_max`.
+    /// Whether the follower responded to its leader within `Timing::election_max`.
     pub alive: bool,
-    /// Whether it is alive and holds everything that is committed, but for what came in the last seconds and
-    /// is at most 4 MiB.
+    /// Whether the follower is alive and has all committed entries, except for at most 4 MiB committed in the last few
+    /// seconds.
     pub in_sync: bool,
 }
 
-/// Whether a group works on this node.
+/// The health of a group on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupHealth {
-    /// The group runs.
+    /// The group is running.
     Running,
-    /// It stopped: the text says why. The process lives on for its other groups.
+    /// The group has stopped for the given reason. The process keeps running for its other groups.
     Broken(String),
 }
 
-/// The handle; clones are the same group.
+/// A handle to a Raft group. Clones refer to the same group.
 #[derive(Clone)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// What all handles of a group share.
+/// The state shared by all handles to a group.
 pub(crate) struct Inner {
     pub(crate) id: GroupId,
     pub(crate) name: String,
@@ -107,9 +109,9 @@ pub(crate) struct Inner {
     pub(crate) replica: Arc<Replica>,
     pub(crate) role: watch::Sender<Role>,
     pub(crate) broken: Mutex<Option<String>>,
-    /// Bytes in flight, of all groups.
+    /// The budget of in-flight proposal bytes, shared by all groups.
     pub(crate) room: ProposalBudget,
-    /// Who may append data: many, or one that knows the end.
+    /// The append lock: shared for ordinary appends, exclusive for appends that expect a specific log end offset.
     pub(crate) turns: Arc<RwLock<()>>,
     pub(crate) merger: Merger,
     pub(crate) heartbeat: Heartbeat,
@@ -118,20 +120,20 @@ pub(crate) struct Inner {
     pub(crate) tally: Arc<Tally>,
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) paces: Arc<CatchUpPaces>,
-    /// Those of the node, which waits for them when it closes.
+    /// The node's task tracker; the node waits for these tasks when it shuts down.
     pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,
 }
 
 impl Inner {
     pub(crate) fn health(&self) -> GroupHealth {
-        match self.broken.lock().expect("nobody panics with it").clone() {
+        match self.broken.lock().expect("nothing panics under this lock").clone() {
             Some(why) => GroupHealth::Broken(why),
             None => GroupHealth::Running,
         }
     }
 
-    /// Whether this replica leads and a majority answered its core within that time.
+    /// Returns whether this replica is leader and a quorum responded to its core within `time`.
     pub(crate) fn is_followed_within(&self, time: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -140,12 +142,12 @@ impl Inner {
             && (metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < time) || is_alone())
     }
 
-    /// Whether this replica leads and its lease is running (`Timing::lease`). A successor may exist all the same.
+    /// Returns whether this replica is leader and its lease (`Timing::lease`) is valid. A newer leader may still exist.
     pub(crate) fn has_lease(&self) -> bool {
         self.is_followed_within(self.timing.lease())
     }
 
-    /// Waits for the lease that a round of heartbeats brings; returns whether it came in time.
+    /// Waits until a heartbeat round renews the lease. Returns whether that happened before `until`.
     pub(crate) async fn gets_lease(&self, until: Instant) -> bool {
         let mut metrics = self.raft.metrics();
         while !self.has_lease() {
@@ -156,43 +158,43 @@ impl Inner {
         true
     }
 
-    /// Notes why it does not work any more; the first reason stays.
+    /// Records why the group stopped. Only the first reason is kept.
     pub(crate) fn stop(&self, why: &str) {
-        self.broken.lock().expect("nobody panics with it").get_or_insert_with(|| why.to_owned());
+        self.broken.lock().expect("nothing panics under this lock").get_or_insert_with(|| why.to_owned());
     }
 
-    /// Why its core takes nothing any more.
+    /// Returns the reason why the core no longer accepts proposals.
     pub(crate) fn stopped(&self) -> NotAppended {
         match self.health() {
             GroupHealth::Broken(why) => NotAppended::Broken(why),
             GroupHealth::Running if self.closing.is_cancelled() => NotAppended::ShuttingDown,
-            GroupHealth::Running => NotAppended::Broken("its core has stopped".into()),
+            GroupHealth::Running => NotAppended::Broken("its Raft core has stopped".into()),
         }
     }
 }
 
 impl Group {
-    /// The id of the group.
+    /// Returns the id of the group.
     pub fn id(&self) -> GroupId {
         self.inner.id
     }
 
-    /// What it is called in log lines.
+    /// Returns the group's name in log messages.
     pub fn name(&self) -> &str {
         &self.inner.name
     }
 
-    /// The replica's role now.
+    /// Returns the replica's current role.
     pub fn role(&self) -> Role {
         *self.inner.role.borrow()
     }
 
-    /// The replica's role as it changes.
+    /// Subscribes to changes of the replica's role.
     pub fn watch_role(&self) -> watch::Receiver<Role> {
         self.inner.role.subscribe()
     }
 
-    /// Who leads, if known (this node included).
+    /// Returns the leader, if known. It may be this node.
     pub fn leader(&self) -> Option<NodeId> {
         match self.role() {
             Role::Following { leader, .. } => leader,
@@ -201,8 +203,9 @@ impl Group {
         }
     }
 
-    /// Who leads and was heard of lately: a leader by a majority, this follower by its leader. Unlike
-    /// [`Group::leader`] it is nobody as soon as the group cannot commit, as far as this replica can tell.
+    /// Returns the leader if it is known to be alive: either this replica leads and has a quorum, or it follows and had
+    /// recent contact with its leader. Unlike [`Group::leader`], this returns `None` as soon as this replica can detect
+    /// that the group cannot commit.
     pub fn live_leader(&self) -> Option<NodeId> {
         match self.role() {
             Role::Leading { .. } => self.has_quorum().then_some(self.inner.node),
@@ -213,12 +216,12 @@ impl Group {
         }
     }
 
-    /// When this follower heard its leader last.
+    /// Returns the time of this follower's last contact with its leader.
     pub fn last_heard(&self) -> Option<Instant> {
         self.inner.heartbeat.heard()
     }
 
-    /// Whether a majority answered this leader within `Timing::election_max`, so that it can commit.
+    /// Returns whether a quorum responded to this leader within `Timing::election_max`, so that it can commit.
     pub fn has_quorum(&self) -> bool {
         let lately = self.inner.timing.election_max;
         let leads = matches!(self.role(), Role::Leading { .. });
@@ -226,25 +229,27 @@ impl Group {
             || self.inner.is_followed_within(lately)
     }
 
-    /// Whether this replica leads a group that is idle, and sends no heartbeats of its own.
+    /// Returns whether this replica leads an idle group and has suspended its Raft heartbeats.
     pub fn is_quiescent(&self) -> bool {
         self.inner.quiescence.is_on()
     }
 
-    /// Whether this leader has its lease, or is quiescent and has a quorum. Asking does not count as a use of the group.
+    /// Returns whether this leader holds its lease, or is quiescent and has a quorum. Calling this does not wake the
+    /// group.
     pub fn is_unchallenged(&self) -> bool {
         self.inner.has_lease() || (self.is_quiescent() && self.has_quorum())
     }
 
-    /// Confirms, where the lease is over (`Timing::lease`), that a majority still follows this leader. One that was cut off from the
-    /// others is refused after `LEASE_PATIENCE`, so that it does not go on to serve what is out of date.
+    /// Confirms that a quorum still follows this leader if its lease (`Timing::lease`) has expired. On a leader that is
+    /// partitioned from its followers, this fails after `LEASE_PATIENCE`, so that the leader stops serving stale data.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), ReadRefused> {
         let group = &*self.inner;
         group.quiescence.end();
         if group.has_lease() || planted!(ServeDeposed) {
             return Ok(());
         }
-        // Nothing speaks against a leader that has just woken up, and a thousand may do so at once.
+        // A leader that was just quiescent gets more time: its followers confirmed it recently, and a thousand groups
+        // may wake at once.
         let lately = group.timing.election_max;
         let has_woken = group.quiescence.is_confirmed_within(lately);
         let patience = if has_woken { lately } else { LEASE_PATIENCE };
@@ -256,17 +261,19 @@ impl Group {
         }
     }
 
-    /// What this replica's log had lost when it was opened, until it has it again.
+    /// Describes the committed entries that were missing from this replica's log when it was opened. Returns `None`
+    /// once they are recovered.
     pub fn loss(&self) -> Option<String> {
         self.inner.loss.told()
     }
 
-    /// The follower that last came back without entries that it had acknowledged to this leader, and the last of them.
+    /// Returns the follower that most recently lost entries it had acknowledged to this leader, and the last index it
+    /// lost.
     pub fn setback(&self) -> Option<(NodeId, Index)> {
         self.inner.replica.followers.setback()
     }
 
-    /// The watermark now.
+    /// Returns the current watermark.
     pub fn watermark(&self) -> Watermark {
         let watermark = *self.inner.replica.watermark.borrow();
         if planted!(ServeUncommitted) {
@@ -276,22 +283,22 @@ impl Group {
         watermark
     }
 
-    /// The watermark as it moves.
+    /// Subscribes to changes of the watermark.
     pub fn watch_watermark(&self) -> watch::Receiver<Watermark> {
         self.inner.replica.watermark.subscribe()
     }
 
-    /// Whether it works.
+    /// Returns the health of the group on this node.
     pub fn health(&self) -> GroupHealth {
         self.inner.health()
     }
 
-    /// What sort of trouble stopped it, if it has stopped over its log.
+    /// Returns the kind of log fault that stopped the group, if any.
     pub fn fault(&self) -> Option<Fault> {
         self.inner.log.fault().filter(|_| self.health() != GroupHealth::Running)
     }
 
-    /// Whether the other voters are a majority that is in sync, as this leader sees them.
+    /// Returns whether this replica is leader and the other in-sync voters form a quorum without it.
     pub(crate) fn is_dispensable(&self) -> bool {
         let Some(followers) = self.replicas() else { return false };
         let voters = followers.iter().filter(|follower| follower.voter).count() + 1;
@@ -299,7 +306,7 @@ impl Group {
         in_sync > voters / 2
     }
 
-    /// Voters and learners as of the newest membership in the log.
+    /// Returns the voters and learners of the newest membership in the log.
     pub fn members(&self) -> (Vec<NodeId>, Vec<NodeId>) {
         let metrics = self.inner.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -309,18 +316,19 @@ impl Group {
         (voters, membership.learner_ids().map(node).collect())
     }
 
-    /// The group's log, for reads of committed records and sizes.
+    /// Returns the group's log, for reading committed records and sizes.
     pub fn log(&self) -> &Log {
         &self.inner.log
     }
 
-    /// Proposes; answers by `deadline` at the latest. Dropping the future does not withdraw it.
+    /// Proposes an entry and returns its outcome no later than `deadline`. Dropping the future does not withdraw the
+    /// proposal.
     pub async fn propose(&self, proposal: Proposal, deadline: Instant) -> Outcome {
         self.propose_followed(proposal, None, deadline, &ProposalProgress::default()).await
     }
 
-    /// The same for one that keeps an order with others. The observer follows it to its end, whether or
-    /// not this future is still there.
+    /// Proposes an entry that must be ordered relative to other proposals. The observer in `ordered` is notified until
+    /// the proposal ends, even if this future is dropped.
     pub async fn propose_ordered(
         &self,
         proposal: Proposal,
@@ -331,7 +339,7 @@ impl Group {
         self.propose_followed(proposal, Some(ordered), deadline, &progress).await
     }
 
-    /// The same for either kind; `progress` has at any time how far the proposal has come.
+    /// Proposes an entry, ordered or not, and records the stages it reaches in `progress`.
     pub async fn propose_followed(
         &self,
         proposal: Proposal,
@@ -342,28 +350,28 @@ impl Group {
         propose(&self.inner, proposal, ordered, deadline, progress).await
     }
 
-    /// Appends batches one after the other, the first at exactly the offset `begin`; nothing comes between them. Answers
-    /// once all are committed, or with what became of one that is not: those before it may be appended.
+    /// Appends `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or
+    /// returns the outcome of a batch that was not committed, in which case earlier batches may have been appended.
     ///
     /// # Panics
-    /// Without batches.
+    /// If `batches` is empty.
     pub async fn propose_sequence(
         &self,
         batches: Vec<RecordBatch>,
         begin: Offset,
         deadline: Instant,
     ) -> Outcome {
-        assert!(!batches.is_empty(), "a sequence has a batch");
+        assert!(!batches.is_empty(), "a sequence needs at least one batch");
         propose_sequence(&self.inner, batches, begin, deadline).await
     }
 
-    /// The term this replica leads, ready to serve: everything that was committed before it is applied.
-    /// Waits while it is taking leadership.
+    /// Returns the term in which this replica is leader, once it has applied all entries committed in earlier terms.
+    /// Waits while a newly elected leader is still applying them.
     pub async fn leading(&self, deadline: Instant) -> Result<Term, NotAppended> {
         leading_term(&self.inner, deadline).await
     }
 
-    /// Proposes that the log start at `offset`; every replica then purges whole segments below it.
+    /// Proposes advancing the log start offset to `offset`. Every replica then purges the whole segments below it.
     pub async fn trim(&self, offset: Offset, deadline: Instant) -> Outcome {
         self.propose(Proposal::by_quorum(Payload::Trim(offset)), deadline).await
     }
@@ -396,8 +404,8 @@ impl Group {
         }
     }
 
-    /// Committed record batches from the one that holds `from` on, at least one if there is one
-    /// below the high watermark, then until `bytes_max`. Below the log start there is nothing.
+    /// Reads committed record batches, starting with the one that contains `from`, up to `bytes_max` bytes. Returns at
+    /// least one batch if `from` is below the high watermark, and none if it is below the log start offset.
     pub async fn read(&self, from: Offset, bytes_max: usize) -> io::Result<Vec<RecordBatch>> {
         let watermark = self.watermark();
         if from < watermark.log_start || from >= watermark.high_watermark {
@@ -411,8 +419,8 @@ impl Group {
         payloads.into_iter().map(stored).collect()
     }
 
-    /// The header of the first committed data entry that ends after `from` and whose max timestamp is
-    /// at least `timestamp`.
+    /// Returns the header of the first committed data entry that ends after `from` and whose max timestamp is at least
+    /// `timestamp`.
     pub async fn find_timestamp(&self, timestamp: i64, from: Offset) -> io::Result<Option<Header>> {
         let watermark = self.watermark();
         let log = self.inner.log.clone();
@@ -420,8 +428,8 @@ impl Group {
         Ok(found.filter(|header| header.next_offset() <= watermark.high_watermark))
     }
 
-    /// Hands leadership to a follower that has everything; returns once it was asked.
-    /// `TimedOut` if that follower is not in sync: nothing was done.
+    /// Starts a leadership transfer to an in-sync voter and returns without waiting for it to complete. Returns
+    /// `TimedOut`, with no effect, if that follower is not in sync.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadRefused> {
         let Some(replicas) = self.replicas() else {
             return Err(ReadRefused::NotLeader { leader: self.leader() });
@@ -440,7 +448,7 @@ impl Group {
         asking.await.map_err(|fatal| ReadRefused::Broken(fatal.to_string()))
     }
 
-    /// The followers, as this leader sees them; `None` if this replica does not lead.
+    /// Returns the progress of each follower, or `None` if this replica is not the leader.
     pub fn replicas(&self) -> Option<Vec<ReplicaProgress>> {
         let confirming = self.inner.quiescence.confirming(self.inner.timing.election_max);
         let metrics = self.inner.raft.metrics();
@@ -472,7 +480,7 @@ impl Group {
         )
     }
 
-    /// Whether a follower that has the log up to `matching` has all that is committed but for a little.
+    /// Returns whether a follower whose log ends at `matching` is close enough to `committed` to count as in sync.
     fn is_close(&self, matching: Index, committed: Index) -> bool {
         if matching >= committed {
             return true;
@@ -483,7 +491,7 @@ impl Group {
         }
         let lacking = matching.next()..committed.next();
         let count = usize::try_from(lag).unwrap_or(usize::MAX);
-        // A log that cannot be read says nothing good of its followers.
+        // If the log cannot be read, the lag is unknown, so treat the follower as out of sync.
         let Ok(headers) = self.inner.log.headers(lacking, count) else { return false };
         let bytes: u64 = headers.iter().map(|entry| u64::from(entry.header.payload_len)).sum();
         bytes <= IN_SYNC_LAG_BYTES_MAX

@@ -1,17 +1,18 @@
-//! The heartbeats of a node's groups: when a leader sends heartbeats, and whose election clock runs.
+//! Heartbeat scheduling for all groups of a node: when leaders send heartbeats, and which election timers run.
 //!
-//! Each heartbeat and each tick of openraft's clock wakes a core, used or not, and a node has thousands of
-//! them. So there are few of either:
+//! Every heartbeat and every tick of openraft's timer wakes a Raft core, even an idle one, and a node has thousands of
+//! cores. Both are therefore kept to a minimum:
 //!
-//! | a group that | does, in a round |
+//! | replica | action in each round |
 //! |---|---|
-//! | leads | send a heartbeat in every n-th round, in turn with others |
-//! | leads and is idle | have a claim sent in its place (see `quiescence`) |
-//! | follows and has heard its leader lately (see `patience`) | nothing: no election can be due |
-//! | follows and has not | let openraft's clock run, and stand when that says so; many of them in batches |
+//! | leader | sends a heartbeat every n-th round, staggered across groups |
+//! | idle leader | has a claim sent instead of the heartbeat (see `quiescence`) |
+//! | follower with recent leader contact (see `patience`) | none: no election can be due |
+//! | follower without recent leader contact | runs openraft's election timer and campaigns when it fires; in batches if there are many |
 //!
-//! Two heartbeats are at most three quarters of `election_min` apart, and openraft's lease on a leader
-//! lasts `election_max`: one may be lost or late without an election. None of this is needed for safety.
+//! Consecutive heartbeats are at most three quarters of `election_min` apart, and openraft's leader lease lasts
+//! `election_max`, so one heartbeat may be lost or late without causing an election. Safety does not depend on any of
+//! this.
 
 use crate::election_queue::{ElectionQueue, Leaderless};
 use crate::group::Inner;
@@ -30,36 +31,38 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Groups that are looked at before other tasks of the thread have their turn.
+/// The number of groups checked before yielding to other tasks on the thread.
 const GROUPS_PER_POLL: usize = 256;
 
-/// A follower in sync has everything that was committed so long ago, or up to twice as long.
+/// An in-sync follower must have every entry that was committed this long ago. Sampling stretches this to at most twice
+/// as long.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
-/// What is known of one group.
+/// The heartbeat and election timer state of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat(Mutex<Signs>);
 
 #[derive(Debug, Default)]
 struct Signs {
-    /// When its leader was heard last.
+    /// The time of the last contact with the leader.
     heard: Option<Instant>,
-    /// Until when it leaves a new group to the preferred leader.
+    /// The time until which this replica of a new group defers to the preferred leader.
     waits_until: Option<Instant>,
-    /// When it last confirmed a claim of its leader, unless it has heard more of that leader or given it up since.
+    /// When this replica last confirmed a quiescence claim. Cleared by a Raft message from the leader, or when the
+    /// replica abandons that leader.
     confirmed: Option<Instant>,
-    /// What was applied a while ago, and lately.
+    /// Two samples of the applied index: `settled` is the older one, `settling` the more recent.
     settled: Option<Index>,
     settling: Option<(Instant, Index)>,
-    /// When the silence of its leader and the leader's node began that is looked at.
+    /// The start of the leader silence for which a failover check has been scheduled.
     doubted: Option<Instant>,
-    /// The term whose leader asked this replica to take over.
+    /// The term whose leader requested a leadership transfer to this replica.
     asked_in: Option<Term>,
-    /// Whether the election clock of its core runs.
+    /// Whether the core's election timer is running.
     clock_runs: bool,
 }
 
-/// What a group does in a round.
+/// The action that a group takes in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Act {
     Beat,
@@ -68,65 +71,66 @@ enum Act {
 }
 
 impl Heartbeat {
-    /// Of a replica that does not stand for so long, unless its group had a leader and lost it.
+    /// Creates the state of a replica that does not campaign for `time`, unless its group elects a leader and then
+    /// loses it.
     pub(crate) fn waiting(time: Duration) -> Self {
         let waits_until = Some(Instant::now() + time);
         Self(Mutex::new(Signs { waits_until, ..Signs::default() }))
     }
 
-    /// Its leader spoke, and was accepted as such.
+    /// Records a message from a leader that this replica accepted.
     pub(crate) fn hear(&self) {
         let mut signs = self.signs();
         (signs.heard, signs.confirmed) = (Some(Instant::now()), None);
     }
 
-    /// It confirms a claim of its quiescent leader.
+    /// Records that this replica confirmed a claim of its quiescent leader.
     pub(crate) fn confirm(&self, now: Instant) {
         let mut signs = self.signs();
         (signs.heard, signs.confirmed) = (Some(now), Some(now));
     }
 
-    /// Whether it has confirmed a claim within that time, and stands by it.
+    /// Returns whether this replica confirmed a claim within `time` and has not retracted it.
     pub(crate) fn has_confirmed_within(&self, time: Duration) -> bool {
         self.signs().confirmed.is_some_and(|confirmed| confirmed.elapsed() < time)
     }
 
-    /// It gives up the leader whose claim it has confirmed.
+    /// Retracts the last confirmation, because this replica no longer supports that leader.
     pub(crate) fn retract(&self) {
         self.signs().confirmed = None;
     }
 
-    /// When its leader was heard last.
+    /// Returns the time of the last contact with the leader.
     pub(crate) fn heard(&self) -> Option<Instant> {
         self.signs().heard
     }
 
-    /// Whether nobody has looked yet at the silence of its leader that began then.
+    /// Marks the leader silence that began at `since` as handled. Returns whether it was not marked before.
     pub(crate) fn doubt(&self, since: Instant) -> bool {
         self.signs().doubted.replace(since) != Some(since)
     }
 
-    /// The leader of `term` asks this replica to take over.
+    /// Records that the leader of `term` requested a leadership transfer to this replica.
     pub(crate) fn ask_to_lead(&self, term: Term) {
         self.signs().asked_in = Some(term);
     }
 
-    /// Whether it stands in `term` because it was asked to.
+    /// Returns whether this replica's campaign in `term` was caused by a leadership transfer.
     pub(crate) fn was_asked_to_lead(&self, term: Term) -> bool {
         self.signs().asked_in.is_some_and(|asked| asked.get() + 1 == term.get())
     }
 
-    /// Whether its leader was heard within that time.
+    /// Returns whether the last contact with the leader was within `time`.
     pub(crate) fn heard_within(&self, time: Duration) -> bool {
         self.heard().is_some_and(|heard| heard.elapsed() < time)
     }
 
-    /// What was applied here [`SETTLED_AFTER`] ago or earlier, of late.
+    /// Returns the most recent sample of the applied index that is at least [`SETTLED_AFTER`] old.
     pub(crate) fn settled(&self) -> Option<Index> {
         self.signs().settled
     }
 
-    /// Whether it follows a quiescent leader that it has heard after that moment, and so has nothing to do.
+    /// Returns whether this replica confirmed a claim of its quiescent leader after `moment` and so has nothing to do.
     fn rests_beyond(&self, moment: Instant) -> bool {
         let signs = self.signs();
         !signs.clock_runs && signs.confirmed > Some(moment)
@@ -145,7 +149,7 @@ impl Heartbeat {
         }
     }
 
-    /// Remembers what was applied, for [`Heartbeat::settled`].
+    /// Samples the applied index for [`Heartbeat::settled`].
     fn settle(&self, applied: Option<Index>, now: Instant) {
         let mut signs = self.signs();
         let Some(applied) = applied else { return };
@@ -159,15 +163,15 @@ impl Heartbeat {
     }
 
     fn signs(&self) -> std::sync::MutexGuard<'_, Signs> {
-        self.0.lock().expect("no one panics while noting a sign")
+        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
-/// Asks a group's core for a round of heartbeats, without waiting. A core whose queue is full sends none, and
-/// that is counted.
+/// Triggers a heartbeat round on a group's core without waiting. If the core's queue is full, the round is dropped and
+/// counted.
 ///
-/// The send stands outside of tokio's cooperative budget: within it only the first 128 sends of one poll of a
-/// task succeed, and the heartbeats of all groups after them would be lost.
+/// The send bypasses tokio's cooperative budget. Under that budget, only the first 128 sends in one poll of a task
+/// succeed, and the heartbeats of all later groups would be lost.
 pub(crate) fn beat(group: &Inner) {
     let asking = group.raft.call(|raft| async move { raft.trigger().heartbeat().await });
     match coop::unconstrained(asking).now_or_never() {
@@ -177,21 +181,21 @@ pub(crate) fn beat(group: &Inner) {
     }
 }
 
-/// Notes that a leader's group is used. If it was quiescent, its heartbeats go on at once.
+/// Marks a leader's group as active. If it was quiescent, heartbeats resume immediately.
 pub(crate) fn wake(group: &Inner) {
     if group.quiescence.end() {
         beat(group);
     }
 }
 
-/// In how many rounds a group at rest sends heartbeats once.
+/// Returns the number of rounds between two heartbeats of the same group.
 fn rounds_at_rest(timing: Timing) -> u64 {
     let rounds = (timing.election_min * 3 / 4).as_millis() / timing.heartbeat.as_millis().max(1);
     u64::try_from(rounds).unwrap_or(1).max(1)
 }
 
-/// Goes its rounds until the node closes. The heartbeats of a round leave together: the transport packs them
-/// per peer.
+/// Runs heartbeat rounds until the node shuts down. The heartbeats of a round are sent together, so the transport can
+/// pack them per peer.
 pub(crate) async fn run(
     groups: impl Fn() -> Vec<Group>,
     timing: Timing,
@@ -204,7 +208,7 @@ pub(crate) async fn run(
     let mut rounds = interval(timing.heartbeat);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let at_rest = rounds_at_rest(timing);
-    // Long enough for an election that was tied to be held again.
+    // Long enough to repeat an election after a split vote.
     let mut queue = ElectionQueue::new(timing.election_max * 2);
     let mut patience = Patience::new(timing.heartbeat, timing.election_min);
     for round in 0.. {
@@ -214,7 +218,7 @@ pub(crate) async fn run(
         };
         let groups = groups();
         let silence = patience.silence(now, groups.len(), tally.read().elections);
-        // A clock that began less than that ago has no such moment: then nobody counts as heard.
+        // If the clock started less than `silence` ago, the subtraction fails and no leader contact counts as recent.
         let since = now.checked_sub(silence).unwrap_or(now);
         let mut silent = Vec::new();
         for (count, group) in groups.into_iter().enumerate() {
@@ -224,7 +228,7 @@ pub(crate) async fn run(
             let Inner { heartbeat, replica, .. } = &*group.inner;
             let is_turn = is_turn(round, group.id(), at_rest)
                 && !(planted!(SilentAtRest) && group.id().get() % 64 == 63);
-            // Most groups of a large node end here, at the cost of one look at each.
+            // Fast path: most groups of a large node are quiescent and need only this check.
             if heartbeat.rests_beyond(since + timing.heartbeat)
                 || (!is_turn && group.is_quiescent())
             {
@@ -232,7 +236,7 @@ pub(crate) async fn run(
             }
             silences.look(&group, silence, now + timing.heartbeat);
             let act = heartbeat.act(group.role(), is_turn, since);
-            // openraft waits as long after a heartbeat, but it has not seen the claims.
+            // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
             if act == Act::RunClock
                 && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)
             {
@@ -250,7 +254,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Lets the election clocks run of as many groups without a leader as may stand now.
+/// Runs the election timers of the leaderless groups that the election queue admits.
 fn run_clocks(silent: &[Group], queue: &mut ElectionQueue, now: Instant) {
     let waiting =
         |group: &Group| Leaderless { group: group.id(), is_ours: group.inner.is_preferred };
@@ -261,19 +265,20 @@ fn run_clocks(silent: &[Group], queue: &mut ElectionQueue, now: Instant) {
     }
 }
 
-/// Starts or stops the election clock of a group's core.
+/// Starts or stops the election timer of a group's core.
 fn run_clock(group: &Inner, runs: bool) {
     if std::mem::replace(&mut group.heartbeat.signs().clock_runs, runs) != runs {
         group.raft.tick(runs);
     }
 }
 
-/// Whether a group at rest sends heartbeats in this round. The groups that one node leads are often every third
-/// one or so: multiplied by the golden ratio, any such sequence spreads evenly over the rounds.
+/// Returns whether a group sends its heartbeat in this round. The ids of the groups that a node leads often form a
+/// progression such as every third id; multiplying by the golden ratio spreads any such sequence evenly over the
+/// rounds.
 fn is_turn(round: u64, group: GroupId, at_rest: u64) -> bool {
     const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
     let place = group.get().wrapping_mul(GOLDEN_RATIO) >> 32;
-    // The upper half of the product, as a fraction of all places.
+    // Treat the upper half of the product as a fraction of 2^32 and scale it to the number of rounds.
     let turn = (place * at_rest) >> 32;
     turn == round % at_rest
 }
@@ -318,7 +323,7 @@ mod tests {
         assert_eq!(act(&waiting), Act::Rest);
         waiting.hear();
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(waiting.act(FOLLOWS, true, later), Act::RunClock, "it had one, and lost it");
+        assert_eq!(waiting.act(FOLLOWS, true, later), Act::RunClock, "the group lost its leader");
     }
 
     #[test]
@@ -353,7 +358,7 @@ mod tests {
                     |round| led().filter(|group| is_turn(round, *group, at_rest)).count();
                 let counts: Vec<usize> = (0..at_rest).map(in_round).collect();
                 let (most, least) = (counts.iter().max().unwrap(), counts.iter().min().unwrap());
-                assert!(most - least <= 20, "every {every}. group, {at_rest} rounds: {counts:?}");
+                assert!(most - least <= 20, "id stride {every}, {at_rest} rounds: {counts:?}");
             }
         }
     }

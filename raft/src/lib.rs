@@ -1,16 +1,16 @@
-//! Floor 1: Raft groups, roles and peers. The only crate that uses openraft; it has no notion of topics.
+//! Layer 1: Raft groups, roles and peers. This is the only crate that uses openraft, and it has no notion of topics.
 //!
 //! ```text
 //!   Node ── one per process: all groups, one transport, one heartbeat
-//!     ├── Group ── a handle on one Raft group: propose, read, watch
+//!     ├── Group ── a handle to one Raft group: propose, read, watch
 //!     │     ├── Role ── Following → Electing → Taking → Leading
 //!     │     ├── Watermark ── log start ≤ high watermark ≤ end
-//!     │     └── Machine ── what the floor above does with committed commands
-//!     ├── merge ── small batches that come at the same time share an entry
-//!     ├── quiescence ── idle groups share one message in place of their heartbeats
-//!     ├── offline ── a group's log while no node has it open
+//!     │     └── Machine ── the upper layer's state machine, which applies committed commands
+//!     ├── merge ── concurrent small batches share one entry
+//!     ├── quiescence ── idle groups share one message instead of sending heartbeats
+//!     ├── offline ── access to a group's log while the group is closed
 //!     ├── adapter ── openraft's traits over `storage::Log`
-//!     └── transport ── framed TCP, a connection per lane and pair of nodes
+//!     └── transport ── framed TCP, one connection per lane and pair of nodes
 //! ```
 
 mod adapter;
@@ -61,7 +61,7 @@ pub use timing::Timing;
 pub use transport::{CallError, ClusterSecret, Lane, NodeId};
 pub use watermark::Watermark;
 
-/// The state of the machine in a stored checkpoint, as [`Machine::checkpoint`] gave it.
+/// Extracts the state machine's state, as returned by [`Machine::checkpoint`], from a stored checkpoint.
 pub fn machine_state(checkpoint: &[u8]) -> std::io::Result<Vec<u8>> {
     adapter::checkpoint::Checkpoint::decode(checkpoint).map(|checkpoint| checkpoint.machine)
 }

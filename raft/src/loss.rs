@@ -1,20 +1,20 @@
-//! A log that came back shorter than what was committed in it.
+//! Detection of committed entries that are missing from a log after a restart.
 //!
-//! Each replica notes how far it has committed. A log that ends before that, when it is opened, has lost entries
-//! that a producer may count on: a power cut took what was never flushed, or somebody cut its files. The leader
-//! sends them again, if another replica has them.
+//! Each replica records its commit position. If the log ends before that position when it is opened, it has lost
+//! entries that a producer may rely on: a power failure discarded unflushed data, or the files were truncated. The
+//! leader resends the entries if another replica has them.
 //!
-//! | the log at the noted position | is told |
+//! | state of the log at the recorded position | report |
 //! |---|---|
 //! | ends before it | entries are missing |
-//! | has that very entry, or was purged beyond it | nothing any more |
-//! | has another entry | they were replaced: the records are gone for good |
+//! | contains the same entry, or was purged beyond it | none |
+//! | contains a different entry | the entries were replaced, and their records are permanently lost |
 
 use crate::group::Inner;
 use std::sync::{Mutex, MutexGuard};
 use storage::{Index, Log, Position};
 
-/// What a log has lost, until it has it again.
+/// The committed entries that a log has lost and not yet recovered.
 #[derive(Debug, Default)]
 pub(crate) struct Loss(Mutex<Standing>);
 
@@ -22,14 +22,14 @@ pub(crate) struct Loss(Mutex<Standing>);
 enum Standing {
     #[default]
     None,
-    /// The entries from `from` up to the committed one.
+    /// The entries from `from` through `committed` are missing.
     Missing { from: Index, committed: Position },
-    /// Others stand in their place.
+    /// The missing entries were replaced by different ones.
     Replaced { from: Index, committed: Position },
 }
 
 impl Loss {
-    /// Compares a log that was just opened with what was noted of it.
+    /// Compares a newly opened log with its recorded commit position.
     pub(crate) fn of(log: &Log) -> std::io::Result<Self> {
         let next = log.state().last.map_or(Index::ZERO, |last| last.index.next());
         let standing = match log.noted_committed()? {
@@ -41,12 +41,12 @@ impl Loss {
         Ok(Self(Mutex::new(standing)))
     }
 
-    /// Whether entries are missing that may come again.
+    /// Returns whether entries are missing that may still be recovered.
     pub(crate) fn is_open(&self) -> bool {
         matches!(*self.standing(), Standing::Missing { .. })
     }
 
-    /// Looks, once that much is applied, what stands where entries were missing.
+    /// Checks whether the missing entries were recovered or replaced, once `applied` has reached them.
     pub(crate) fn look(&self, group: &Inner, applied: Option<Index>) {
         let Standing::Missing { from, committed } = *self.standing() else { return };
         if applied < Some(committed.index) {
@@ -54,7 +54,7 @@ impl Loss {
         }
         let Some(is_back) = has_again(&group.log, committed) else { return };
         if is_back {
-            tracing::info!(group = %group.id, "{} has again what its log had lost", group.name);
+            tracing::info!(group = %group.id, "{} has recovered its lost log entries", group.name);
             *self.standing() = Standing::None;
         } else {
             *self.standing() = Standing::Replaced { from, committed };
@@ -64,34 +64,34 @@ impl Loss {
         }
     }
 
-    /// In words, for health and log.
+    /// Describes the loss for health reports and log messages.
     pub(crate) fn told(&self) -> Option<String> {
         match *self.standing() {
             Standing::None => None,
             Standing::Missing { from, committed } => Some(format!(
-                "its log ended before entry {from}, though all up to {} was committed; \
-                 waits to get it from another replica",
+                "its log ended before entry {from}, although entries up to {} were committed; \
+                 waiting to recover them from another replica",
                 committed.index
             )),
             Standing::Replaced { from, committed } => Some(format!(
-                "committed entries {from} to {} are lost: other ones stand in their place",
+                "committed entries {from} to {} are lost: they were replaced by other entries",
                 committed.index
             )),
         }
     }
 
     fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.0.lock().expect("no one panics while comparing positions")
+        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
-/// Whether a log has the committed entry that it had lost; `None` while nothing stands in its place.
+/// Returns whether the log has recovered the lost entry `committed`, or `None` while it has no entry at that index.
 fn has_again(log: &Log, committed: Position) -> Option<bool> {
     let purged = log.state().purged.map(|marker| marker.position.index);
     if purged >= Some(committed.index) {
         return Some(true);
     }
-    // A marker of the leader counts as applied before the log is purged up to it.
+    // The entry may be absent: a snapshot marker from the leader counts as applied before the log is purged up to it.
     let header = log.header(committed.index).ok().flatten()?;
     Some(header.position == committed)
 }
@@ -126,8 +126,8 @@ mod tests {
         let blank = Entry { position: at(2, 0), kind: EntryKind::Blank, payload: Bytes::new() };
         log.append(vec![blank], Box::new(drop)).unwrap();
         assert_eq!(has_again(&log, at(2, 0)), Some(true));
-        assert_eq!(has_again(&log, at(1, 0)), Some(false), "another entry stands there");
-        assert_eq!(has_again(&log, at(2, 5)), None, "a marker has come, the log is not purged");
+        assert_eq!(has_again(&log, at(1, 0)), Some(false), "a different entry has that index");
+        assert_eq!(has_again(&log, at(2, 5)), None, "a marker arrived, but the log is not purged");
         log.purge(Marker { position: at(2, 7), next_offset: Offset::ZERO }).unwrap();
         assert_eq!(has_again(&log, at(2, 5)), Some(true));
     }

@@ -1,23 +1,23 @@
-//! The state machine of a group, as the floor above sees it.
+//! The state machine interface that the upper layer implements for a group.
 
 use storage::{Offset, Position};
 
-/// What a floor above does with committed commands. Deterministic: the same commands and batches in the
-/// same order give the same state on every replica. Trims never come here: they only move watermarks.
+/// A state machine that applies committed commands. It must be deterministic: the same commands and batches in the same
+/// order produce the same state on every replica. Trims are never passed to it; they only move watermarks.
 pub trait Machine: Send + 'static {
-    /// Applies a committed command; the answer goes to its proposer. An error says that this version does not know
-    /// the command: the replica stops before its state differs from that of the others.
+    /// Applies a committed command and returns the response for its proposer. An error means that this version does not
+    /// know the command; the replica then stops before its state can diverge from the others.
     fn apply(&mut self, at: Position, command: &[u8]) -> std::io::Result<Vec<u8>>;
-    /// Hears of a committed record batch: its header, as it was proposed (what the log stamps, base
-    /// offset and leader epoch, may or may not be in it). On the way of every batch: be brief.
+    /// Observes a committed record batch through its header as proposed. The fields that the log stamps, base offset
+    /// and leader epoch, may or may not be set. This runs for every batch, so it must be fast.
     fn data(&mut self, _at: Position, _base_offset: Offset, _batch_header: &[u8]) {}
-    /// The whole state, to be restored elsewhere.
+    /// Serializes the complete state so that it can be restored on any replica.
     fn checkpoint(&self) -> Vec<u8>;
-    /// Replaces the state. An error is corruption: the group stops.
+    /// Replaces the state with a checkpoint. An error indicates corruption and stops the group.
     fn restore(&mut self, state: &[u8]) -> std::io::Result<()>;
 }
 
-/// A machine without commands: a plain partition.
+/// A state machine without commands, for a plain partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoCommands;
 

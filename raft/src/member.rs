@@ -1,47 +1,48 @@
-//! The name of a replica in its group. It is never used again: a replica that begins anew on a node it was on before
-//! is another member.
+//! The identity of a replica within its group. Identities are never reused: a replica created on a node that hosted the
+//! group before is a different member.
 //!
-//! A replica that begins with nothing reads the log from its start, and with it every membership that the group ever
-//! had, before it knows which of them count. Had it the name of an earlier voter, it could be a majority of an old
-//! membership and elect a second leader. So a group counts its replicas on each node.
+//! An empty replica reads the log from the start, including every membership that the group ever had, before it knows
+//! which one is current. If it had the identity of an earlier voter, it could form a quorum of an old membership and
+//! elect a second leader. Each group therefore numbers its successive replicas on each node.
 
 use crate::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The bits of openraft's id that are the node's.
+/// The number of low bits in an openraft node id that hold the node id.
 const NODE_BITS: u32 = 32;
 
 /// One replica of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// The node that it is on.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// Which of the group's replicas: 0 for those that founded the group, a new number for each that came later.
+    /// The replica's generation on its node: 0 for the group's initial members, and a new number for each replica added
+    /// later.
     pub incarnation: u32,
 }
 
 impl Member {
-    /// A replica that founded its group.
+    /// Returns the identity of an initial member of a group on `node`.
     pub const fn founder(node: NodeId) -> Self {
         Self { node, incarnation: 0 }
     }
 
-    /// The replica that comes to the node next.
+    /// Returns the identity of the next replica on the same node.
     #[must_use]
     pub fn successor(self) -> Self {
         Self { incarnation: self.incarnation.saturating_add(1), ..self }
     }
 
-    /// The id that openraft knows it by.
+    /// Returns the id that identifies this replica to openraft.
     pub(crate) fn raft_id(self) -> u64 {
         debug_assert!(self.node <= NodeId::MAX, "node ids have 32 bits");
         u64::from(self.incarnation) << NODE_BITS | self.node.0
     }
 
-    /// The replica that openraft knows by this id.
+    /// Returns the replica with the given openraft id.
     pub(crate) fn of(raft_id: u64) -> Self {
-        let incarnation = u32::try_from(raft_id >> NODE_BITS).expect("half of the bits");
+        let incarnation = u32::try_from(raft_id >> NODE_BITS).expect("the upper half fits in u32");
         Self { node: NodeId(raft_id & NodeId::MAX.0), incarnation }
     }
 }

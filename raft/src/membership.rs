@@ -1,19 +1,19 @@
-//! Changing the members of a group. The leader compares the current members with the target members, and
-//! takes one step; nothing else is remembered, so any later leader carries on where the last one stopped.
+//! Membership changes. The leader compares the current membership with the target and takes one step. No other state is
+//! kept, so any later leader resumes where the previous one stopped.
 //!
-//! | the group | step |
+//! | state of the group | step |
 //! |---|---|
-//! | is between two sets of voters (joint consensus, Raft §4.3) | [`Step::Conclude`]: the newer set alone |
-//! | is led by a replica that has left it, and is to change again | [`Step::Settle`]: that is for the next leader |
-//! | has members that nobody wants and that do not vote | [`Step::Remove`] them |
-//! | lacks members | [`Step::Add`] them, without a vote |
-//! | has the voters that it should | [`Step::Settle`] until that is committed, then [`Step::Done`] |
-//! | has new members that lack records, or would have no working majority | [`Step::CatchUp`]: wait |
-//! | is led by a replica that is to go, beside one that stays | [`Step::HandOver`] to that one |
-//! | has everybody it needs | [`Step::Replace`] the voters, in one joint step |
+//! | in joint consensus (Raft §4.3) | [`Step::Conclude`]: switch to the new voter set |
+//! | led by a removed replica, with another change pending | [`Step::Settle`]: leave the change to the next leader |
+//! | has learners that are not in the target | [`Step::Remove`] them |
+//! | lacks members of the target | [`Step::Add`] them as learners |
+//! | has the target voters | [`Step::Settle`] until that is committed, then [`Step::Done`] |
+//! | new members are lagging, or the target would have no live quorum | [`Step::CatchUp`]: wait |
+//! | the leader is to be removed and another voter stays | [`Step::HandOver`] to that voter |
+//! | all target members are ready | [`Step::Replace`] the voters in one joint step |
 //!
-//! A voter leaves in the very step in which its successor comes: at no time has the group fewer voters than before or
-//! after, and a voter that is gone never leaves without one that is there.
+//! A voter is removed in the same step that adds its replacement. The group never has fewer voters than both the old
+//! and the new membership, and a failed voter is never removed without a live replacement.
 
 use crate::adapter::config;
 use crate::group::Group;
@@ -27,52 +27,52 @@ use std::collections::BTreeSet;
 use storage::planted;
 use tokio::time::{Instant, timeout_at};
 
-/// The members that a group has, or is to have.
+/// The current or target members of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Those that vote.
+    /// The voting members.
     pub voters: BTreeSet<Member>,
-    /// Those that only follow.
+    /// The members that replicate the log but do not vote.
     pub learners: BTreeSet<Member>,
 }
 
-/// What comes next on the way to a membership.
+/// The next step towards a target membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: the group has it.
+    /// Do nothing: the group has the target membership.
     Done,
     /// Wait until the last change is committed.
     Settle,
-    /// Make the newer of two sets of voters the only one.
+    /// Leave joint consensus, keeping only the new voter set.
     Conclude(BTreeSet<Member>),
-    /// Remove members that do not vote.
+    /// Remove these learners.
     Remove(BTreeSet<Member>),
-    /// Add members that do not vote yet.
+    /// Add these members as learners.
     Add(BTreeSet<Member>),
-    /// Wait until these have what is committed.
+    /// Wait until these members have caught up with the commit index.
     CatchUp(Vec<Member>),
-    /// Let a replica lead that stays.
+    /// Transfer leadership to a replica that stays in the group.
     HandOver(Member),
-    /// Make these the voters.
+    /// Replace the voters with this set.
     Replace(BTreeSet<Member>),
 }
 
-/// The membership of a group as its log says it.
+/// The current membership of a group according to its log.
 #[derive(Debug, Clone, Default)]
 struct Present {
     members: Membership,
-    /// The newer of two sets of voters, between two.
+    /// The new voter set during joint consensus.
     next: Option<BTreeSet<Member>>,
     is_committed: bool,
 }
 
 impl Membership {
-    /// A group of voters only.
+    /// Creates a membership without learners.
     pub fn of_voters(voters: impl IntoIterator<Item = Member>) -> Self {
         Self { voters: voters.into_iter().collect(), learners: BTreeSet::new() }
     }
 
-    /// The members that openraft names.
+    /// Converts an openraft membership.
     pub(crate) fn of(stored: &config::Membership) -> Self {
         Self {
             voters: stored.voter_ids().map(Member::of).collect(),
@@ -84,13 +84,13 @@ impl Membership {
         self.voters.contains(member) || self.learners.contains(member)
     }
 
-    /// The members that another membership does not have.
+    /// Returns the members that are not in `other`.
     fn without(&self, other: &Self) -> BTreeSet<Member> {
         self.voters.union(&self.learners).filter(|member| !other.has(member)).copied().collect()
     }
 }
 
-/// The table above. `caught_up` are the followers that have what is committed.
+/// Implements the table in the module documentation. `caught_up` lists the in-sync followers.
 fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Member]) -> Step {
     let Present { members, next, is_committed } = present;
     if let Some(next) = next {
@@ -121,7 +121,7 @@ fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Me
     if !behind.is_empty() {
         return Step::CatchUp(behind);
     }
-    // A joint step that the new voters cannot commit stops the group, and cannot be taken back.
+    // Entering joint consensus without a live quorum of the new voters would stall the group, and cannot be undone.
     let is_away = |member: &&Member| **member != us && !caught_up.contains(member);
     let away: Vec<Member> = wanted.voters.iter().filter(is_away).copied().collect();
     if 2 * away.len() >= wanted.voters.len() {
@@ -137,8 +137,9 @@ fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Me
 }
 
 impl Group {
-    /// Takes one step towards a membership, if this replica leads; says which. The step is over when this returns, or
-    /// is not known to be: then the next call sees what became of it. Boxed for the reason that `Node` tells.
+    /// Takes one step towards the membership `wanted` if this replica is leader, and returns that step. On return, the
+    /// step has either completed or has an unknown outcome, which the next call resolves. The future is boxed to reduce
+    /// compile time, as in `Node`.
     pub fn approach<'a>(
         &'a self,
         wanted: &'a Membership,
@@ -146,14 +147,14 @@ impl Group {
     ) -> BoxFuture<'a, Result<Step, String>> {
         async move {
             if !matches!(self.role(), Role::Leading { .. }) {
-                return Err("another replica leads".to_owned());
+                return Err("this replica is not the leader".to_owned());
             }
             let (step, as_of) = self.plan(wanted);
             let ids = |members: &BTreeSet<Member>| {
                 members.iter().map(|member| member.raft_id()).collect()
             };
             let changes = match &step {
-                // One that was deposed may not know that the group has other members by now.
+                // A deposed leader may not know that the membership has changed, so confirm leadership first.
                 Step::Done => {
                     let confirmed = self.linearize(deadline).await;
                     return confirmed.map(|_| step).map_err(|why| why.to_string());
@@ -163,7 +164,7 @@ impl Group {
                     let asked = self.transfer_leader(successor.node).await;
                     return asked
                         .map(|()| step)
-                        .map_err(|why| format!("the leadership stays: {why:?}"));
+                        .map_err(|why| format!("leadership transfer failed: {why:?}"));
                 }
                 Step::Add(new) => {
                     let node = |member: &Member| (member.raft_id(), EmptyNode::default());
@@ -174,9 +175,9 @@ impl Group {
                     ChangeMembers::ReplaceAllVoters(ids(voters))
                 }
             };
-            // Without a lease openraft refuses the change, and says so below.
+            // Without a lease, openraft rejects the change, and that error is returned below.
             drop(self.renew_lease(deadline).await);
-            // Planned from a membership that is no more, it changes nothing.
+            // The change has no effect if the membership has changed since it was planned.
             let unless_changed =
                 [Precondition::LastMembershipLogId { last_membership_log_id: as_of }];
             let keeps_old_voters = !wanted.learners.is_empty();
@@ -187,19 +188,19 @@ impl Group {
                 Ok(Ok(_)) => Ok(step),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_elapsed) => {
-                    Err("the change of members was not committed by the deadline".into())
+                    Err("the membership change was not committed by the deadline".into())
                 }
             }
         }
         .boxed()
     }
 
-    /// What [`Group::approach`] would do now.
+    /// Returns the step that [`Group::approach`] would take now.
     pub fn next_step(&self, wanted: &Membership) -> Step {
         self.plan(wanted).0
     }
 
-    /// The next step, and where the membership stands from which it follows.
+    /// Returns the next step and the log id of the membership from which it was derived.
     fn plan(&self, wanted: &Membership) -> (Step, Option<config::LogId>) {
         let (present, as_of) = self.present();
         let followers = self.replicas().unwrap_or_default();
@@ -208,7 +209,7 @@ impl Group {
         (next_step(&present, wanted, self.inner.member, &caught_up), as_of)
     }
 
-    /// The members as of the newest membership in the log, and where that stands.
+    /// Returns the newest membership in the log and its log id.
     fn present(&self) -> (Present, Option<config::LogId>) {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -274,21 +275,21 @@ mod tests {
             (joint, membership(&[5], &[]), &[], Step::Conclude(set(&[1, 2, 4]))),
             (uncommitted, membership(&[1, 2, 4], &[]), &[], Step::Settle),
             (present(&[1, 2, 4], &[]), membership(&[1, 2, 4], &[]), &[], Step::Done),
-            // The leader goes, one of the others stays.
+            // The leader is removed and another voter stays.
             (
                 present(&[1, 2, 3], &[4]),
                 membership(&[2, 3, 4], &[]),
                 &[3, 4],
                 Step::HandOver(member(3)),
             ),
-            // The only one that is to stay is away.
+            // The only remaining voter is offline.
             (present(&[1, 2, 3], &[]), membership(&[3], &[]), &[2], Step::CatchUp(vec![member(3)])),
-            // Nobody stays.
+            // No current voter stays.
             (present(&[1], &[4]), membership(&[4], &[]), &[4], Step::Replace(set(&[4]))),
-            // The move was called off, or goes elsewhere now.
+            // The reassignment was cancelled or has a new target.
             (present(&[1, 2, 3], &[4]), membership(&[1, 2, 3], &[]), &[4], Step::Remove(set(&[4]))),
             (present(&[1, 2, 3], &[4]), membership(&[1, 2, 5], &[]), &[4], Step::Remove(set(&[4]))),
-            // Whoever only follows goes on to.
+            // A learner that is in the target stays a learner.
             (present(&[1, 2, 3], &[4]), membership(&[1, 2, 3], &[4]), &[], Step::Done),
             (
                 present(&[1, 2, 3], &[4]),
@@ -307,7 +308,7 @@ mod tests {
     }
 
     proptest! {
-        /// A cluster whose replicas all catch up comes to any membership, whoever leads and whatever came before.
+        /// If all replicas catch up, a group reaches any target membership from any starting membership and leader.
         #[test]
         fn every_membership_is_reached(
             voters in prop::collection::btree_set(1..6_u64, 1..5),
@@ -331,7 +332,7 @@ mod tests {
                         leader = successor;
                     }
                     Step::Replace(new) => {
-                        prop_assert!(new.iter().all(|it| present.members.has(it)), "they follow already");
+                        prop_assert!(new.iter().all(|it| present.members.has(it)), "new voters are already members");
                         present.members.learners.retain(|it| !new.contains(it));
                         present.members.voters = new;
                         leader = *present.members.voters.first().unwrap();

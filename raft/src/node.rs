@@ -1,4 +1,4 @@
-//! All groups of a process: one transport, one ticker, one bound on the bytes in flight.
+//! All Raft groups of a process. They share one transport, one heartbeat ticker and one limit on in-flight bytes.
 
 use crate::adapter::codec::Kind;
 use crate::adapter::handle::RaftHandle;
@@ -38,51 +38,51 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// How long a shutdown waits for its leaderships to be taken over.
+/// How long a shutdown waits for leadership transfers.
 const HANDOVER: Duration = Duration::from_secs(2);
-/// How long it waits until the calls of peers are answered: mostly they are sent on to the new leaders.
+/// How long a shutdown waits for in-flight peer calls, most of which are forwarded to the new leaders.
 const CALLS_PATIENCE: Duration = Duration::from_secs(3);
-/// Messages that wait for one group's core: proposals beyond it wait with their proposers.
+/// The capacity of a core's message queue. When it is full, proposers wait.
 const CORE_QUEUE: u64 = 1024;
-/// Proposals the core appends in one go.
+/// The maximum number of proposals that the core appends at once.
 const CORE_BATCH: u64 = 256;
-/// Notifications (votes, flushes, answers) that wait for one group's core.
+/// The capacity of a core's notification queue (votes, flushes, responses).
 const NOTIFICATION_QUEUE: u64 = 4096;
-/// Commands that wait for one group's state machine.
+/// The capacity of a state machine's command queue.
 const MACHINE_QUEUE: u64 = 128;
-/// Entries of one AppendEntries; its bytes are bounded by the log store.
+/// The maximum number of entries per AppendEntries request. The log store limits its size in bytes.
 const APPEND_ENTRIES_MAX: u64 = 512;
-/// How often a peer that cannot be reached is tried: soon, then every second.
+/// The retry delays for an unreachable peer: short at first, then one second.
 const BACKOFF: &str = "50ms 100ms 200ms 400ms 800ms 1s";
 
-/// How a node is started.
+/// The options for starting a node.
 #[derive(Clone)]
 pub struct NodeOptions {
     /// The id of this node.
     pub id: NodeId,
     /// The identity of its data directory.
     pub disk: Uuid,
-    /// The cluster, nil before it belongs to one.
+    /// The cluster id, or nil if the node has not joined a cluster yet.
     pub cluster: Uuid,
-    /// Where peers reach it.
+    /// The address at which peers reach this node.
     pub address: String,
-    /// What the cluster's nodes prove to each other.
+    /// The shared secret with which the cluster's nodes authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether known peers of a version that proves nothing are talked to, while a cluster is upgraded.
+    /// Whether to accept known peers of an older version that cannot authenticate, during a cluster upgrade.
     pub takes_unproven: bool,
-    /// What it shows its peers and asks of them, if connections between nodes are encrypted.
+    /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// The logs of this node.
     pub store: Store,
     /// The heartbeats and election timeouts.
     pub timing: Timing,
-    /// The most payload bytes that wait to be committed over all groups; beyond it: `Busy`.
+    /// The maximum payload bytes awaiting commit across all groups. Further proposals fail with `Busy`.
     pub proposal_bytes_max: usize,
-    /// Bytes a second that replicas are sent, and are received, which are new to their groups; 0 for as fast as it goes.
+    /// The rate limit for sending and for receiving the logs of new replicas, in bytes per second; 0 disables it.
     pub catch_up_bytes_per_second: u64,
 }
 
-/// The node; clones are the same node.
+/// A handle to the Raft node of this process. Clones refer to the same node.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -103,21 +103,21 @@ struct Inner {
 /// Why its locks are never poisoned.
 const UNPOISONED: &str = "no one panics while holding the list of groups";
 
-/// Where requests of peers come in: to a group, or to the floor above.
+/// The open groups. Routes each peer request to a group or to the upper layer.
 struct GroupRegistry {
     groups: RwLock<BTreeMap<GroupId, Group>>,
     /// Groups that could not be opened.
     unopened: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
-    /// Who opens or removes a group goes before the next who would; gone when nobody does.
+    /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
     turns: Mutex<BTreeMap<GroupId, Weak<Turn>>>,
     upper: Arc<dyn Handler>,
 }
 
-/// The right to open or remove one group.
+/// The lock for opening or removing one group.
 type Turn = tokio::sync::Mutex<()>;
 
 impl GroupRegistry {
-    /// Waits until nobody else opens or removes the group: one log never has two cores.
+    /// Acquires the lock for opening or removing a group, so that a log never has two cores.
     async fn turn(&self, id: GroupId) -> OwnedMutexGuard<()> {
         let turn = {
             let mut turns = self.turns.lock().expect(UNPOISONED);
@@ -171,17 +171,17 @@ impl Handler for GroupRegistry {
                     let may_replicate = || self.may_replicate(id, from);
                     serve(&group.inner, from, may_replicate, kind, body).await
                 }
-                None => Ok(refuse(format!("group {id} is not open here"))),
+                None => Ok(refuse(format!("group {id} is not open on this node"))),
             }
         }
         .boxed()
     }
 }
 
-// What is rarely called gives a boxed future: an `async fn` is compiled anew, with all that it awaits, in each crate
-// that awaits it, and behind these stands the whole of openraft.
+// Rarely called methods return boxed futures. An `async fn` is recompiled, along with everything it awaits, in each
+// crate that awaits it, and these methods pull in all of openraft.
 impl Node {
-    /// Starts transport and ticker. `upper` admits peers and serves the `Call` lane.
+    /// Starts the transport and the heartbeat ticker. `upper` admits peers and serves the `Call` lane.
     pub fn start(
         options: NodeOptions,
         listener: impl Into<Endpoint>,
@@ -211,7 +211,7 @@ impl Node {
             tls: options.tls.clone(),
         };
         let handler: Arc<GroupRegistry> = Arc::clone(&registry);
-        // Two signs may be lost or late.
+        // Allows two transport heartbeats to be lost or late.
         let sign_of_life = options.timing.election_min / 3;
         let limits = Limits { sign_of_life, ..Limits::default() };
         let transport = Transport::start(limits, us, endpoint, handler)?;
@@ -249,19 +249,19 @@ impl Node {
         Ok(node)
     }
 
-    /// How many bytes a second replicas that are new get from now on, from this node and on it.
+    /// Sets the rate limit for sending and receiving the logs of new replicas, in bytes per second.
     pub fn set_catch_up_bytes_per_second(&self, bytes: u64) {
         self.inner.paces.set(bytes);
     }
 
-    /// This node's id.
+    /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.inner.options.id
     }
 
-    /// Opens a group: recovers its log, starts its Raft core. A corrupt log is an error here, and
-    /// the group is listed as broken; other groups go on. Opening an open group gives its handle, unless it
-    /// has stopped: then it is opened anew.
+    /// Opens a group by recovering its log and starting its Raft core. If the log is corrupt, this returns an error and
+    /// lists the group as broken; other groups are unaffected. If the group is already open, this returns its handle,
+    /// or reopens it if it has stopped.
     pub fn open(
         &self,
         spec: GroupSpec,
@@ -311,7 +311,7 @@ impl Node {
             log.set_roll(roll);
             let is_new = founds && found(&log, &founders)?;
             let replica = Arc::new(Replica::new(log));
-            // Before openraft notes anew how far it is committed.
+            // Check for lost entries before openraft overwrites the recorded commit position.
             let loss = Loss::of(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;
             Ok((replica, machine, loss, is_new))
@@ -364,17 +364,17 @@ impl Node {
         Ok(group)
     }
 
-    /// A group that is open here.
+    /// Returns the group `id` if it is open on this node.
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.inner.registry.group(id)
     }
 
-    /// All groups that are open here.
+    /// Returns all groups that are open on this node.
     pub fn groups(&self) -> Vec<Group> {
         self.inner.registry.groups()
     }
 
-    /// The open groups whose log has a [`Fault`]. That costs nothing while none has ever had one.
+    /// Returns the open groups whose log has a [`Fault`]. This is cheap as long as no log has ever had one.
     pub fn faulty_groups(&self) -> Vec<Group> {
         if !self.inner.options.store.has_had_faults() {
             return Vec::new();
@@ -382,7 +382,7 @@ impl Node {
         self.groups().into_iter().filter(|group| group.log().fault().is_some()).collect()
     }
 
-    /// Groups that could not be opened or stopped, with the reason.
+    /// Returns the groups that failed to open or have stopped, with the reason.
     pub fn broken(&self) -> Vec<(GroupId, String)> {
         let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
         let mut broken: BTreeMap<GroupId, String> =
@@ -395,7 +395,7 @@ impl Node {
         broken.into_iter().collect()
     }
 
-    /// Groups that could not be opened or stopped over this sort of fault of their logs.
+    /// Returns the groups that failed to open or have stopped because their log had this kind of fault.
     pub fn stopped_by(&self, fault: Fault) -> Vec<GroupId> {
         let unopened = self.inner.registry.unopened.lock().expect(UNPOISONED).clone();
         let unopened = unopened.into_iter().map(|(id, (_, its))| (id, its));
@@ -404,15 +404,15 @@ impl Node {
         all.filter_map(|(id, its)| (its == Some(fault)).then_some(id)).collect()
     }
 
-    /// Groups that run although a part of their log cannot be read here any more, with the reason.
+    /// Returns the groups that are still running although part of their local log is unreadable, with the reason.
     pub fn damaged(&self) -> Vec<(GroupId, String)> {
         let running = |group: &Group| group.health() == GroupHealth::Running;
         let damage = |group: Group| Some((group.id(), group.log().damage()?));
         self.faulty_groups().into_iter().filter(running).filter_map(damage).collect()
     }
 
-    /// Stops a replica whose log is damaged, if the others can do without it: one of them leads then. It
-    /// stays stopped until the node starts again. Whether it is stopped.
+    /// Stops a replica with a damaged log and transfers its leadership, provided that the other replicas form a quorum.
+    /// It stays stopped until the node restarts. Returns whether the replica is stopped.
     pub fn retire<'a>(&'a self, id: GroupId, why: &'a str) -> BoxFuture<'a, bool> {
         async move {
         let _turn = self.inner.registry.turn(id).await;
@@ -432,7 +432,7 @@ impl Node {
     }.boxed()
     }
 
-    /// Stops a group; its files stay.
+    /// Stops a group and keeps its files.
     pub fn close(&self, id: GroupId) -> BoxFuture<'_, ()> {
         async move {
             let _turn = self.inner.registry.turn(id).await;
@@ -444,7 +444,7 @@ impl Node {
         .boxed()
     }
 
-    /// Stops a group and deletes its log; its disk space returns.
+    /// Stops a group and deletes its log, freeing its disk space.
     pub fn remove(&self, id: GroupId) -> BoxFuture<'_, io::Result<()>> {
         async move {
             let _turn = self.inner.registry.turn(id).await;
@@ -459,86 +459,86 @@ impl Node {
         .boxed()
     }
 
-    /// Tells where a peer is reached.
+    /// Sets the address of a peer.
     pub fn set_peer(&self, node: NodeId, address: &str) {
         self.inner.transport.set_peer(node, address);
     }
 
-    /// The same for a peer whose disk is known: from now on only a node with that disk is talked to.
+    /// Sets the address and disk id of a peer. From then on, only a node with that disk id is accepted as this peer.
     pub fn set_peer_with_disk(&self, node: NodeId, address: &str, disk: Uuid) {
         self.inner.transport.set_peer_with_disk(node, address, disk);
     }
 
-    /// Tells where a known peer may be reached as well, should it not be where it was.
+    /// Adds a fallback address for a known peer.
     pub fn also_at(&self, node: NodeId, address: &str) {
         self.inner.transport.also_at(node, address);
     }
 
-    /// The peers that cannot be reached now, with where each was tried and what came of it.
+    /// Returns the currently unreachable peers, with the addresses tried and the errors.
     pub fn unreachable(&self) -> Vec<(NodeId, String)> {
         self.inner.transport.unreachable()
     }
 
-    /// Whether there are peers, and each has proved the cluster's secret since the start.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
     pub fn all_proved(&self) -> bool {
         self.inner.transport.all_proved()
     }
 
-    /// From now on nobody is talked to who does not prove the cluster's secret.
+    /// Requires all peers to authenticate with the cluster secret from now on.
     pub fn require_proof(&self) {
         self.inner.transport.require_proof();
     }
 
-    /// Asks whoever listens at an address whether it takes this node; the inner error is its refusal.
+    /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
         self.inner.transport.probe(address).await
     }
 
-    /// From now on we say this cluster to peers.
+    /// Sets the cluster id sent in future handshakes.
     pub fn set_cluster(&self, cluster: Uuid) {
         self.inner.transport.set_cluster(cluster);
     }
 
-    /// Whether the peer can be reached, with the last error if not.
+    /// Returns `Ok` if the peer is reachable, and the last connection error otherwise.
     pub fn reachable(&self, node: NodeId) -> Result<(), String> {
         self.inner.transport.reachable(node)
     }
 
-    /// Whether a peer that was heard has given no sign of life for as long as it takes to succeed it.
+    /// Returns whether a previously seen peer has sent no heartbeat for long enough to trigger a failover.
     pub fn is_silent(&self, node: NodeId) -> bool {
         let silence = self.inner.options.timing.election_min.max(2 * SIGN_OF_LIFE);
         self.inner.transport.last_heard(node).is_some_and(|heard| heard.elapsed() > silence)
     }
 
-    /// The peer's words, if it refused us when it was last dialled.
+    /// Returns the peer's reason if it rejected the last connection attempt.
     pub fn refused_by(&self, node: NodeId) -> Option<String> {
         self.inner.transport.refused_by(node)
     }
 
-    /// Which peer has dialled this node and expected another disk, if one has.
+    /// Returns the first peer that connected expecting this node to have a different disk id, if any.
     pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
         self.inner.transport.known_with_another_disk()
     }
 
-    /// What went over the wires to peers since the start.
+    /// Returns the peer traffic counters since startup.
     pub fn counters(&self) -> crate::transport::Counters {
         self.inner.transport.counters()
     }
 
-    /// The memory that proposals, and the calls between nodes, take.
+    /// Returns the memory used by proposals and by calls between nodes.
     pub fn memory(&self) -> Vec<MemoryPart> {
         let mut parts = vec![self.inner.room.memory()];
         parts.extend(self.inner.transport.memory());
         parts
     }
 
-    /// What the groups here have done since the start.
+    /// Returns the heartbeat and election counters of this node's groups since startup.
     pub fn group_counters(&self) -> GroupCounters {
         self.inner.tally.read()
     }
 
-    /// Calls the floor above on another node (its `Handler`), on the `Call` or the `Read` lane.
-    #[expect(clippy::too_many_arguments, reason = "the shape of a call; each is used once")]
+    /// Calls the upper layer (the `Handler`) of another node, on the `Call` or the `Read` lane.
+    #[expect(clippy::too_many_arguments, reason = "each argument is one part of the request")]
     pub async fn call(
         &self,
         to: NodeId,
@@ -551,18 +551,18 @@ impl Node {
         self.inner.transport.call(to, lane, kind, group, body, deadline).await
     }
 
-    /// Hands leaderships over to followers that are in sync. All goes on to be served.
+    /// Transfers leadership of all groups to in-sync followers. The node keeps serving requests.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         async move {
             let groups = self.groups();
-            // In vain if we are the last node up: then the bound ends it.
+            // If this is the last running node, no transfer can succeed and the timeout ends the wait.
             drop(timeout(HANDOVER, join_all(groups.iter().map(hand_over))).await);
         }
         .boxed()
     }
 
-    /// Hands leaderships over where it can, answers the calls of peers, stops every group, closes connections
-    /// and joins tasks.
+    /// Transfers leadership where possible, finishes in-flight peer calls, stops every group, closes connections and
+    /// joins tasks.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
             self.hand_over().await;
@@ -579,7 +579,7 @@ impl Node {
     }
 }
 
-/// Gives a leadership to a follower that is in sync, and waits until it is gone.
+/// Transfers a group's leadership to an in-sync follower and waits until this replica has stepped down.
 async fn hand_over(group: &Group) {
     let Some(replicas) = group.replicas() else { return };
     let ready: Vec<NodeId> = replicas
@@ -588,13 +588,13 @@ async fn hand_over(group: &Group) {
         .map(|replica| replica.member.node)
         .collect();
     let count = u64::try_from(ready.len()).unwrap_or(1).max(1);
-    // Spread over the followers by group.
+    // Spread the groups over the followers.
     let at = usize::try_from(group.id().get() % count).unwrap_or(0);
     let Some(to) = ready.get(at) else { return };
     if group.transfer_leader(*to).await.is_ok() {
         let mut roles = group.watch_role();
         let gone = |role: &Role| !matches!(role, Role::Leading { .. } | Role::Taking { .. });
-        // An error means the group is gone: so is its leadership.
+        // An error means that the group was dropped, so this replica no longer leads it.
         drop(roles.wait_for(gone).await);
     }
 }
@@ -605,29 +605,30 @@ async fn close(group: &Group) {
     if let Err(error) = group.inner.raft.shutdown().await
         && group.health() == GroupHealth::Running
     {
-        tracing::warn!(group = %group.id(), "{} ended badly: {error}", group.name());
+        tracing::warn!(group = %group.id(), "{} did not stop cleanly: {error}", group.name());
     }
 }
 
-/// openraft's configuration of one group.
+/// Builds the openraft configuration for one group.
 fn config(name: &str, timing: Timing) -> io::Result<Config> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let election_min = millis(timing.election_min);
     let config = Config {
         cluster_name: name.to_owned(),
-        // The node's rounds say whose clock runs.
+        // The node's heartbeat rounds decide which election timers run.
         enable_tick: false,
-        // Heartbeats come with those of the node. Here it only paces the core's own clock (a fifth of it)
-        // and bounds a heartbeat's answer.
+        // The node's ticker triggers heartbeats. The interval here only sets the core's tick period (a fifth of it) and
+        // the heartbeat response timeout.
         enable_heartbeat: false,
         heartbeat_interval: election_min * 5 / 6,
         election_timeout_min: election_min,
         election_timeout_max: millis(timing.election_max),
         enable_pre_vote: Some(true),
-        // After a restart a leader stands for election like anyone else.
+        // After a restart, a former leader must win an election like any other replica.
         enable_leader_restore: Some(false),
-        // A follower may come back without what it had acknowledged: with a policy that counts entries before they are on
-        // disk, and with any if its disk is an older copy. It gets them again; `Followers` tells of it.
+        // A follower may restart without entries it had acknowledged: if the flush policy acknowledges entries before
+        // they are on disk, or if its disk was restored from an older copy. The leader resends them, and `Followers`
+        // reports the loss.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,

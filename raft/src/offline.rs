@@ -1,5 +1,5 @@
-//! A group's log without its group: who the members are, how a replica voted, and how one replica goes on alone when the
-//! majority is gone for good.
+//! Operations on the log of a closed group: reading its membership and last vote, and forcing one replica to continue
+//! alone after the quorum is permanently lost.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config;
@@ -9,19 +9,19 @@ use std::io;
 use std::sync::mpsc;
 use storage::{Entry, EntryKind, Index, Log, Position, StoredEntry, Term};
 
-/// Entries that are looked at in one go.
+/// The number of entry headers read at a time.
 const HEADERS: u64 = 4096;
 
-/// How a replica voted last.
+/// The last vote that a replica cast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastVote {
-    /// In which term.
+    /// The term of the vote.
     pub term: Term,
     /// The member that received the vote.
     pub member: Member,
 }
 
-/// The members as of the newest membership in a log; none before its first one.
+/// Returns the newest membership in a log, which is empty if the log has none yet.
 pub fn members_in(log: &Log) -> io::Result<Membership> {
     let state = log.state();
     let first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
@@ -50,7 +50,7 @@ fn last_membership(log: &Log, start: Index, end: Index) -> io::Result<Option<Sto
     Ok(found)
 }
 
-/// How the replica of a log voted last.
+/// Returns the last vote stored in a log.
 pub fn vote_in(log: &Log) -> io::Result<Option<LastVote>> {
     let Some(bytes) = log.vote()? else { return Ok(None) };
     let vote: config::Vote = storage::codec::decode(&bytes)?;
@@ -58,8 +58,8 @@ pub fn vote_in(log: &Log) -> io::Result<Option<LastVote>> {
     Ok(Some(LastVote { term: Term::new(leader.term), member: Member::of(leader.voted_for) }))
 }
 
-/// Writes the first membership of a new group, as each of its voters does: the entry is the same everywhere. Says whether the
-/// replica is new; one whose log is empty although it has voted has lost its entries.
+/// Bootstraps a new group by writing its initial membership. Every voter writes the same entry. Returns whether the
+/// replica is new; one that has voted but has an empty log has lost its entries.
 pub(crate) fn found(log: &Log, voters: &[Member]) -> io::Result<bool> {
     if log.state().last.is_some() {
         return Ok(false);
@@ -72,10 +72,12 @@ pub(crate) fn found(log: &Log, voters: &[Member]) -> io::Result<bool> {
     Ok(log.vote()?.is_none())
 }
 
-/// Makes a replica the only member of its group, as though the others had agreed, and appends commands after that. What
-/// the others had acknowledged and this one does not have is lost, so it is for groups that lost their majority for good.
+/// Forces `member` to be the only member of its group, without the consent of the others, and then appends `commands`.
+/// Acknowledged entries that this replica lacks are lost, so use this only for a group that has permanently lost its
+/// quorum.
 ///
-/// The group must not be open. A log that names the member already is left as it is: then this was done before.
+/// The group must not be open. If the log already lists `member` and there are no commands, the takeover was done
+/// before and the log is left unchanged.
 pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Result<()> {
     if members_in(log)?.has(&member) && commands.is_empty() {
         return Ok(());
@@ -86,7 +88,7 @@ pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Resul
     // same epoch and offset, and readers could not detect the truncation.
     let known = voted.max(state.last.map_or(Term::ZERO, |last| last.term));
     let term = Term::new(known.get() + 2 * RECOVERY_EPOCH_STEP);
-    // The vote goes first: no entry may be of a later term than it.
+    // Save the vote first: no entry may have a later term than the vote.
     let vote = config::Vote::new_committed(term.get(), member.raft_id());
     let (done, saved) = mpsc::channel();
     log.save_vote(storage::codec::encode(&vote), Box::new(move |result| drop(done.send(result))))?;
@@ -106,14 +108,14 @@ pub fn take_over(log: &Log, member: Member, commands: Vec<Vec<u8>>) -> io::Resul
     log.sync()
 }
 
-/// Returns once they count as flushed.
+/// Appends entries and returns once they count as flushed under the log's flush policy.
 fn append(log: &Log, entries: Vec<Entry>) -> io::Result<()> {
     let (done, appended) = mpsc::channel();
     log.append(entries, Box::new(move |result| drop(done.send(result))))?;
     wait(log, &appended)
 }
 
-/// Waits until the log has done what it was given, and tells of it.
+/// Waits until the log has completed its queued work, and returns the result sent on `done`.
 fn wait(log: &Log, done: &mpsc::Receiver<io::Result<()>>) -> io::Result<()> {
     log.work_off();
     done.recv().map_err(io::Error::other)?

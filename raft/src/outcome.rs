@@ -1,71 +1,72 @@
-//! What became of a proposal, and why a read was refused. Never wrong about it.
+//! The outcome of a proposal, and the reasons for rejecting a read. An outcome is reported as definite only when it is
+//! certain.
 //!
-//! Three sources are put together, each with one meaning:
-//! - openraft's answer: `ForwardToLeader` is given before a proposal gets an index, so it is definite;
-//!   `LogEntryDiscarded` is given when our entry is cut, and another leader may have committed it.
-//! - the proposal's ticket, marked by our own log right before the entry is handed to it. When the core
-//!   stops it drops its responders without a word; the mark says whether the log may have the entry.
-//! - the deadline. A proposal that still waits in the core's queue cannot be called back, and the core
-//!   would append it even if its proposer is gone: so a deadline is `Unknown`, ticket or not. Only while
-//!   nothing is in the core's hands (waiting for bytes, for its turn, for the lease) is it definite.
+//! The outcome combines three sources:
+//! - openraft's response. `ForwardToLeader` is returned before a proposal gets an index, so it is definite.
+//!   `LogEntryDiscarded` is returned when the local entry is truncated, and another leader may have committed it.
+//! - The proposal's ticket, which the log store marks just before it appends the entry. A stopping core silently drops
+//!   its responders; the mark shows whether the log may contain the entry.
+//! - The deadline. A proposal in the core's queue cannot be withdrawn, and the core appends it even if the proposer is
+//!   gone, so an expired deadline yields `Unknown` regardless of the ticket. It is definite only while the core does
+//!   not hold the proposal (while waiting for the byte budget, the append lock or the lease).
 //!
-//! | what ended it | in the core's hands | handed to the log | outcome |
+//! | cause | held by the core | submitted to the log | outcome |
 //! |---|---|---|---|
-//! | not leading, broken, closing, busy, conflict | no | no | `NotAppended` |
-//! | deadline, before it was in the core's hands | no | no | `NotAppended(Busy)`, or `NotLeader` if the lease is why |
-//! | refused for a stale lease | no more | no | tried again, then `NotAppended(NotLeader)` |
-//! | refused: other term, or leadership is being handed over | no more | no | `NotAppended(NotLeader)` |
-//! | core stopped | no more | no | `NotAppended(Broken or ShuttingDown)` |
-//! | core stopped | no more | yes | `Unknown` |
-//! | entry discarded | no more | yes | `Unknown` |
+//! | not leader, broken, closing, busy, conflict | no | no | `NotAppended` |
+//! | deadline, before reaching the core | no | no | `NotAppended(Busy)`, or `NotLeader` if waiting for the lease |
+//! | rejected: expired lease | no longer | no | retried, then `NotAppended(NotLeader)` |
+//! | rejected: different term, or leadership transfer in progress | no longer | no | `NotAppended(NotLeader)` |
+//! | core stopped | no longer | no | `NotAppended(Broken or ShuttingDown)` |
+//! | core stopped | no longer | yes | `Unknown` |
+//! | entry discarded | no longer | yes | `Unknown` |
 //! | deadline | yes | either | `Unknown` |
 //! | deadline, as part of a merge (see `merge`) | either | either | `Unknown` |
-//! | applied | no more | yes | `Appended` |
+//! | applied | no longer | yes | `Appended` |
 
 use crate::NodeId;
 use serde::{Deserialize, Serialize};
 use storage::{Offset, Position};
 
-/// When a proposal is answered.
+/// The stage at which a proposal is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Acks {
-    /// Committed: flushed by the log's policy on a majority. The default.
+    /// Committed: flushed on a quorum according to the log's flush policy. This is the default.
     #[default]
     Quorum,
-    /// Flushed (by the log's policy) on the leader alone.
+    /// Flushed on the leader only, according to the log's flush policy.
     Leader,
-    /// Handed to the leader's log.
+    /// Appended to the leader's log, without waiting for a flush.
     None,
 }
 
-/// Where a proposal went.
+/// The result of a successful proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    /// Where the entry is in the log.
+    /// The position of the entry in the log.
     pub position: Position,
-    /// The offset of its first record (data), or the next record's offset.
+    /// The offset of the entry's first record, or of the next record if it has none.
     pub base_offset: Offset,
-    /// The machine's answer to a command; empty for data and trims.
+    /// The state machine's response to a command; empty for data and trims.
     pub answer: Vec<u8>,
 }
 
-/// Why a proposal certainly did not enter the log.
+/// The reason why a proposal definitely did not enter the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAppended {
-    /// Another node leads, or nobody does, or this one is not ready yet. Retry elsewhere or later.
-    #[error("this replica does not lead (leader: {})", match leader { Some(node) => node.to_string(), None => "unknown".into() })]
+    /// This replica is not the leader, or is not ready to serve yet. Retry on another node or later.
+    #[error("this replica is not the leader (leader: {})", match leader { Some(node) => node.to_string(), None => "unknown".into() })]
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
-    /// The end of the log is not where the caller said.
+    /// The log end offset differs from the one that the caller expected.
     #[error("the log ends at offset {end}")]
     Conflict {
         /// The offset the next record would get.
         end: Offset,
     },
     /// Too many bytes are waiting to be committed. Retry later.
-    #[error("the queue of proposals is full")]
+    #[error("the proposal queue is full")]
     Busy,
     /// The group is broken on this node.
     #[error("the group is stopped: {0}")]
@@ -75,24 +76,24 @@ pub enum NotAppended {
     ShuttingDown,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is in the log, by the acknowledgement asked for.
+    /// The entry is in the log at the requested acknowledgement level.
     Appended(Appended),
-    /// It is certainly not in the log, and never will be.
+    /// The entry is definitely not in the log, and never will be.
     NotAppended(NotAppended),
-    /// It may be, or may become, committed: leadership was lost, or time ran out.
+    /// The entry may or may not be committed, now or later: leadership was lost or the deadline passed.
     Unknown(String),
 }
 
-/// Why a read cannot be served here.
+/// The reason why this replica cannot serve a read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadRefused {
-    /// Another node leads, or nobody does.
-    #[error("this replica does not lead")]
+    /// Another node is the leader, or the group has no leader.
+    #[error("this replica is not the leader")]
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
     /// Leadership could not be confirmed in time.

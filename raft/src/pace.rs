@@ -8,43 +8,46 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
-/// What is smaller passes at once: it fills no disk, and may be the metadata, which others wait for.
+/// Smaller writes are not throttled: they put little load on the disk, and may be metadata that other operations wait
+/// for.
 const SMALL_BYTES: usize = 64 << 10;
-/// How much lateness is made up for: timers end up to a millisecond late, which would cost a fifth of the rate.
+/// The maximum timer delay that is compensated. Timers fire up to a millisecond late, which would otherwise cost a
+/// fifth of the rate.
 const LATE_MAX: Duration = Duration::from_millis(2);
 
-/// Lets so many bytes a second pass, first come, first served.
+/// A first-come, first-served limiter of bytes per second.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// All bytes pass at once, if it is 0.
+    /// The rate limit; 0 disables throttling.
     bytes_per_second: AtomicU64,
-    /// When the next bytes may pass.
+    /// The earliest time at which the next bytes may pass.
     next: Mutex<Instant>,
 }
 
-/// The right to write to the disk what a new replica lacks.
+/// An exclusive permit to write catch-up entries of a new replica to disk.
 #[derive(Debug)]
 pub(crate) struct Turn<'a> {
     next: MutexGuard<'a, Instant>,
-    /// When it was due, and how long its bytes take at the rate.
+    /// The scheduled start of the write; `takes` is the time that its bytes take at the configured rate.
     due: Instant,
     takes: Duration,
     since: Instant,
 }
 
 impl Turn<'_> {
-    /// It is written. The next turn comes after as long a time as this one took, or as the rate says.
+    /// Releases the permit after the write. The next write waits for as long as this one took, or longer if the rate
+    /// limit requires it.
     pub(crate) fn end(mut self) {
         *self.next = self.due + self.takes.max(2 * self.since.elapsed());
     }
 }
 
-/// How fast the replicas that are new to their groups get their logs, over all groups of a node.
+/// The catch-up rate limits for new replicas, shared by all groups of a node.
 #[derive(Debug)]
 pub(crate) struct CatchUpPaces {
-    /// To other nodes.
+    /// The limit for entries sent to other nodes.
     pub(crate) sent: Pace,
-    /// From other nodes.
+    /// The limit for entries received from other nodes.
     pub(crate) received: Pace,
 }
 
@@ -56,7 +59,7 @@ impl Pace {
         }
     }
 
-    /// Waits until so many bytes may pass.
+    /// Waits until the rate limit admits `bytes`.
     pub(crate) async fn pass(&self, bytes: usize) {
         if self.rate() == 0 || bytes < SMALL_BYTES {
             return;
@@ -65,7 +68,8 @@ impl Pace {
         *next = wait_until(*next).await + self.takes(bytes);
     }
 
-    /// Waits until nothing else is written, and enough time has gone by since. Nothing, if these bytes need not wait.
+    /// Waits until the previous write and the pause after it are over. Returns `None` if `bytes` is exempt from
+    /// throttling.
     pub(crate) async fn turn(&self, bytes: usize) -> Option<Turn<'_>> {
         if self.rate() == 0 || bytes < SMALL_BYTES {
             return None;
@@ -79,7 +83,7 @@ impl Pace {
         self.bytes_per_second.load(Ordering::Relaxed)
     }
 
-    /// How long no others pass after so many bytes.
+    /// Returns the time that `bytes` take at the configured rate.
     fn takes(&self, bytes: usize) -> Duration {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let micros = bytes.saturating_mul(1_000_000).checked_div(self.rate());
@@ -87,7 +91,7 @@ impl Pace {
     }
 }
 
-/// Waits for a moment. Returns the moment from which the next wait counts: that one, unless it is long past.
+/// Sleeps until `due`. Returns the time from which the next delay is measured: `due`, unless that is long past.
 async fn wait_until(due: Instant) -> Instant {
     if due > Instant::now() {
         sleep_until(due).await;
@@ -96,12 +100,12 @@ async fn wait_until(due: Instant) -> Instant {
 }
 
 impl CatchUpPaces {
-    /// The same in both directions.
+    /// Creates limiters with the same rate in both directions.
     pub(crate) fn new(bytes_per_second: u64) -> Self {
         Self { sent: Pace::new(bytes_per_second), received: Pace::new(bytes_per_second) }
     }
 
-    /// Another rate from now on.
+    /// Changes the rate in both directions.
     pub(crate) fn set(&self, bytes_per_second: u64) {
         for pace in [&self.sent, &self.received] {
             pace.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);

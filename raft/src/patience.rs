@@ -1,39 +1,41 @@
-//! How long a leader may be silent before its followers let their election clocks run.
+//! The adaptive election timeout: how long a leader may be silent before its followers start their election timers.
 //!
-//! A heartbeat that is late is not always a leader that is gone. This node may not have run itself, or many
-//! groups share few cores and wait for each other; then elections only add to the work, and the next leaders are
-//! as late. So the silence that counts grows:
+//! A late heartbeat does not always mean that the leader has failed. This node may have been stalled itself, or many
+//! groups may be competing for a few CPU cores. Elections would then only add load, and the new leaders would be just
+//! as late. The timeout therefore grows:
 //!
-//! | what | adds |
+//! | condition | added time |
 //! |---|---|
-//! | this node's rounds were late | that time: nothing could be heard in it |
-//! | many groups | a little for each: their heartbeats come one after another |
-//! | many elections of late | up to three times `election_min`, until it is calm |
+//! | this node's heartbeat rounds were late | the delay, since no message could be received during it |
+//! | many groups | a little per group, since their heartbeats arrive one after another |
+//! | many recent elections | up to three times `election_min`, until elections subside |
 //!
-//! A leader whose process ended is succeeded at once, regardless of this table: its closed connection shows that it is gone.
+//! If a leader's process exits, its groups fail over immediately regardless of this table, because the closed
+//! connection shows that it is gone.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What each group adds.
+/// The time added to the timeout per group.
 const PER_GROUP: Duration = Duration::from_micros(200);
-/// Over how long lateness and elections count.
+/// The window over which late rounds and elections are counted.
 const MEMORY: Duration = Duration::from_secs(5);
-/// Elections within [`MEMORY`] that are nothing unusual; and one in so many groups.
+/// The number of elections within [`MEMORY`] that counts as normal. One election per `CALM_GROUPS_PER_ELECTION` groups
+/// also counts as normal.
 const CALM_ELECTIONS_MAX: u64 = 4;
 const CALM_GROUPS_PER_ELECTION: u64 = 50;
-/// How many times `election_min` unrest adds at most.
+/// The maximum multiple of `election_min` that frequent elections add.
 const UNREST_MAX: u32 = 3;
 
-/// The patience of one node.
+/// The adaptive election timeout of one node.
 #[derive(Debug)]
 pub(crate) struct Patience {
     heartbeat: Duration,
     election_min: Duration,
     last_round: Option<Instant>,
-    /// How much rounds were late, in this stretch of [`MEMORY`] and in the one before.
+    /// The largest round delay in the current [`MEMORY`] window and in the previous one.
     late: [Duration; 2],
-    /// Elections since the start, as of the beginning of this stretch.
+    /// The total election count at the start of the current window.
     elections: u64,
     stretch_began: Option<Instant>,
     unrest: u32,
@@ -52,7 +54,8 @@ impl Patience {
         }
     }
 
-    /// The silence that counts in a round that begins `now`, with so many groups and elections since the start.
+    /// Returns the timeout for the round that starts at `now`, given the number of groups and the total election count
+    /// since startup.
     pub(crate) fn silence(&mut self, now: Instant, groups: usize, elections: u64) -> Duration {
         let groups = u32::try_from(groups).unwrap_or(u32::MAX);
         let began = *self.stretch_began.get_or_insert(now);
@@ -82,7 +85,7 @@ mod tests {
     const HEARTBEAT: Duration = Duration::from_millis(150);
     const ELECTION_MIN: Duration = Duration::from_millis(600);
 
-    /// The silence after so many rounds, with so many more elections in each.
+    /// Runs `rounds` rounds with `more` elections in each, and returns the resulting timeout.
     fn after(
         patience: &mut Patience,
         from: &mut Instant,

@@ -1,4 +1,4 @@
-//! One proposal from its proposer to the log and back. What each ending means stands in `outcome`.
+//! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
 
 use crate::adapter::config::{Answer, Data, Types};
 use crate::adapter::machine::trim_payload;
@@ -22,37 +22,38 @@ use storage::{EntryKind, MemoryPart, Offset, Term, planted};
 use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How long a proposal waits for room before it is told `Busy`.
+/// How long a proposal waits for the byte budget before it fails with `Busy`.
 const BUSY_AFTER: Duration = Duration::from_millis(100);
-/// The most time between two tries while the leader's lease is stale (its group was quiescent, it was just elected, or its disk stalled).
+/// The maximum delay between attempts while the leader's lease is expired (its group was quiescent, it was just
+/// elected, or its disk stalled).
 const LEASE_RETRY: Duration = Duration::from_millis(20);
 
-/// What a proposal appends.
+/// The content of a proposal.
 #[derive(Debug, Clone)]
 pub enum Payload {
     /// Records, which get the next offsets.
     Batch(RecordBatch),
-    /// A command for the group's state machine, as that one decodes it.
+    /// A command, in the encoding of the group's state machine.
     Command(Bytes),
-    /// The log is to start at this offset.
+    /// A new log start offset.
     Trim(Offset),
 }
 
 /// An entry to append.
 #[derive(Debug, Clone)]
 pub struct Proposal {
-    /// What is appended.
+    /// The content to append.
     pub payload: Payload,
-    /// When it is answered.
+    /// The stage at which the proposal is acknowledged.
     pub acks: Acks,
     /// Append only if the next record would get exactly this offset.
     pub expected_end: Option<Offset>,
-    /// A small batch may be stored together with others, as one batch of at most so many bytes. With 0 it is stored as it is.
+    /// The maximum size in bytes of a merged batch that this batch may become part of; 0 disables merging.
     pub merged_bytes_max: usize,
 }
 
 impl Proposal {
-    /// A command that is answered once it is committed and applied.
+    /// Creates a proposal for a command, acknowledged once it is committed and applied.
     pub fn command(command: Vec<u8>) -> Self {
         Self::by_quorum(Payload::Command(command.into()))
     }
@@ -63,7 +64,7 @@ impl Proposal {
 }
 
 impl Payload {
-    /// The kind and the bytes of the entry in the log.
+    /// Returns the kind and payload of the log entry.
     fn into_entry(self) -> (EntryKind, Bytes) {
         match self {
             Self::Batch(batch) => (EntryKind::Data, batch.into_bytes()),
@@ -73,35 +74,34 @@ impl Payload {
     }
 }
 
-/// The order that a proposal keeps among others of its floor.
+/// The constraints that order a proposal relative to other proposals of the upper layer.
 pub struct Ordered {
-    /// Append only in this term: what was known when the order was made holds no longer than that.
+    /// Append only in this term, because the state from which the order was derived is valid only within it.
     pub term: Term,
-    /// Hears of it. The next in the order may be proposed once this one is placed, not earlier: one
-    /// that was only handed to openraft can still be refused, for a stale lease say, and another that
-    /// came later taken.
+    /// The observer of the proposal. The next proposal in the order may be made only after this one is placed in the
+    /// log. Until then, openraft may still reject it, for example because the lease expired, and accept a later one.
     pub observer: Arc<dyn ProposalObserver>,
 }
 
-/// How far a proposal has come, also for a proposer who stops waiting for it.
+/// The progress of a proposal, which remains available after the proposer stops waiting.
 #[derive(Default)]
 pub struct ProposalProgress {
     followers: Option<Arc<dyn FollowerObserver>>,
-    /// The ticket of the last try.
+    /// The ticket of the latest attempt.
     ticket: Mutex<Option<Arc<Ticket>>>,
-    /// That of the merge which it has joined; it counts until the proposal has a ticket of its own.
+    /// The progress of the merge that the proposal joined, used until the proposal has its own ticket.
     merge: OnceLock<Arc<Self>>,
 }
 
 impl ProposalProgress {
-    /// That of a proposal that is not made yet; the observer hears which followers store it.
+    /// Creates the progress for a future proposal. The observer `followers` is notified as followers store it.
     pub fn new(followers: Option<Arc<dyn FollowerObserver>>) -> Self {
         Self { followers, ..Self::default() }
     }
 
-    /// When it got how far.
+    /// Returns the times at which the proposal reached each stage.
     pub fn timeline(&self) -> Timeline {
-        let ticket = self.ticket.lock().expect("nobody panics with it");
+        let ticket = self.ticket.lock().expect("nothing panics under this lock");
         match (&*ticket, self.merge.get()) {
             (Some(ticket), _) => ticket.timeline(),
             (None, Some(merge)) => merge.timeline(),
@@ -115,12 +115,12 @@ impl ProposalProgress {
 
     fn begin(&self, ticket: Ticket) -> Arc<Ticket> {
         let ticket = Arc::new(ticket.with_followers(self.followers.clone()));
-        *self.ticket.lock().expect("nobody panics with it") = Some(Arc::clone(&ticket));
+        *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
         ticket
     }
 }
 
-/// The bytes of proposals that openraft is not done with, over all groups of a node.
+/// The byte budget for in-flight proposals, shared by all groups of a node.
 #[derive(Debug, Clone)]
 pub(crate) struct ProposalBudget {
     bytes: Arc<Semaphore>,
@@ -134,13 +134,13 @@ impl ProposalBudget {
         Self { bytes: Arc::new(Semaphore::new(permits)), bytes_max }
     }
 
-    /// The memory that the proposals take.
+    /// Returns the memory used by in-flight proposals.
     pub(crate) fn memory(&self) -> MemoryPart {
         let limit = usize::try_from(self.bytes_max).expect("usize has at least 32 bits");
         MemoryPart::new("proposals", limit - self.bytes.available_permits(), limit)
     }
 
-    /// Waits a little for room. A proposal larger than all of it takes all of it.
+    /// Reserves `len` bytes, waiting briefly if necessary. A proposal larger than the whole budget reserves all of it.
     async fn take(&self, len: usize, deadline: Instant) -> Result<OwnedSemaphorePermit, Refused> {
         let len = u32::try_from(len).unwrap_or(u32::MAX).min(self.bytes_max);
         let until = deadline.min(Instant::now() + BUSY_AFTER);
@@ -152,7 +152,7 @@ impl ProposalBudget {
     }
 }
 
-/// It is certainly not in the log.
+/// A rejection after which the proposal is definitely not in the log.
 struct Refused(NotAppended);
 
 impl From<Refused> for Outcome {
@@ -161,16 +161,16 @@ impl From<Refused> for Outcome {
     }
 }
 
-/// How openraft ended one try.
+/// The result of one attempt to submit a proposal to openraft.
 enum Ended {
     For(Outcome),
-    /// The lease was stale; what the proposal held comes back for another try.
+    /// The lease had expired. The proposal's resources are returned for another attempt.
     LeaseStale(Held),
 }
 
 type Ending = (ClientWriteResult<Types>, Held);
 
-/// Proposes; answers by `deadline`.
+/// Proposes an entry and returns its outcome by `deadline`.
 pub(crate) async fn propose(
     group: &Arc<Inner>,
     proposal: Proposal,
@@ -178,7 +178,7 @@ pub(crate) async fn propose(
     deadline: Instant,
     progress: &ProposalProgress,
 ) -> Outcome {
-    // Observers hear of entries, so what has one is an entry of its own.
+    // Observers track whole entries, so a proposal with an observer is never merged.
     let is_observed = ordered.is_some() || progress.followers.is_some();
     match Small::of(&proposal, deadline).filter(|_| !is_observed) {
         Some(small) => small.propose(group, progress).await,
@@ -186,7 +186,7 @@ pub(crate) async fn propose(
     }
 }
 
-/// Proposes an entry that holds nothing else.
+/// Proposes an entry without merging it with others.
 pub(crate) async fn propose_alone(
     group: &Arc<Inner>,
     proposal: Proposal,
@@ -210,7 +210,8 @@ pub(crate) async fn propose_alone(
     append(group, write, term, Held { bytes, turn, observer }, deadline).await
 }
 
-/// Gives a batch to the core once, by the first of two deadlines, and waits for its commit until the second.
+/// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
+/// `deadline`.
 pub(crate) async fn propose_once(
     group: &Arc<Inner>,
     batch: RecordBatch,
@@ -230,7 +231,7 @@ pub(crate) async fn propose_once(
     }
 }
 
-/// A proposal as the log will have it.
+/// A proposal in the form in which it is written to the log.
 struct Write<'a> {
     kind: EntryKind,
     payload: Bytes,
@@ -238,14 +239,14 @@ struct Write<'a> {
     progress: &'a ProposalProgress,
 }
 
-/// What a proposal has once nothing speaks against it.
+/// The term and resources of a proposal that has passed admission.
 struct Admitted {
     term: Term,
     bytes: OwnedSemaphorePermit,
     turn: Option<Turn>,
 }
 
-/// All that comes before the core has it: whatever ends it here is definite.
+/// Performs all checks and reservations that precede submission to the core. Any failure here is definite.
 async fn admit(
     group: &Arc<Inner>,
     write: &Write<'_>,
@@ -259,8 +260,8 @@ async fn admit(
         (EntryKind::Data, None) => Some(shared(group, deadline).await?),
         (_, None) => None,
     };
-    // The term before the end: what another leader appends after the comparison moves the term, and
-    // the core then refuses the proposal.
+    // Read the term before checking the log end offset. If another leader appends after the check, the term changes and
+    // the core rejects the proposal.
     let term = leading(group, deadline).await?;
     if let Some(expected) = expected_end {
         ends_at(group, expected)?;
@@ -268,7 +269,7 @@ async fn admit(
     Ok(Admitted { term, bytes, turn })
 }
 
-/// The term this replica leads; waits while it is taking leadership.
+/// Returns the term in which this replica is leader. Waits while it is elected but not ready to serve.
 pub(crate) async fn leading_term(
     group: &Arc<Inner>,
     deadline: Instant,
@@ -311,7 +312,7 @@ async fn shared(group: &Arc<Inner>, deadline: Instant) -> Result<Turn, Refused> 
     }
 }
 
-/// Waits until no data is on its way, so that the log's end is the end.
+/// Acquires the append lock exclusively, so that no data is in flight and the log end offset is stable.
 async fn alone(
     group: &Arc<Inner>,
     deadline: Instant,
@@ -322,8 +323,8 @@ async fn alone(
     }
 }
 
-/// Proposes batches one after the other, the first at exactly the offset `begin`, with nothing between them; answers once
-/// all are committed, or with what became of the first that was not. Those before that one may be appended.
+/// Proposes `batches` contiguously, starting at exactly the offset `begin`. Returns once all are committed, or returns
+/// the outcome of the first batch that was not. Batches before that one may have been appended.
 pub(crate) async fn propose_sequence(
     group: &Arc<Inner>,
     batches: Vec<RecordBatch>,
@@ -348,7 +349,8 @@ pub(crate) async fn propose_sequence(
     for batch in batches {
         let (observer, placed) = HeardPlaced::new();
         running.push(append_next(group, batch, (term, Arc::clone(&turn)), observer, deadline));
-        // The next may only be proposed once the log has this one. Others end meanwhile, and leave their room.
+        // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
+        // release their budget.
         tokio::pin!(placed);
         let is_placed = loop {
             tokio::select! {
@@ -390,12 +392,12 @@ async fn append_next(
     append(group, write, term, held, deadline).await
 }
 
-/// What became of the batches of a sequence.
+/// The combined outcomes of the batches of a sequence.
 #[derive(Default)]
 struct SequenceEnds {
-    /// The last that was appended.
+    /// The last batch that was appended.
     last: Option<Appended>,
-    /// The first that was not, or of which that is not known.
+    /// The first outcome that was a failure or unknown.
     failed: Option<Outcome>,
 }
 
@@ -415,7 +417,7 @@ impl SequenceEnds {
     }
 }
 
-/// Hears that the log has a proposal.
+/// An observer that signals when a proposal has been placed in the log.
 struct HeardPlaced(Mutex<Option<oneshot::Sender<()>>>);
 
 impl HeardPlaced {
@@ -429,7 +431,7 @@ impl ProposalObserver for HeardPlaced {
     fn submitted(&self) {}
 
     fn placed(&self, _base_offset: Offset) {
-        let tell = self.0.lock().expect("nobody panics with it").take();
+        let tell = self.0.lock().expect("nothing panics under this lock").take();
         // The proposer may have given up.
         tell.and_then(|tell| tell.send(()).ok());
     }
@@ -440,7 +442,7 @@ fn ends_at(group: &Inner, expected: Offset) -> Result<(), Refused> {
     if end == expected { Ok(()) } else { Err(Refused(NotAppended::Conflict { end })) }
 }
 
-/// Hands it to the core until it is taken or the deadline passes.
+/// Submits the proposal to the core, retrying while the lease is expired, until the deadline.
 async fn append(
     group: &Arc<Inner>,
     write: Write<'_>,
@@ -454,7 +456,7 @@ async fn append(
             Ended::For(outcome) => return outcome,
             Ended::LeaseStale(back) => held = back,
         }
-        // A heartbeat that a majority answers renews it; the next one may be far.
+        // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
         beat(group);
         group.gets_lease(deadline.min(Instant::now() + LEASE_RETRY)).await;
         if Instant::now() >= deadline {
@@ -491,7 +493,7 @@ async fn attempt(
     match timeout_at(deadline, writing).await {
         Ok(Ok(())) => {}
         Ok(Err(_fatal)) => return Ended::For(group.stopped().into_outcome()),
-        // Its queue was full all the time: the core never saw it.
+        // The core's queue stayed full, so the core never saw the proposal.
         Err(_elapsed) => return Ended::For(Outcome::NotAppended(NotAppended::Busy)),
     }
     let deadline_passed = sleep_until(deadline);
@@ -510,7 +512,8 @@ fn with_some<A, B>((first, second): (A, B)) -> (A, Option<B>) {
     (first, Some(second))
 }
 
-/// The early place; never, if it was not asked for or the ticket is gone (then `ended` says why).
+/// Waits for the early acknowledgement. Never completes if none was requested or the ticket was dropped; `ended` then
+/// provides the outcome.
 async fn early(heard: Option<oneshot::Receiver<Place>>) -> Place {
     match heard {
         Some(heard) => match heard.await {
@@ -525,7 +528,7 @@ fn appended(place: Place, answer: Vec<u8>) -> Appended {
     Appended { position: place.position, base_offset: place.base_offset, answer }
 }
 
-/// What openraft's ending, and the ticket, say together.
+/// Combines openraft's result with the ticket to determine the outcome.
 fn ending(
     group: &Arc<Inner>,
     ended: Result<Ending, oneshot::error::RecvError>,
@@ -538,8 +541,8 @@ fn ending(
             ticket.commit(committed, group.replica.followers.first_with(position));
             Outcome::Appended(appended(Place { position, base_offset }, reply))
         }
-        // openraft says this of a proposal without an index only. Were it ever to say it of one that
-        // the log has seen, neither "not appended" nor a second try would be right.
+        // openraft returns this only for a proposal without an index. If it ever did so for one submitted to the log,
+        // neither reporting "not appended" nor retrying would be correct.
         Ok((Err(ClientWriteError::ForwardToLeader(forward)), held)) if !ticket.submitted() => {
             return refused(&forward, held);
         }
@@ -548,14 +551,14 @@ fn ending(
             _ => Outcome::Unknown(error.to_string()),
         },
         Err(_dropped) if ticket.submitted() => {
-            Outcome::Unknown("the group stopped before it was committed".into())
+            Outcome::Unknown("the group stopped before the entry was committed".into())
         }
         Err(_dropped) => group.stopped().into_outcome(),
     };
     Ended::For(outcome)
 }
 
-/// Refused before it got an index.
+/// Handles a proposal that openraft rejected before assigning it an index.
 fn refused(forward: &ForwardToLeader<Types>, held: Held) -> Ended {
     match forward.reason {
         ForwardReason::LeaseExpired => Ended::LeaseStale(held),

@@ -1,18 +1,18 @@
-//! Up to where a replica may forget its log: a pure decision.
+//! Computes how far a replica may purge its log, without side effects.
 
 use crate::Watermark;
 use std::collections::BTreeSet;
 use storage::{Index, Marker, Offset, SealedEnd};
 
-/// The largest sealed end that may be purged.
+/// Returns the last sealed segment boundary up to which the log may be purged.
 ///
-/// | the group has | purged up to |
+/// | group contents | purged up to |
 /// |---|---|
-/// | records | the last checkpointed end with every record below the log start: only a trim moves it |
-/// | commands only | the last checkpointed end before the last sealed segment |
+/// | records | the last checkpointed boundary with all its records below the log start offset, which only a trim advances |
+/// | commands only | the last checkpointed boundary before the last sealed segment |
 ///
-/// Commands live on in the machine's checkpoint; the last sealed segment is kept so that a follower
-/// that was away for a moment catches up by log.
+/// The effect of purged commands is preserved in the state machine's checkpoint. The last sealed segment is kept so
+/// that a follower that was briefly offline can catch up from the log.
 pub(crate) fn purge_point(
     ends: &[SealedEnd],
     checkpoints: &BTreeSet<Index>,
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
     use storage::{Position, Term};
 
-    /// Sealed ends at (index, next offset).
+    /// Builds sealed segment boundaries from (index, next offset) pairs.
     fn ends(of: &[(u64, u64)]) -> Vec<SealedEnd> {
         of.iter()
             .map(|(index, next)| SealedEnd {

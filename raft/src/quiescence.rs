@@ -1,17 +1,19 @@
-//! Quiescence: a group that nobody uses exchanges no Raft messages, as in CockroachDB and TiKV.
+//! Quiescence: an idle group exchanges no Raft messages, as in CockroachDB and TiKV.
 //!
-//! A heartbeat wakes the cores of all replicas, and costs almost as much as a record. For its idle groups a node sends each peer
-//! one message instead, with a [`Claim`] for each group. The peer compares them with its replicas and wakes no core.
+//! A heartbeat wakes the cores of all replicas and costs almost as much as a record. Instead, a node sends each peer
+//! one message with a [`Claim`] for each of its idle groups. The peer checks the claims against its replicas without
+//! waking any core.
 //!
 //! ```text
-//!           unused for IDLE_AFTER, everything applied, a majority answers
+//!           idle for IDLE_AFTER, all entries applied, a quorum responds
 //!   awake ───────────────────────────────────────────────────────────────▶ quiescent
 //!         ◀───────────────────────────────────────────────────────────────
-//!           a write, a read, a change of members or of the leader; a follower disputes a claim; no majority confirms
+//!           a write, a read, a membership or leader change; a follower disputes a claim; no quorum confirms
 //! ```
 //!
-//! Safety does not depend on it. A confirmed claim delays elections and keeps a follower listed as in sync. It commits nothing
-//! and gives no lease: the first write or read after a pause waits for one round of real heartbeats.
+//! Safety does not depend on quiescence. A confirmed claim delays elections and keeps a follower listed as in sync. It
+//! commits nothing and grants no lease, so the first write or read after a pause waits for one round of real
+//! heartbeats.
 
 use crate::adapter::codec::{self, Kind};
 use crate::group::Inner;
@@ -27,20 +29,20 @@ use storage::{GroupId, Position, Term};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-/// How long a group is unused before it becomes quiescent.
+/// How long a group must be idle before it becomes quiescent.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
-/// A leader's statement that it still leads a group, and that the follower lacks nothing.
+/// A leader's assertion that it still leads a group and that the follower is fully caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
     group: GroupId,
-    /// The replica that it is for, see [`Member`].
+    /// The incarnation of the target replica; see [`Member`].
     incarnation: u32,
-    /// The last entry, which is applied and of the leader's term.
+    /// The last entry in the log. It is applied and belongs to the leader's term.
     last: Position,
 }
 
-/// The quiescence of one group at its leader.
+/// The quiescence state of one group on its leader.
 #[derive(Debug, Default)]
 pub(crate) struct Quiescence(Mutex<State>);
 
@@ -49,7 +51,7 @@ struct State {
     phase: Phase,
     /// The followers as of the last time that the group became quiescent.
     followers: Vec<Follower>,
-    /// The term in which the leader began to hand over.
+    /// The term in which this leader started a leadership transfer.
     forbidden_in: Option<Term>,
 }
 
@@ -58,9 +60,9 @@ enum Phase {
     /// The group was used since the last round.
     #[default]
     Used,
-    /// It is awake, and unused since then.
+    /// The group is awake and has been idle since `since`.
     Unused { since: Instant },
-    /// It is quiescent since then, and its log ends there.
+    /// The group has been quiescent since `since`, and its log ends at `last`.
     Quiescent { since: Instant, last: Position },
 }
 
@@ -68,34 +70,34 @@ enum Phase {
 struct Follower {
     member: Member,
     votes: bool,
-    /// When the last claim was sent that it confirmed.
+    /// The send time of the latest claim that this follower confirmed.
     confirmed: Option<Instant>,
 }
 
 impl Quiescence {
-    /// Notes that the group is used; returns whether it was quiescent.
+    /// Marks the group as active. Returns whether it was quiescent.
     pub(crate) fn end(&self) -> bool {
         matches!(std::mem::take(&mut self.state().phase), Phase::Quiescent { .. })
     }
 
-    /// Keeps a leader awake that hands over. It takes no more writes in this term, so if the transfer fails its followers have to
-    /// miss it, and elect.
+    /// Prevents quiescence in `term` because a leadership transfer has started. The leader accepts no more writes in
+    /// this term, so if the transfer fails, its followers must time out and elect a new leader.
     pub(crate) fn forbid_in(&self, term: Term) {
         self.state().forbidden_in = Some(term);
     }
 
-    /// Whether claims stand in for the group's heartbeats.
+    /// Returns whether claims currently replace the group's heartbeats.
     pub(crate) fn is_on(&self) -> bool {
         matches!(self.state().phase, Phase::Quiescent { .. })
     }
 
-    /// The followers that have confirmed a claim within that time.
+    /// Returns the followers that confirmed a claim within `time`.
     pub(crate) fn confirming(&self, time: Duration) -> Vec<Member> {
         let state = self.state();
         state.followers.iter().filter(|it| it.confirmed_within(time)).map(|it| it.member).collect()
     }
 
-    /// Whether followers have confirmed a claim within that time that are a majority with the leader.
+    /// Returns whether the voters that confirmed a claim within `time` form a quorum together with the leader.
     pub(crate) fn is_confirmed_within(&self, time: Duration) -> bool {
         self.state().is_confirmed_within(time)
     }
@@ -118,7 +120,7 @@ impl State {
         confirmed > 0 && 2 * confirmed >= voters().count()
     }
 
-    /// Takes the step of the picture above that is due.
+    /// Performs the transition of the module's state diagram that is due, if any.
     fn advance(&mut self, group: &Group, now: Instant) {
         match self.phase {
             Phase::Used => self.phase = Phase::Unused { since: now },
@@ -150,8 +152,8 @@ impl Follower {
     }
 }
 
-/// The last entry and the followers of a leader that has nothing left to do. One whose core hangs has no
-/// answers to its heartbeats: it stays awake, and is succeeded.
+/// Returns the last entry and the followers if this leader has no outstanding work. A leader whose core hangs gets no
+/// heartbeat responses, so it stays awake and the group fails over.
 fn at_rest(group: &Inner) -> Option<(Position, Vec<Follower>)> {
     let last = group.log.state().last?;
     let is_done = *group.role.borrow() == Role::Leading { term: last.term }
@@ -167,7 +169,7 @@ fn at_rest(group: &Inner) -> Option<(Position, Vec<Follower>)> {
     (is_done && voters.contains(&us)).then(|| (last, followers.collect()))
 }
 
-/// The claims of a round of heartbeats, by the peer that they go to.
+/// The claims of one heartbeat round, grouped by destination peer.
 pub(crate) struct Claims {
     transport: Transport,
     tasks: TaskTracker,
@@ -179,7 +181,7 @@ impl Claims {
         Self { transport, tasks, by_peer: BTreeMap::new() }
     }
 
-    /// Takes the claims of a leader whose heartbeat is due, if its group is quiescent; returns whether it is.
+    /// Queues claims instead of a due heartbeat if the group is quiescent. Returns whether it is.
     pub(crate) fn stand_in_for(&mut self, group: &Group, now: Instant) -> bool {
         let mut state = group.inner.quiescence.state();
         state.advance(group, now);
@@ -200,9 +202,9 @@ impl Claims {
             self.tasks.spawn(async move {
                 let call =
                     transport.call(peer, Lane::Control, kind, GroupId::ZERO, body, sent + patience);
-                // Heartbeats would not reach a peer that is away either.
+                // Do not wake the groups: heartbeats would not reach an unreachable peer either.
                 let Ok(reply) = call.await else { return };
-                // A peer of an earlier version refuses the message, and so disputes all of it.
+                // A peer of an earlier version rejects the message, which counts as disputing every claim.
                 let verdicts = codec::decode_reply::<Vec<bool>>(&reply).ok();
                 let verdicts = verdicts.and_then(|(verdicts, _)| verdicts.ok()).unwrap_or_default();
                 for (at, group) in groups.iter().enumerate() {
@@ -217,7 +219,8 @@ impl Claims {
     }
 }
 
-/// Answers a peer's claims: for each, whether the replica here follows that peer in that term and has applied that entry.
+/// Responds to a peer's claims. A claim is confirmed if the local replica follows that peer in the claimed term and has
+/// applied the claimed entry.
 pub(crate) fn answer(
     from: NodeId,
     body: &[u8],
@@ -237,8 +240,8 @@ pub(crate) fn answer(
     Ok(codec::encode_reply(Ok(claims.iter().map(confirms).collect::<Vec<bool>>()), None))
 }
 
-/// Whether this replica knows by claims that its group has a leader. It then gives no vote (Raft thesis, section 4.2.3); its core
-/// would, since that has seen no heartbeat for long.
+/// Returns whether recent claims show that the group has a leader. If so, this replica must reject vote requests (Raft
+/// thesis, section 4.2.3). Its core would grant them, because it has not seen a recent heartbeat.
 pub(crate) fn vouches_for_leader(group: &Inner) -> bool {
     let lately = group.timing.election_max;
     let role = *group.role.borrow();

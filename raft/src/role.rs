@@ -1,4 +1,4 @@
-//! What a replica is in its group.
+//! The role of a replica in its group.
 
 use crate::NodeId;
 use storage::{Term, planted};
@@ -7,68 +7,68 @@ use storage::{Term, planted};
 ///
 /// | from | event | to |
 /// |---|---|---|
-/// | any | `Follows`: hears of a newer term, or of its leader | `Following` |
-/// | any | `Stands`: election timeout, or told to take over | `Electing` |
-/// | any | `Wins`: a majority voted for it | `Taking(term)` |
-/// | `Taking(term)`, `Leading(term)` | `Wins` the same term: said again | as it was |
+/// | any | `Follows`: learns of a newer term, or of its leader | `Following` |
+/// | any | `Stands`: election timeout, or leadership transfer | `Electing` |
+/// | any | `Wins`: a quorum voted for it | `Taking(term)` |
+/// | `Taking(term)`, `Leading(term)` | `Wins` repeated for the same term | unchanged |
 /// | `Taking(term)` | `Applied` the blank entry of its own term | `Leading(term)` |
-/// | any other | `Applied` | as it was |
-/// | any | anything of an older term | as it was |
+/// | any other | `Applied` | unchanged |
+/// | any | any event of an older term | unchanged |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Follows `leader`, if it knows one.
+    /// A follower or learner, which may not know its leader.
     Following {
-        /// The newest term it knows.
+        /// The newest term that the replica knows.
         term: Term,
         /// The leader of that term, if known.
         leader: Option<NodeId>,
     },
-    /// Stands for election in `term`.
+    /// A candidate in `term`.
     Electing {
-        /// The term it stands for.
+        /// The term of the election.
         term: Term,
     },
-    /// Won `term`, but does not know yet what its predecessors committed.
+    /// The elected leader of `term`, which does not know yet which entries earlier leaders committed.
     Taking {
-        /// The term it won.
+        /// The term in which the replica was elected.
         term: Term,
     },
-    /// Leads `term` and serves.
+    /// The leader of `term`, ready to serve requests.
     Leading {
-        /// The term it leads.
+        /// The term in which the replica is leader.
         term: Term,
     },
 }
 
-/// What a replica learns of itself.
+/// An event that may change a replica's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// It follows, or is no voter.
+    /// The replica is a follower or a learner.
     Follows {
-        /// The newest term it knows.
+        /// The newest term that the replica knows.
         term: Term,
         /// The leader of that term, if known.
         leader: Option<NodeId>,
     },
-    /// It asks for votes.
+    /// The replica started an election.
     Stands {
-        /// In this term.
+        /// The term of the election.
         term: Term,
     },
-    /// It has a majority.
+    /// The replica won an election.
     Wins {
-        /// In this term.
+        /// The term of the election.
         term: Term,
     },
-    /// It applied an entry.
+    /// The replica applied an entry.
     Applied {
-        /// Written in this term.
+        /// The term of the entry.
         term: Term,
     },
 }
 
 impl Role {
-    /// The role after an event: the table above, and nothing else.
+    /// Returns the role after `event`, according to the transition table of this type.
     pub(crate) fn on(self, event: Event) -> Self {
         if event.term() < self.term() {
             return self;
@@ -91,7 +91,7 @@ impl Role {
         }
     }
 
-    /// Whether it stands for election, or has won one and does not serve yet.
+    /// Returns whether the replica is a candidate, or is elected but not serving yet.
     pub(crate) fn is_campaign(self) -> bool {
         match self {
             Self::Electing { .. } | Self::Taking { .. } => true,
@@ -99,7 +99,7 @@ impl Role {
         }
     }
 
-    /// The newest term it knows.
+    /// Returns the newest term that the replica knows.
     pub fn term(self) -> Term {
         match self {
             Self::Following { term, .. }

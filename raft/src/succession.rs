@@ -1,19 +1,20 @@
-//! When the process of a leader is gone, or says nothing any more, its groups need not wait for openraft's timeout.
+//! Fast failover: when a leader's process exits or stops responding, its groups do not wait for openraft's election
+//! timeout.
 //!
-//! | the leader's node | its groups are succeeded |
+//! | the leader's node | its groups fail over |
 //! |---|---|
-//! | closed its connections, and its port refuses new ones | at once |
-//! | has sent nothing, not even a sign of life, and the group has not heard its leader | after `election_min`, or more: see `patience` |
-//! | lives, and only its disk or this group hangs | by openraft's timeout, if heartbeats do not come |
+//! | closed its connections, and its port refuses new ones | immediately |
+//! | has sent nothing, not even a transport heartbeat, and the group has had no leader contact | after `election_min` or longer: see `patience` |
+//! | is alive, and only its disk or this group hangs | after openraft's timeout, if heartbeats stop |
 //!
-//! A hint, nothing more: it never weakens a vote. A follower that hears that its leader is
-//! gone gives up its own lease on that leader (so that it would grant a vote) and stands with a
-//! pre-vote; peers that still hear the leader refuse, as they refuse anyone. A wrong hint costs a
-//! message. A leader that hangs and comes back finds its own lease over ([`crate::Timing`]) before any follower has
-//! given up its lease because of the silence.
+//! Failure detection is only a hint and never weakens the voting rules. A follower that suspects its leader releases
+//! its own lease on that leader (so that it would grant a vote) and starts a pre-vote. Peers that still have contact
+//! with the leader reject it, as they would any other. A false suspicion costs one message. If a leader hangs and then
+//! resumes, its own lease ([`crate::Timing`]) has expired before any follower released its lease because of the
+//! silence.
 //!
-//! The followers of a group take turns, so that they do not split the vote, and each group begins with
-//! another one, so that the leaderships of a dead node spread over the living.
+//! The followers of a group campaign one after another to avoid split votes. The order varies by group, so the
+//! leaderships of a failed node spread over the remaining nodes.
 
 use crate::group::Inner;
 use crate::transport::{PeerEvent, Transport};
@@ -29,16 +30,18 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Between two followers that stand: a pre-vote, and a vote on both disks. Each round gives twice as much, since a busy machine may need it.
+/// The delay between the campaigns of two followers: enough for a pre-vote and a vote persisted on both disks. It
+/// doubles each round, because a busy machine may need longer.
 const TURN: Duration = Duration::from_millis(100);
-/// Before the first stands: until its peers have noticed too, and would grant.
+/// The delay before the first campaign, so that the other followers have also detected the failure and will grant their
+/// votes.
 const NOTICE: Duration = Duration::from_millis(50);
-/// The same after a silence, which all notice by their own clocks.
+/// The delay before the first campaign after a leader went silent, which each follower detects with its own timer.
 const SILENCE_NOTICE: Duration = Duration::from_millis(20);
-/// How often each follower stands before it leaves it to the election timeout.
+/// The number of times each follower campaigns before falling back to the election timeout.
 const ROUNDS: u32 = 6;
 
-/// Listens for peers whose process is gone.
+/// Starts a failover for the groups led by any peer whose process exits.
 pub(crate) async fn watch(
     mut events: Receiver<PeerEvent>,
     groups: impl Fn() -> Vec<Group>,
@@ -62,7 +65,7 @@ pub(crate) async fn watch(
     }
 }
 
-/// Looks for leaders whose nodes say nothing any more.
+/// The detector for leaders whose nodes have stopped responding.
 pub(crate) struct Silences {
     transport: Transport,
     tasks: TaskTracker,
@@ -73,7 +76,8 @@ impl Silences {
         Self { transport, tasks }
     }
 
-    /// Prepares to succeed the leader of a group if it and its node will have been silent for `silence` by the next round.
+    /// Schedules a failover if both the group's leader and its node will have been silent for `silence` by the next
+    /// round.
     pub(crate) fn look(&self, group: &Group, silence: Duration, next_round: Instant) {
         let Role::Following { leader: Some(leader), .. } = group.role() else { return };
         let heartbeat = &group.inner.heartbeat;
@@ -95,7 +99,7 @@ impl Silences {
                     () = sleep_until(due) => {}
                 }
                 if !is_back() {
-                    tracing::debug!(group = %group.id, "node {leader}, its leader, is silent");
+                    tracing::debug!(group = %group.id, "the leader, node {leader}, does not respond");
                     succeed(Arc::clone(&group), leader, due + SILENCE_NOTICE, is_back).await;
                 }
             });
@@ -103,7 +107,7 @@ impl Silences {
     }
 }
 
-/// Stands for election when it is our turn, from `start` on, until somebody leads or `gone` is back.
+/// Campaigns in this replica's time slots, beginning at `start`, until a new leader is elected or `gone` is back.
 async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl Fn() -> bool) {
     let (vote, voters) = {
         let metrics = group.raft.server_metrics();
@@ -117,7 +121,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
         (metrics.vote, voters)
     };
     group.heartbeat.retract();
-    // Said to be for somebody else, it only ends our lease on this leader of this term.
+    // A transfer request that names another replica only releases this replica's lease on the current leader.
     let released = TransferLeaderRequest::new(vote, vote.leader_id().voted_for, None);
     let releasing =
         group.raft.call(|raft| async move { raft.handle_transfer_leader(released).await });
@@ -135,7 +139,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
         }
         let role = *group.role.borrow();
         match role {
-            // It has given its vote: who got it has time until the next round.
+            // This replica has voted for another candidate. Give that candidate until the next round.
             Role::Following { leader: None, .. } if !has_waited => {
                 has_waited = true;
                 continue;
@@ -150,7 +154,7 @@ async fn succeed(group: Arc<Inner>, gone: NodeId, start: Instant, is_back: impl 
     }
 }
 
-/// Which turn is ours, of how many; none if we do not vote.
+/// Returns this node's slot and the number of slots, or `None` if it is not a voter.
 fn turn(
     group: GroupId,
     node: NodeId,

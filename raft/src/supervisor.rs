@@ -1,5 +1,5 @@
-//! The supervisor task of each group: it watches openraft, publishes the role, purges, starts a new
-//! group, and notices when the core stops.
+//! The supervisor task of each group. It watches openraft's state, publishes the role, purges the log, bootstraps a new
+//! group, and detects when the core stops.
 
 use crate::adapter::config::Types;
 use crate::group::{Group, Inner};
@@ -15,17 +15,18 @@ use std::time::Duration;
 use storage::Term;
 use tokio::time::{Instant, sleep_until};
 
-/// How long the other voters of a new group leave it to the preferred leader.
+/// How long the other voters of a new group wait for the preferred leader before they campaign.
 pub(crate) const START_AFTER: Duration = Duration::from_secs(2);
-/// When the preferred leader of a new group stands again, who has no votes yet: others may have opened the group a moment
-/// later. Each time it waits twice as long.
+/// The initial delay before the preferred leader of a new group retries its election, since other voters may open the
+/// group slightly later. It doubles with each retry.
 const STAND_AGAIN_AFTER: Duration = Duration::from_millis(25);
-/// Between two tries to purge: a leader puts it off while a follower still reads what would go.
+/// The delay between purge attempts. A leader postpones a purge while it is still replicating the affected entries.
 const PURGE_RETRY: Duration = Duration::from_millis(500);
-/// "Not now": far enough away to never come.
+/// A placeholder delay for timers that are disabled.
 const FAR: Duration = Duration::from_hours(24);
 
-/// Runs until the group closes or its core stops. A new group has its first membership already, if its voters are common.
+/// Runs until the group closes or its core stops. If `voters_are_common` was set, a new group already has its initial
+/// membership.
 pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
     let group = group.inner;
     let mut metrics = group.raft.server_metrics();
@@ -53,7 +54,7 @@ pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
                 purge_at = purge(&group).await;
             }
             () = sleep_until(first_election.as_ref().map_or(far, |it| it.next)), if first_election.is_some() => {
-                // An error means that the core has stopped, which is told below.
+                // An error means that the core has stopped, which is reported after the loop.
                 drop(group.raft.elect(true).await);
                 first_election = first_election.map(FirstElection::again);
             }
@@ -74,7 +75,7 @@ pub(crate) async fn supervise(group: Group, voters: Vec<NodeId>, is_new: bool) {
 #[derive(Debug)]
 struct FirstElection {
     began: Instant,
-    /// When it stands again.
+    /// The time of the next election attempt.
     next: Instant,
 }
 
@@ -89,7 +90,7 @@ impl FirstElection {
         Self { next, ..self }
     }
 
-    /// Whether there is a leader, or it is up to the election clock.
+    /// Returns whether a leader was elected or the regular election timer has taken over.
     fn is_over(&self, role: Role) -> bool {
         let has_leader = match role {
             Role::Following { leader, .. } => leader.is_some(),
@@ -100,28 +101,28 @@ impl FirstElection {
     }
 }
 
-/// Notes why the core stopped, once, loudly. The log's own words say more than the core's.
+/// Records and logs why the core stopped. The log's error is preferred, because it is more specific than the core's.
 fn mark_broken(group: &Inner) {
     let core = || match &group.raft.metrics().borrow_watched().running_state {
         Err(fatal) => fatal.to_string(),
-        Ok(()) => "its core panicked".to_owned(),
+        Ok(()) => "its Raft core panicked".to_owned(),
     };
     let why = group.log.failure().or_else(|| group.log.damage()).unwrap_or_else(core);
     group.stop(&why);
     let (id, node, name) = (group.id, group.node, &group.name);
     match group.log.fault() {
-        // The node ends, and says why once.
+        // The node is about to exit and logs the reason once for all groups.
         _ if group.log.store_failed() => {
             tracing::debug!(group = %id, %node, "{name} stopped: {why}");
         }
         Some(fault) if fault.passes() => {
-            tracing::warn!(group = %id, %node, "{name} stopped, and is opened again by itself: {why}");
+            tracing::warn!(group = %id, %node, "{name} stopped and will be reopened automatically: {why}");
         }
         Some(_) | None => tracing::error!(group = %id, %node, "{name} stopped: {why}"),
     }
 }
 
-/// What openraft says of itself.
+/// Converts openraft's server state to a role event.
 fn observed(metrics: &RaftServerMetrics<Types>) -> Event {
     let term = Term::new(metrics.vote.leader_id().term);
     match metrics.state {
@@ -144,7 +145,7 @@ fn step(group: &Inner, event: Event) {
         return;
     }
     let now = *group.role.borrow();
-    // Claims were about the leader before.
+    // Any claims referred to the previous leader.
     group.quiescence.end();
     group.heartbeat.retract();
     if now.is_campaign() && !(before.is_campaign() && before.term() == now.term()) {
@@ -157,12 +158,13 @@ fn step(group: &Inner, event: Event) {
     }
 }
 
-/// Starts a new group at once if we are its preferred leader; else says when we would.
+/// Bootstraps a new group immediately if this node is its preferred leader. On other voters, returns the time at which
+/// to do so.
 async fn start(group: &Arc<Inner>, voters: &[NodeId], is_new: bool) -> Option<Instant> {
     match voters.first() {
         Some(preferred) if *preferred == group.node => {
             if is_new {
-                // An error means that the core has stopped, which is told below.
+                // An error means that the core has stopped, which `supervise` reports.
                 drop(group.raft.elect(false).await);
             } else {
                 initialize(group, voters).await;
@@ -174,7 +176,7 @@ async fn start(group: &Arc<Inner>, voters: &[NodeId], is_new: bool) -> Option<In
     }
 }
 
-/// Writes the first membership, unless the group has one.
+/// Writes the initial membership, unless the group already has one.
 async fn initialize(group: &Inner, voters: &[NodeId]) {
     let has_one = {
         let metrics = group.raft.server_metrics();
@@ -187,12 +189,12 @@ async fn initialize(group: &Inner, voters: &[NodeId]) {
     let voters: BTreeSet<u64> =
         voters.iter().map(|node| Member::founder(*node).raft_id()).collect();
     if let Err(error) = group.raft.call(|raft| async move { raft.initialize(voters).await }).await {
-        // Another voter was faster: its membership is the same.
+        // Another voter initialized the group first, with the same membership.
         tracing::debug!(group = %group.id, %error, "not initialized");
     }
 }
 
-/// Takes one step towards the purge point; says when to look again, if it is not reached.
+/// Takes one step towards the purge point. Returns the time of the next check if it has not been reached.
 async fn purge(group: &Arc<Inner>) -> Option<Instant> {
     let watermark = *group.replica.watermark.borrow();
     let ends = group.log.sealed_ends();

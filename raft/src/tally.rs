@@ -1,8 +1,8 @@
-//! Counts of what a node's groups have done since it started.
+//! Heartbeat and election counters for all groups of a node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The counts, as the node's groups add to them.
+/// The live counters, updated by the node's groups.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) heartbeats: Count,
@@ -11,7 +11,7 @@ pub(crate) struct Tally {
     pub(crate) transfers: Count,
 }
 
-/// A number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -25,16 +25,16 @@ impl Count {
     }
 }
 
-/// What the groups of a node have done since it started.
+/// The heartbeat and election counts of a node's groups since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GroupCounters {
-    /// Rounds of heartbeats that leaders here have sent to their followers.
+    /// Heartbeat rounds that leaders on this node sent to their followers.
     pub heartbeats: u64,
-    /// Rounds that were not sent, because the queue of the group's core was full.
+    /// Heartbeat rounds that were dropped because the queue of the group's core was full.
     pub heartbeats_dropped: u64,
-    /// Times that a replica here stood for election because its leader was silent.
+    /// Elections that replicas on this node started because their leader did not respond.
     pub elections: u64,
-    /// Times that a replica here stood because its leader handed leadership over to it.
+    /// Elections that replicas on this node started because of a leadership transfer.
     pub transfers: u64,
 }
 

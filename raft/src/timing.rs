@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-/// Raft's clock. `heartbeat < election_min < election_max`.
+/// The Raft timing parameters, with `heartbeat < election_min < election_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two rounds of heartbeats of a node. Its groups take turns in them, see `heartbeat`.
+    /// The interval between a node's heartbeat rounds. Its groups are spread over the rounds; see `heartbeat`.
     pub heartbeat: Duration,
-    /// The shortest silence after which a follower stands for election.
+    /// The minimum time without leader contact before a follower starts an election.
     pub election_min: Duration,
-    /// The longest silence before a follower stands for election.
+    /// The maximum time without leader contact before a follower starts an election.
     pub election_max: Duration,
 }
 
 impl Timing {
-    /// How long a leader answers reads after a majority answered it. Its heartbeats are less than that apart.
+    /// Returns how long a leader may serve reads after a quorum last responded to it. This is longer than the interval
+    /// between its heartbeats.
     ///
     /// The lease bounds how stale such a read can be; it does not make the read linearizable. A follower normally refuses to
     /// vote for [`Timing::election_min`], but a restarted follower has forgotten the lease, and a leadership transfer

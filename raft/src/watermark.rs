@@ -1,8 +1,8 @@
-//! How far a group has come, in record offsets: a chain that checks itself.
+//! The readable offset range and applied position of a group.
 
 use storage::{Index, Offset, Position, Term};
 
-/// `log_start <= high_watermark <= end`.
+/// A group's offsets, with the invariant `log_start <= high_watermark <= end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
     /// The first offset consumers can read.
@@ -16,10 +16,10 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// After `applied`, with records `log_start..high_watermark` to read.
+    /// Creates the watermark after the entry `applied`, with the records `log_start..high_watermark` readable.
     ///
     /// # Panics
-    /// If the log would start beyond its end: a reader would miss records or see uncommitted ones.
+    /// If `log_start` exceeds `high_watermark`, since a reader would then miss records or see uncommitted ones.
     pub fn new(log_start: Offset, high_watermark: Offset, applied: Option<Position>) -> Self {
         assert!(
             log_start <= high_watermark,

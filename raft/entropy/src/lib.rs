@@ -1,12 +1,12 @@
-//! Random numbers and time of the operating system, as a simulation makes them up.
+//! Deterministic replacements for the operating system's random numbers and clocks, for use in simulations.
 //!
-//! The keys of std's `HashMap`, tokio's `select!` and the crate `rand` all begin with `getrandom` of the C library.
-//! A program that links this crate has its own `getrandom`: after [`seed`] every thread gets the same sequence from
-//! it in every run. Until then it gives what the operating system gives. The keys of TLS come from the same call by its
-//! number, so the program has its own `syscall` too.
+//! std's `HashMap` keys, tokio's `select!` and the `rand` crate are all seeded from the C library's `getrandom`.
+//! Linking this crate overrides `getrandom`: after [`seed`] is called, every thread reads the same sequence in every
+//! run. Before that, it returns random bytes from the operating system. TLS key generation invokes the same system call
+//! by number, so this crate overrides `syscall` too.
 //!
-//! In the same way it has its own `clock_gettime`, by which std's `Instant` and `SystemTime` go: a thread that called
-//! [`set_time`] sees that time and no other. All other threads see the machine's.
+//! It also overrides `clock_gettime`, on which std's `Instant` and `SystemTime` are based. A thread that has called
+//! [`set_time`] sees only the simulated time. All other threads see the real time.
 
 use libc::{clockid_t, timespec};
 use std::cell::Cell;
@@ -20,28 +20,29 @@ use std::time::Duration;
 static SEED: OnceLock<u64> = OnceLock::new();
 
 thread_local! {
-    /// Where this thread is in its sequence.
+    /// This thread's position in the random sequence.
     static POSITION: Cell<u64> = const { Cell::new(0) };
-    /// The time of this thread, if it is not the machine's.
+    /// This thread's simulated time, or `None` if it uses the real clock.
     static TIME: Cell<Option<Duration>> = const { Cell::new(None) };
-    /// Seconds that its time of day is ahead of that time.
+    /// The offset of this thread's wall clock from its simulated time, in seconds.
     static AHEAD: Cell<i32> = const { Cell::new(0) };
 }
 
-/// When simulated time begins, after 1970: 2026-01-01. A clock that only measures begins there too.
+/// The start of simulated time, 2026-01-01, relative to the Unix epoch. Monotonic clocks start at the same value.
 const EPOCH: Duration = Duration::from_hours(20_454 * 24);
 
-/// From now on it is so long after the beginning of time for this thread, until it is told another time.
+/// Sets this thread's clock to `since_beginning` after the start of simulated time. The clock stays there until the
+/// next call.
 pub fn set_time(since_beginning: Duration) {
     TIME.set(Some(since_beginning));
 }
 
-/// Sets the time of day of this thread so many seconds ahead of its time, or behind. Clocks that only measure go on evenly.
+/// Shifts this thread's wall clock by `ahead` seconds, which may be negative. Monotonic clocks are not affected.
 pub fn set_time_of_day(ahead: i32) {
     AHEAD.set(ahead);
 }
 
-/// The processor time that this process has taken.
+/// Returns the CPU time that this process has used.
 #[must_use]
 pub fn processor_time() -> Duration {
     let mut time = timespec { tv_sec: 0, tv_nsec: 0 };
@@ -50,19 +51,19 @@ pub fn processor_time() -> Duration {
     Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
-/// The system call itself.
-#[expect(unsafe_code, reason = "a system call is one")]
+/// Reads the real clock through the raw system call.
+#[expect(unsafe_code, reason = "a raw system call is unsafe")]
 fn ask_system(clock: clockid_t, to: *mut timespec) -> c_int {
-    // SAFETY: the call writes one `timespec`, and every caller points at one.
+    // SAFETY: the call writes one `timespec`, and every caller passes a valid pointer to one.
     let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, to) };
     c_int::try_from(answer).unwrap_or(-1)
 }
 
-/// `clock_gettime(2)`. Linked into a program, it is found before that of the C library.
+/// Overrides the C library's `clock_gettime(2)` in any program that links this crate.
 ///
 /// # Safety
-/// `to` has to point at a `timespec` that may be written.
-#[expect(unsafe_code, reason = "the C library calls it by this name, with a bare pointer")]
+/// `to` must point to a writable `timespec`.
+#[expect(unsafe_code, reason = "overrides a C library symbol that takes a raw pointer")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: clockid_t, to: *mut timespec) -> c_int {
     let Some(time) = TIME.get() else { return ask_system(clock, to) };
@@ -70,28 +71,28 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, to: *mut timespec) -> c
     let seconds = time.as_secs().try_into().unwrap_or(libc::time_t::MAX);
     let ahead = if clock == libc::CLOCK_REALTIME { AHEAD.get() } else { 0 };
     let seconds = seconds.saturating_add(ahead.into());
-    // SAFETY: the caller says so; that is the contract of the function of this name.
+    // SAFETY: the caller guarantees that `to` is writable, as `clock_gettime` requires.
     unsafe { to.write(timespec { tv_sec: seconds, tv_nsec: time.subsec_nanos().into() }) };
     0
 }
 
-/// From now on the numbers depend on this seed, in threads that have not asked for any yet. The first seed of a
-/// process stays; whether it is this one.
+/// Seeds the random sequence for threads that have not requested random numbers yet. Only the first seed of a process
+/// takes effect. Returns whether `seed` is the one in effect.
 pub fn seed(seed: u64) -> bool {
     *SEED.get_or_init(|| seed) == seed
 }
 
-/// `getrandom(2)`. Linked into a program, it is found before that of the C library.
+/// Overrides the C library's `getrandom(2)` in any program that links this crate.
 ///
 /// # Safety
-/// `buffer` has to point at `len` bytes that may be written.
-#[expect(unsafe_code, reason = "the C library calls it by this name, with a bare pointer")]
+/// `buffer` must point to `len` writable bytes.
+#[expect(unsafe_code, reason = "overrides a C library symbol that takes a raw pointer")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, _flags: c_uint) -> isize {
     if len == 0 {
         return 0;
     }
-    // SAFETY: the caller says so; that is the contract of the function of this name.
+    // SAFETY: the caller guarantees `len` writable bytes, as `getrandom` requires.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), len) };
     let filled = match SEED.get() {
         Some(seed) => fill(*seed, bytes),
@@ -100,15 +101,15 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, _flags: c_ui
     if filled { isize::try_from(len).unwrap_or(-1) } else { -1 }
 }
 
-/// `syscall(2)`: `getrandom` is answered here, and any other call goes to the C library.
+/// Overrides `syscall(2)`: handles `getrandom` here and forwards every other call to the C library.
 ///
 /// # Safety
-/// The arguments have to be what the system call of that number takes. On Linux for x86-64 and ARM64 those of a variadic function
-/// are where these are looked for.
+/// The arguments must be valid for the system call `number`. On Linux for x86-64 and ARM64, variadic arguments are
+/// passed in the same locations as these fixed arguments.
 ///
 /// # Panics
 /// If the C library is linked statically.
-#[expect(unsafe_code, reason = "it is called by this name, with bare pointers")]
+#[expect(unsafe_code, reason = "overrides a C library symbol that takes raw pointers")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn syscall(
     number: c_long,
@@ -120,7 +121,7 @@ pub unsafe extern "C" fn syscall(
     sixth: usize,
 ) -> isize {
     type Syscall = unsafe extern "C" fn(c_long, ...) -> isize;
-    // No lock: whoever waits for one comes here.
+    // A lock cannot be used here: waiting for one makes a system call, which would re-enter this function.
     static NEXT: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
     if number == libc::SYS_getrandom {
         // SAFETY: that call takes a buffer and its length.
@@ -128,12 +129,13 @@ pub unsafe extern "C" fn syscall(
     }
     let mut next = NEXT.load(Ordering::Relaxed);
     if next.is_null() {
-        // SAFETY: the name ends with a zero.
+        // SAFETY: the name is NUL-terminated.
         next = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
         assert!(!next.is_null(), "a simulation needs a C library that is linked dynamically");
         NEXT.store(next, Ordering::Relaxed);
     }
-    // SAFETY: it is the function of that name and type, and gets what the caller gave.
+    // SAFETY: `next` is the C library's `syscall`, which has this type, and the caller's arguments are passed
+    // unchanged.
     unsafe {
         std::mem::transmute::<*mut c_void, Syscall>(next)(
             number, first, second, third, fourth, fifth, sixth,
@@ -141,7 +143,7 @@ pub unsafe extern "C" fn syscall(
     }
 }
 
-/// The next bytes of this thread's sequence: `SplitMix64` (Steele, Lea and Flood, 2014).
+/// Fills `bytes` from this thread's sequence, using `SplitMix64` (Steele, Lea and Flood, 2014).
 fn fill(seed: u64, bytes: &mut [u8]) -> bool {
     for chunk in bytes.chunks_mut(8) {
         let at = POSITION.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -170,7 +172,7 @@ mod tests {
             scope.spawn(|| {
                 set_time(Duration::ZERO);
                 let began = Instant::now();
-                assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "std asks this function");
+                assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "std calls the override");
                 set_time(Duration::from_hours(1));
                 set_time_of_day(-60);
                 assert_eq!(UNIX_EPOCH.elapsed().unwrap(), EPOCH + Duration::from_mins(59));
@@ -178,15 +180,15 @@ mod tests {
                 assert!(processor_time() > Duration::ZERO);
             });
         });
-        assert_ne!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "other threads have the machine's time");
+        assert_ne!(UNIX_EPOCH.elapsed().unwrap(), EPOCH, "other threads use the real clock");
     }
 
     #[test]
     fn after_a_seed_every_thread_gets_the_same_sequence() {
         assert!(seed(7));
-        assert!(!seed(8), "the first seed stays");
+        assert!(!seed(8), "only the first seed takes effect");
         let hashed =
             || scope(|scope| scope.spawn(|| RandomState::new().hash_one(1)).join().unwrap());
-        assert_eq!(hashed(), hashed(), "std asks this function");
+        assert_eq!(hashed(), hashed(), "std calls the override");
     }
 }

@@ -1,4 +1,4 @@
-//! What happens to links and disks, whatever runs on them, and how it is mended.
+//! Network and disk faults and their repairs, independent of the software under test.
 
 use crate::machine::{CYCLE_MS_MAX, Machine};
 use crate::wires::Wires;
@@ -8,49 +8,49 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::atomic::Ordering;
 
-/// Something that breaks and can be mended.
+/// A network or disk fault that can be repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Breakage {
-    /// A node hears none of the others, and they do not hear it.
+    /// All links between a node and its peers are cut in both directions.
     Isolate,
-    /// A node hears the others, but they do not hear it.
+    /// A node still receives from its peers, but its outgoing links are cut.
     OneWay,
-    /// Two nodes do not hear each other, and both hear the rest.
+    /// The link between two nodes is cut; both can still reach all other nodes.
     PairCut,
-    /// What a node sends and gets takes long.
+    /// All links to and from a node have high latency.
     SlowLinks,
-    /// Commit cycles of a node take long.
+    /// A node's commit cycles are slow.
     SlowDisk,
     /// A disk fails to sync.
     FailedSync,
-    /// A disk writes a part and fails.
+    /// A disk write fails after writing part of the data.
     FailedWrite,
     /// A disk fails to read.
     FailedRead,
-    /// A disk is full for a while.
+    /// A disk is temporarily full.
     FullDisk,
 }
 
-/// What ends a breakage.
+/// The repair that ends a fault.
 #[derive(Debug, Clone)]
 pub enum Mending {
-    /// Links carry again.
+    /// Reconnects these links.
     Join(Vec<(NodeId, NodeId)>),
-    /// Links are as fast as they were.
+    /// Restores the normal latency of these links.
     Speed(Vec<(NodeId, NodeId)>),
-    /// The disk of a node is well.
+    /// Restores a node's disk to normal operation.
     Disk(NodeId),
 }
 
-/// What a node sends to these, and what it gets from them.
+/// Returns the outgoing and the incoming links between `node` and `others`.
 pub fn links_of(node: NodeId, others: &[NodeId]) -> [Vec<(NodeId, NodeId)>; 2] {
     let sends = others.iter().map(|other| (node, *other)).collect();
     [sends, others.iter().map(|other| (*other, node)).collect()]
 }
 
 impl Breakage {
-    /// Breaks a machine, or its links to these others. Returns what mends it, after how many milliseconds at least, and
-    /// before how many.
+    /// Injects this fault into `machine` or its links to `others`. Returns the repair and the range, in milliseconds,
+    /// from which to draw the delay before it.
     pub fn strike(
         self,
         machine: &Machine,
@@ -105,7 +105,7 @@ impl Breakage {
 }
 
 impl Mending {
-    /// Mends it; `machine` gives that of a node.
+    /// Performs the repair. `machine` looks up the machine of a node.
     pub fn carry_out<'a>(self, wires: &Wires, machine: impl FnOnce(NodeId) -> &'a Machine) {
         match self {
             Self::Join(links) => {

@@ -1,4 +1,5 @@
-//! Many runs, each in a process of its own: a batch of seeds, the shrinking of one that fails, the hunt for planted bugs.
+//! Campaigns of many runs, each in its own process: running a batch of seeds, shrinking a failure, and detecting
+//! planted bugs.
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options, Task};
@@ -12,13 +13,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 use storage::sabotage::{Bug, VARIABLE};
 
-/// How often a planted bug is found, for the median of the simulated time that it takes.
+/// The number of times a planted bug is detected to compute the median simulated time to detection.
 const CATCHES: usize = 3;
-/// Seeds that are tried for a planted bug, unless `--runs` says it.
+/// The number of seeds tried per planted bug, unless `--runs` is given.
 const HUNTED_SEEDS: u64 = 30;
 
 impl Simulation {
-    /// Does what the arguments of the test program ask for.
+    /// Runs the task selected by the test binary's command-line arguments.
     pub fn main(&self) -> ExitCode {
         let options = match Options::parse(std::env::args().skip(1)) {
             Ok(options) => options,
@@ -60,19 +61,20 @@ impl Simulation {
         if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// What `cargo test` runs: one seed twice.
+    /// Runs one seed twice and checks that both runs pass and are identical. This is the default under `cargo test`.
     fn twice(&self, case: &Case, format: Format) -> bool {
         let (seed, minutes) = self.repeated;
         let [one, other] = [(); 2].map(|()| in_a_process(Case { seed, minutes, ..case.clone() }));
         one.print(self.package, format);
         other.print(self.package, format);
         if one != other {
-            eprintln!("seed {seed} gave two histories");
+            eprintln!("seed {seed} produced two different histories");
         }
         one == other && one.failure().is_none()
     }
 
-    /// Runs seeds until one fails, and returns that run. If none does, it prints how often each fault met each state.
+    /// Runs seeds until one fails and returns its report. If all pass, prints how often each fault occurred in each
+    /// cluster state.
     fn batch(&self, first: &Case, runs: u64, options: &Options) -> Option<Report> {
         let format = options.format;
         let (mut met, mut seconds, began) = (Coverage::default(), 0, Instant::now());
@@ -90,7 +92,7 @@ impl Simulation {
     }
 }
 
-/// The run with the fewest faults that was found to fail the same check.
+/// Returns the run with the fewest faults found that still fails the same check.
 fn shrunk(failed: Report) -> Report {
     let Some((check, faults)) = failed.failure() else { return failed };
     let (count, mut smallest) = (faults.len(), failed.clone());
@@ -104,11 +106,12 @@ fn shrunk(failed: Report) -> Report {
             Report { case: Case { only_faults: Some(came.clone()), ..report.case }, ..report };
         Some(came)
     });
-    eprintln!("it fails with {} of {count} faults", left.len());
+    eprintln!("the failure reproduces with {} of {count} faults", left.len());
     smallest
 }
 
-/// Plants a bug in seed after seed, and prints after how much simulated time it is found; returns whether it is.
+/// Runs successive seeds with `bug` planted and prints the simulated time to detection. Returns whether the bug was
+/// detected.
 fn hunt(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
     let (name, mut catches, mut seconds) = (bug.name(), Vec::new(), 0);
     let first = Case { planted: Some(name.to_owned()), ..first.clone() };
@@ -135,7 +138,7 @@ fn hunt(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
         (Format::Text, Some((seconds, seed, why))) => {
             let why: String = why.lines().next().unwrap_or_default().chars().take(120).collect();
             println!(
-                "{name:<22} {count} times, after {seconds} s in the median; seed {seed}: {why}"
+                "{name:<22} found {count} times, median {seconds} s; seed {seed}: {why}"
             );
         }
     }

@@ -1,14 +1,14 @@
-//! How often each fault met each state of the cluster.
+//! Fault coverage: how often each fault was injected in each cluster state.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Counts by the names of fault and state.
+/// Injection counts, keyed by fault name and state name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage(BTreeMap<String, BTreeMap<String, u64>>);
 
 impl Coverage {
-    /// A fault came in these states.
+    /// Records that `fault` was injected while the cluster was in `states`.
     pub fn count(&mut self, fault: &str, states: &[&str]) {
         for state in states {
             *self.of(fault, state) += 1;

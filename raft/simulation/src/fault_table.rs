@@ -1,9 +1,9 @@
-//! Tables of faults: each with how often it comes, what it is called, and what it does.
+//! Fault tables, which list the weight, name and description of each fault.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// Makes an enum `Fault` of a table: `Variant = weight "name" "what it does";`.
+/// Generates a `Fault` enum from a table with rows of the form `Variant = weight "name" "description";`.
 #[macro_export]
 macro_rules! faults {
     ($($fault:ident = $weight:literal $name:literal $about:literal;)*) => {
@@ -12,18 +12,19 @@ macro_rules! faults {
         pub enum Fault { $(#[doc = $about] $fault,)* }
 
         impl Fault {
-            /// What it is called.
+            /// Returns the name of the fault.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$fault => $name,)* }
             }
 
-            /// What happens in its place with an engine: `sled` is not on the faulty disk, whose calls it would never see fail.
+            /// Returns the fault to inject with `engine`. `sled` does not use the faulty disk and would never see an
+            /// I/O error, so those faults are replaced by a slow disk.
             pub fn with(self, engine: storage::EngineKind) -> Self {
                 let fails_a_call = matches!(self, Self::FailedSync | Self::FailedWrite | Self::FailedRead);
                 if fails_a_call && engine == storage::EngineKind::Sled { Self::SlowDisk } else { self }
             }
 
-            /// The next one.
+            /// Draws a random fault according to the weights.
             pub fn draw(chance: &mut rand::rngs::StdRng) -> Self {
                 $crate::draw_weighted(&[$((Self::$fault, $weight),)*], chance)
             }
@@ -31,7 +32,7 @@ macro_rules! faults {
     };
 }
 
-/// One of these, each as often as its weight says in comparison.
+/// Draws a random item from `table` with a probability proportional to its weight.
 pub fn draw_weighted<T: Copy>(table: &[(T, u32)], chance: &mut StdRng) -> T {
     let sum: u32 = table.iter().map(|(_, weight)| weight).sum();
     let mut at = chance.random_range(0..sum);
@@ -41,5 +42,5 @@ pub fn draw_weighted<T: Copy>(table: &[(T, u32)], chance: &mut StdRng) -> T {
             Some(rest) => at = rest,
         }
     }
-    unreachable!("the weights were summed up")
+    unreachable!("the drawn value is less than the sum of the weights")
 }

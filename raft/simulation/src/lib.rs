@@ -1,19 +1,20 @@
-//! What simulated clusters run on: one thread, simulated time, and machines whose disks and links fail as a seed says.
+//! The runtime for simulated clusters: one thread, simulated time, and machines whose disk and network faults are
+//! determined by a seed.
 //!
 //! ```text
-//!   campaign ── a process for each seed; shrink: the few faults that a failure needs; report, timeline: what came of it
-//!   runner ──── one seed, in one thread
+//!   campaign ── one process per seed; shrink: minimizes the faults of a failure; report, timeline: the results
+//!   runner ──── runs one seed on one thread
 //!     └── a simulation: the Raft groups (`raft/tests/simulation`), or whole servers (`jepsen/tests/simulation`)
-//!           ├── machine ── a disk, and the store of the process that runs on it for a while
+//!           ├── machine ── a disk, and the store of the process that currently runs on it
 //!           ├── wires ──── the network
-//!           ├── breakage ─ what happens to links and disks, and how it is mended
-//!           ├── schedule ─ when faults come, whom they strike, and when what they broke is mended
-//!           ├── fault_table, coverage ─ which faults come how often, and which states they met
-//!           └── trace ──── every event, hashed
+//!           ├── breakage ─ network and disk faults, and their repairs
+//!           ├── schedule ─ when and on which node faults are injected, and when they are repaired
+//!           ├── fault_table, coverage ─ fault weights, and the cluster states in which faults occurred
+//!           └── trace ──── a hash of all events
 //! ```
 //!
-//! The same seed gives the same run, event by event: `entropy` stands in for the random numbers and the time of the operating
-//! system.
+//! The same seed produces the same sequence of events, because `entropy` replaces the operating system's random numbers
+//! and clocks.
 
 #![allow(
     clippy::unwrap_used,

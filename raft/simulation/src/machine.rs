@@ -1,11 +1,11 @@
-//! A machine: its disk, which outlives the processes that run on it, and the store of the process that runs now.
+//! A simulated machine: a disk that outlives its processes, and the store of the current process.
 //!
-//! Segments are on the faulty disk, which is in memory. The small state is in sled, on a real file system: its picture is
-//! taken after every durable flush, and is what the next process finds. The engine `sled` is on that file system too: the next
-//! process finds what it has written, which it does when it is flushed.
+//! Segments are stored on the in-memory faulty disk. The state store is a sled database on a real file system. It is
+//! copied after every durable flush, and the next process starts from that copy. The `sled` engine also uses the real
+//! file system: the next process finds everything that sled has written, and sled writes when it is flushed.
 //!
-//! A process that dies cannot be taken out of the only thread. It is cut off from its disk and the network and shut down
-//! behind the scenes, and nobody is told what it answers.
+//! A killed process cannot be removed from the single simulation thread. Instead, it is disconnected from its disk and
+//! the network and shut down in the background, and its responses are discarded.
 
 use raft::{GroupId, NodeId};
 use rand::rngs::StdRng;
@@ -23,36 +23,36 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The longest commit cycle of a disk that is well.
+/// The maximum duration of a commit cycle on a healthy disk, in milliseconds.
 pub const CYCLE_MS_MAX: u64 = 6;
 
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// Its machine goes on: what it wrote is there, synced or not.
+    /// The process is killed but its machine stays up: all written data survives, synced or not.
     Killed,
-    /// The power fails: what was not synced is there, lost or torn by chance.
+    /// The machine loses power: unsynced data is randomly kept, lost or torn.
     PowerCut,
 }
 
-/// The sizes of a store: small ones, so that logs have many segments and much is read from disk.
+/// The size settings of a store. Small values give logs many segments and force frequent disk reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreSizes {
-    /// Bytes of a segment.
+    /// The segment size in bytes.
     pub segment_bytes: u64,
-    /// Recent entries that are kept in memory.
+    /// The size of the in-memory cache of recent entries, in bytes.
     pub tail_cache_bytes: usize,
 }
 
-/// What a process has of its machine for as long as it lives.
+/// The machine resources that a process holds during its lifetime.
 pub struct Life {
     /// The store that holds the node's logs.
     pub store: Store,
-    /// Cancelled when it dies.
+    /// Cancelled when the process dies.
     pub death: CancellationToken,
-    /// To be cancelled when its store may go.
+    /// Cancelled by the owner once the store is no longer needed.
     pub ended: CancellationToken,
-    /// When it began.
+    /// The start time of the process.
     pub since: Instant,
 }
 
@@ -60,9 +60,9 @@ pub struct Life {
 pub struct Machine {
     /// The node that runs on it.
     pub id: NodeId,
-    /// What keeps its logs.
+    /// The storage engine for the node's logs.
     pub engine: EngineKind,
-    /// The disk with its segments, as the process that runs now has it.
+    /// The current process's view of the disk that holds the segments.
     pub disk: FaultyDisk,
     /// The longest commit cycle, in milliseconds.
     pub cycle_ms_max: Arc<AtomicU64>,
@@ -71,18 +71,18 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// One with an empty disk.
+    /// Creates a machine with an empty disk.
     pub fn new(id: NodeId, engine: EngineKind, seed: u64) -> Self {
         let cycle_ms_max = Arc::new(AtomicU64::new(CYCLE_MS_MAX));
         Self { id, engine, disk: FaultyDisk::new(seed), cycle_ms_max, seed, lives: 0 }
     }
 
-    /// The data directory: relative, so that it is called the same in every run.
+    /// Returns the data directory. The path is relative so that it is identical in every run.
     pub fn dir(&self) -> PathBuf {
         PathBuf::from(format!("node-{}", self.id))
     }
 
-    /// Where the segments of a log are on its disk.
+    /// Returns the directory that holds the segments of a group's log.
     pub fn segments_of(&self, group: GroupId) -> PathBuf {
         self.dir().join("segments").join(group.to_string())
     }
@@ -91,7 +91,7 @@ impl Machine {
         PathBuf::from(format!("picture-{}", self.id))
     }
 
-    /// Opens the store for a new process, and runs its commit cycles in one of the tasks.
+    /// Opens the store for a new process and spawns its commit loop on `tasks`.
     pub fn begin(&mut self, sizes: StoreSizes, tasks: &TaskTracker) -> io::Result<Life> {
         self.lives += 1;
         let work = Arc::new(Notify::new());
@@ -130,8 +130,8 @@ impl Machine {
         Ok(Life { store, death, ended, since: Instant::now() })
     }
 
-    /// Ends the process: from now on it reaches neither the disk nor, once the network knows, anybody else. With `is_flushed`
-    /// what it had written to its small state since the last flush has reached the disk all the same.
+    /// Terminates the process. It loses access to the disk immediately, and to its peers once the network is notified.
+    /// If `is_flushed` is set, its writes to the state store since the last flush survive.
     pub fn end(&mut self, life: &Life, end: End, is_flushed: bool) {
         if is_flushed {
             life.store.state().durable_flush().unwrap();
@@ -145,12 +145,13 @@ impl Machine {
         if self.engine == EngineKind::Sled {
             copy(&dir.join("entries"), &self.picture().join("entries"));
         }
-        // Its files stay open until it is gone; what the next process finds is the picture.
+        // The dead process keeps its files open until it is dropped, so the next process starts from the copy.
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(self.picture(), dir).unwrap();
     }
 
-    /// Mostly has the disk stop in the middle of what it does next, and waits for that: the moment for a process to die.
+    /// In two of three calls, makes the disk stop partway through its next operations and waits for that, so that the
+    /// process can be killed mid-I/O.
     pub async fn stop_midway(&self, chance: &mut StdRng) {
         if chance.random_range(0..3) == 0 {
             return;
@@ -165,7 +166,7 @@ impl Machine {
     }
 }
 
-/// Who runs the commit cycles of a store: they take time, and more is written meanwhile.
+/// The task that runs a store's commit cycles. Each cycle takes simulated time, during which further writes arrive.
 struct Committing {
     cycles: CommitCycles,
     work: Arc<Notify>,
@@ -196,7 +197,7 @@ impl Committing {
     }
 }
 
-/// Copies a directory, in the place of what is there.
+/// Copies a directory recursively, replacing the destination.
 fn copy(from: &Path, to: &Path) {
     if to.exists() {
         fs::remove_dir_all(to).unwrap();

@@ -1,78 +1,77 @@
-//! The arguments: our own, and those that `cargo test` gives to every test.
+//! Command-line arguments: the simulator's own, and those that `cargo test` passes to every test binary.
 
 use storage::sabotage::Bug;
 
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// A line for each run.
+    /// One line of text per run.
     #[default]
     Text,
-    /// A JSON object on a line for each run.
+    /// One line of JSON per run.
     Json,
 }
 
-/// What a call of the test program is for.
+/// The task that the test binary performs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Task {
     /// Run the simulation for each seed.
     #[default]
     Run,
-    /// `--plant`: run seeds with each of these bugs until it is found.
+    /// `--plant`: run seeds with each of these bugs planted until it is detected.
     Hunt(Vec<Bug>),
-    /// `--list`: say what tests there are.
+    /// `--list`: list the tests.
     List,
-    /// `--ignored`: run only tests that are left out otherwise, of which there are none.
+    /// `--ignored`: run only ignored tests, of which there are none.
     Nothing,
 }
 
-/// What is to be done.
+/// The parsed command-line options.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Options {
-    /// The seed of the only run, or of the first.
+    /// The seed of the first or only run.
     pub seed: Option<u64>,
-    /// How many seeds, from that one on.
+    /// The number of consecutive seeds to run.
     pub runs: Option<u64>,
-    /// How long each run is to last, in simulated minutes.
+    /// The duration of each run, in simulated minutes.
     pub minutes: Option<u64>,
-    /// The name of the engine, unless each seed decides.
+    /// The name of the storage engine, or `None` to derive it from the seed.
     pub engine: Option<String>,
-    /// How many seeds run at the same time.
+    /// The number of seeds to run in parallel.
     pub jobs: Option<u64>,
-    /// The names of the faults that happen, if not all do.
+    /// The names of the faults to inject, or `None` for all.
     pub faults: Option<Vec<String>>,
     /// How the results are printed.
     pub format: Format,
     /// Whether every event is printed.
     pub trace: bool,
-    /// Down to which level the nodes log to standard error.
+    /// The most verbose level that nodes log to standard error.
     pub log: Option<tracing::Level>,
-    /// Names of tests that are wanted; with none all are.
+    /// Test name filters; an empty list selects all tests.
     pub filters: Vec<String>,
-    /// What the call is for.
+    /// The task to perform.
     pub task: Task,
 }
 
 const USAGE: &str = "\
-Simulates clusters under faults. Without arguments: one seed twice.
+Simulates clusters under faults. Without arguments, runs one seed twice.\n\n\
+--seed N          run this seed\n\
+--runs N          run N seeds starting at --seed; stop at the first failure and shrink it\n\
+--minutes N       simulated minutes per run (default 5)\n\
+--engine NAME     segment or sled (default: sled for one seed in four)\n\
+--jobs N          number of seeds to run in parallel (default: one per core)\n\
+--faults LIST     inject only these faults, named as in a shrunk run: 1.4,2.7\n\
+--plant BUGS      check that each of these planted bugs is detected (needs the feature `sabotage`)\n\
+--format FORMAT   text or json\n\
+--trace           print every event\n\
+--log LEVEL       node log level, written to standard error: error, warn, info, debug or trace";
 
-  --seed N          run this seed
-  --runs N          run so many seeds, from --seed on, until one fails; that one is shrunk
-  --minutes N       simulated minutes of each run (default 5)
-  --engine NAME     segment or sled (default: sled for one seed in four)
-  --jobs N          seeds at the same time (default: one for each core)
-  --faults LIST     only these faults happen, as a shrunk run names them: 1.4,2.7
-  --plant BUGS      find each of these planted bugs, in a build with the feature `sabotage`
-  --format FORMAT   text or json
-  --trace           print every event
-  --log LEVEL       error, warn, info, debug or trace: what the nodes log, to standard error";
-
-/// Options of the standard test program that have a value and mean nothing here.
+/// Options of the standard test harness that take a value and are ignored here.
 const IGNORED_WITH_VALUE: &[&str] =
     &["--test-threads", "--skip", "--color", "--logfile", "--shuffle-seed", "-Z"];
 
 impl Options {
-    /// Reads the arguments; the error says what is wrong with them, or how they are used.
+    /// Parses the arguments. The error is a description of the invalid argument, or the usage text.
     pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut options = Self::default();
         let mut arguments = arguments.flat_map(|argument| match argument.split_once('=') {
@@ -100,11 +99,11 @@ impl Options {
                 }
                 "--plant" => {
                     let bug =
-                        |name| Bug::named(name).ok_or_else(|| format!("--plant: no bug {name:?}"));
+                        |name| Bug::named(name).ok_or_else(|| format!("--plant: unknown bug {name:?}"));
                     let names = value()?;
                     options.task = Task::Hunt(names.split(',').map(bug).collect::<Result<_, _>>()?);
                 }
-                // The standard test program has other formats too.
+                // The standard test harness has other formats too; they are treated as text.
                 "--format" => {
                     options.format = if value()? == "json" { Format::Json } else { Format::Text }
                 }
@@ -112,14 +111,14 @@ impl Options {
                 "--log" => {
                     let level = value()?;
                     let parsed =
-                        level.parse().map_err(|_unknown| format!("--log: no level {level:?}"))?;
+                        level.parse().map_err(|_unknown| format!("--log: unknown level {level:?}"))?;
                     options.log = Some(parsed);
                 }
                 "--list" => options.task = Task::List,
                 "--ignored" => options.task = Task::Nothing,
                 "--help" | "-h" => return Err(USAGE.to_owned()),
                 ignored if IGNORED_WITH_VALUE.contains(&ignored) => drop(value()?),
-                // Other flags of the standard test program say how its output looks.
+                // The remaining flags of the standard test harness only affect its output format.
                 flag if flag.starts_with('-') => {}
                 filter => options.filters.push(filter.to_owned()),
             }
@@ -127,7 +126,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Whether `cargo test NAME` means this test.
+    /// Returns whether the filters given to `cargo test` select this test.
     pub fn is_wanted(&self) -> bool {
         let is_named = self.filters.iter().any(|filter| "simulation".contains(filter.as_str()));
         self.task != Task::Nothing && (self.filters.is_empty() || is_named)
@@ -135,5 +134,5 @@ impl Options {
 }
 
 fn number(name: &str, value: &str) -> Result<u64, String> {
-    value.parse().map_err(|error| format!("{name}: {value:?} is no number: {error}"))
+    value.parse().map_err(|error| format!("{name}: {value:?} is not a number: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Each run has a process of its own, so that nothing is left of the one before it.
+//! Runs each case in its own process, so that no state carries over between runs.
 
 use crate::report::{Case, Report, Verdict};
 use crate::runner::dir_of;
@@ -7,18 +7,19 @@ use std::process::{Child, Command, Stdio};
 use std::thread::available_parallelism;
 use storage::sabotage::VARIABLE;
 
-/// A run that goes on until its report is taken or it is dropped.
+/// A run in a child process. Dropping it kills the process.
 struct Process {
     case: Case,
     child: Child,
 }
 
-/// Runs a case.
+/// Runs a case in a child process and returns its report.
 pub(crate) fn in_a_process(case: Case) -> Report {
     Process::start(case).report()
 }
 
-/// Runs so many seeds from that of the case on, `jobs` at the same time or one for each core. The reports come in the order of the seeds.
+/// Runs `runs` consecutive seeds starting at that of `first`, `jobs` at a time (by default one per core). Yields the
+/// reports in seed order.
 pub(crate) fn seed_after_seed(
     first: Case,
     runs: u64,
@@ -47,7 +48,7 @@ impl Process {
         let text = std::io::read_to_string(self.child.stdout.take().unwrap()).unwrap();
         let status = self.child.wait().unwrap();
         text.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| {
-            let (why, check) = ("it ended without a result".to_owned(), status.to_string());
+            let (why, check) = ("the process exited without a report".to_owned(), status.to_string());
             let verdict = Verdict::Failed { why, check, timeline: Vec::new() };
             Report { case: self.case.clone(), seconds: 0, verdict }
         })
@@ -57,7 +58,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         drop(self.child.kill().and_then(|()| self.child.wait()));
-        // It removes its files itself, unless it was killed.
+        // The child removes its own files unless it was killed.
         drop(std::fs::remove_dir_all(dir_of(self.child.id())));
     }
 }

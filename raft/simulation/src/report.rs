@@ -1,4 +1,4 @@
-//! What came of a run, for people and as JSON. It depends on the seed alone: no real time stands in it.
+//! The result of a run, as text or JSON. It depends only on the seed and contains no wall-clock time.
 
 use crate::coverage::Coverage;
 use crate::options::Format;
@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage::EngineKind;
 
-/// The most faults and repairs that are drawn: the last ones.
+/// The maximum number of faults and repairs shown in a timeline; the most recent ones are kept.
 const DRAWN_MAX: usize = 60;
 
-/// All that decides a run.
+/// The inputs that fully determine a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
-    /// The name of the engine, unless the seed decides.
+    /// The name of the storage engine, or `None` to derive it from the seed.
     pub(crate) engine: Option<String>,
-    /// Simulated minutes that it lasts at least.
+    /// The minimum duration of the run, in simulated minutes.
     pub(crate) minutes: u64,
-    /// The names of the faults that happen, if not all do.
+    /// The names of the faults to inject, or `None` for all.
     pub(crate) only_faults: Option<Vec<String>>,
-    /// The bug that is planted.
+    /// The name of the planted bug, if any.
     pub(crate) planted: Option<String>,
 }
 
@@ -29,13 +29,13 @@ pub(crate) struct Case {
 pub(crate) struct Report {
     #[serde(flatten)]
     pub(crate) case: Case,
-    /// Simulated seconds that it lasted.
+    /// The duration of the run, in simulated seconds.
     pub(crate) seconds: u64,
     #[serde(flatten)]
     pub(crate) verdict: Verdict,
 }
 
-/// Whether everything held.
+/// Whether all checks passed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "verdict", rename_all = "lowercase")]
 pub(crate) enum Verdict {
@@ -55,13 +55,13 @@ pub(crate) enum Verdict {
 }
 
 impl Case {
-    /// Its engine. One seed in four has `sled`, unless it is said.
+    /// Returns the storage engine. Unless one is specified, one seed in four uses `sled`.
     pub(crate) fn engine(&self) -> EngineKind {
         let is_sled = self.engine.as_ref().map_or(self.seed % 4 == 3, |name| name == "sled");
         if is_sled { EngineKind::Sled } else { EngineKind::Segment }
     }
 
-    /// The arguments that run it, but for its planted bug.
+    /// Returns the arguments that reproduce this case, except for the planted bug.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let faults = self.only_faults.as_ref().map(|only| format!("--faults={}", only.join(",")));
         let always = [format!("--seed={}", self.seed), format!("--minutes={}", self.minutes)];
@@ -69,7 +69,7 @@ impl Case {
         always.into_iter().chain(engine).chain(faults).collect()
     }
 
-    /// The command that runs it.
+    /// Returns the shell command that reproduces this case.
     fn command(&self, package: &str) -> String {
         let cargo = self.planted.as_ref().map_or_else(
             || "cargo test".to_owned(),
@@ -80,7 +80,7 @@ impl Case {
 }
 
 impl Report {
-    /// The check that failed and the names of the faults before it, if the run failed.
+    /// Returns the failed check and the names of the faults injected before it, or `None` if the run passed.
     pub(crate) fn failure(&self) -> Option<(&str, Vec<String>)> {
         let Verdict::Failed { check, timeline, .. } = &self.verdict else { return None };
         Some((check, timeline.iter().filter_map(|moment| moment.fault.clone()).collect()))
@@ -101,7 +101,7 @@ impl Report {
             (Format::Text, Verdict::Failed { why, check, timeline }) => {
                 println!("seed {seed} failed after {seconds} simulated seconds: {why} ({check})");
                 print!("{}", timeline::draw(&timeline[timeline.len().saturating_sub(DRAWN_MAX)..]));
-                println!("again: {}", case.command(package));
+                println!("to reproduce: {}", case.command(package));
             }
         }
     }

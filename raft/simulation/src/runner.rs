@@ -1,4 +1,4 @@
-//! Runs one seed in this process: one thread, simulated time, and a watch on tasks that never wait.
+//! Runs one seed in this process, on one thread with simulated time. A watchdog detects tasks that never yield.
 
 use crate::coverage::Coverage;
 use crate::options::{Format, Options};
@@ -15,51 +15,51 @@ use storage::EngineKind;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// The stack of the only thread: futures of a build for tests are large.
+/// The stack size of the simulation thread; futures are large in test builds.
 const STACK_BYTES: usize = 64 << 20;
 
-/// The processor time that may go by without simulated time: far more than the longest check takes.
+/// The CPU time allowed while simulated time does not advance. It is far longer than the slowest check.
 const STILL_MAX: Duration = Duration::from_secs(30);
 
 /// A simulation that can be run from a seed.
 pub struct Simulation {
-    /// The package whose test `simulation` it is.
+    /// The package that contains this `simulation` test.
     pub package: &'static str,
-    /// Simulated minutes of a run, unless it is said.
+    /// The default duration of a run, in simulated minutes.
     pub minutes: u64,
-    /// The seed that is run twice when nothing is asked for, and its simulated minutes.
+    /// The seed that is run twice by default, and its duration in simulated minutes.
     pub repeated: (u64, u64),
-    /// The states in which a fault can meet the cluster, as columns of the table of counts.
+    /// The cluster states in which a fault can occur, used as the columns of the coverage table.
     pub states: &'static [&'static str],
     /// Simulates a cluster.
     pub simulate: fn(Run) -> LocalBoxFuture<'static, Summary>,
 }
 
-/// What a run begins with.
+/// The inputs of a run.
 pub struct Run {
-    /// All that chance decides follows from it.
+    /// The seed from which all random decisions derive.
     pub seed: u64,
-    /// What keeps the logs.
+    /// The storage engine for the logs.
     pub engine: EngineKind,
-    /// How long it is to last at least.
+    /// The minimum duration of the run.
     pub time: Duration,
-    /// The names of the faults that happen, if not all do.
+    /// The names of the faults to inject, or `None` for all.
     pub faults: Option<Vec<String>>,
-    /// Takes every event.
+    /// The trace that records every event.
     pub trace: Arc<Trace>,
 }
 
-/// What a run that went well has seen.
+/// The statistics of a successful run.
 pub struct Summary {
     /// How many nodes the cluster had.
     pub nodes: usize,
-    /// What was counted, by name.
+    /// Counter values by name.
     pub figures: Vec<(&'static str, u64)>,
-    /// Which fault met which state.
+    /// The cluster states in which each fault occurred.
     pub coverage: Coverage,
 }
 
-/// A run while it lasts: what is said of it should something panic.
+/// The state of the current run, needed to report a panic.
 struct Running {
     package: &'static str,
     case: Case,
@@ -90,18 +90,18 @@ impl Simulation {
             trace: OnceLock::new(),
         });
         std::panic::set_hook(Box::new(|panic| {
-            let why = panic.payload_as_str().unwrap_or("a panic without words");
+            let why = panic.payload_as_str().unwrap_or("a panic without a message");
             running.fail(why, panic.location().map(ToString::to_string).unwrap_or_default());
         }));
         if let Some(level) = options.log {
             let log = tracing_subscriber::fmt().with_max_level(level).with_timer(SimulatedTime);
             log.with_writer(std::io::stderr).with_ansi(false).init();
         }
-        assert!(entropy::seed(seed), "this process has had a seed");
+        assert!(entropy::seed(seed), "this process was already seeded");
         let (simulate, is_traced) = (self.simulate, options.trace);
         let thread = Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
         let simulating = thread.spawn(move || {
-            // Its time goes on only when nothing is left to be done, and std's clocks go with it.
+            // The runtime's clock advances only when all tasks are idle, and std's clocks follow it.
             entropy::set_time(Duration::ZERO);
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let began = std::time::Instant::now();
@@ -117,7 +117,7 @@ impl Simulation {
                 let time = Duration::from_mins(minutes);
                 let summary =
                     simulate(Run { seed, engine, time, faults, trace: Arc::clone(&trace) }).await;
-                // Nothing that is left needs an end in order.
+                // Exit immediately: the remaining tasks do not need a graceful shutdown.
                 running.end(passed(summary, &trace));
             });
         });
@@ -129,8 +129,8 @@ impl Simulation {
             if now != before {
                 since = entropy::processor_time();
             } else if entropy::processor_time().saturating_sub(since) > STILL_MAX {
-                let why = "time stands still: some task goes on for ever and waits for nothing";
-                running.fail(why, "the watch on simulated time".to_owned());
+                let why = "simulated time is not advancing: a task is looping without waiting";
+                running.fail(why, "simulated time watchdog".to_owned());
             }
         }
         ExitCode::FAILURE
@@ -143,7 +143,7 @@ fn passed(summary: Summary, trace: &Trace) -> Verdict {
     Verdict::Passed { nodes, hash: format!("{hash:016x}"), events, figures, faults: coverage }
 }
 
-/// Where a process has its real files: on a file system that needs no device, if there is one.
+/// Returns the directory for the real files of a process, on an in-memory file system if one is available.
 pub(crate) fn dir_of(process: u32) -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
@@ -166,7 +166,7 @@ impl Running {
     }
 }
 
-/// The simulated time in front of what nodes log.
+/// Formats the simulated time as the timestamp of node log lines.
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {

@@ -1,6 +1,6 @@
-//! When faults come, whom they strike, and when what they broke is mended.
+//! The fault schedule: when and on which node faults are injected, and when they are repaired.
 //!
-//! Each fault has a name and a seed of its own, so that it stays the same fault when others are left out (see `shrink`).
+//! Each fault has its own name and seed, so it stays the same when other faults are omitted (see `shrink`).
 
 use crate::breakage::Mending;
 use crate::runner::Run;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How often somebody looks after the nodes, as who operates them does.
+/// The interval between maintenance passes, which act as an operator would.
 const CARE_EVERY: Duration = Duration::from_secs(1);
 
-/// What ends a fault.
+/// The action that ends a fault.
 #[derive(Debug, Clone)]
 pub enum Repair {
     /// A node is started.
@@ -27,51 +27,51 @@ pub enum Repair {
     Mend(Mending),
 }
 
-/// What is to happen now.
+/// The next scheduled event.
 #[derive(Debug)]
 pub enum Due {
-    /// What a fault broke is mended.
+    /// A fault is due to be repaired.
     Repair(Repair),
     /// A fault is due to be injected.
     Fault(Strike),
-    /// Somebody looks after the nodes.
+    /// A maintenance pass over the nodes is due.
     Care,
 }
 
 /// A fault that is due.
 #[derive(Debug)]
 pub struct Strike {
-    /// The node that it is for. Often the same one again: what one fault leaves half done the next one meets.
+    /// The target node. It is often the previous target, so that a fault hits a node that is still recovering.
     pub node: NodeId,
-    /// Decides which fault it is, and everything about it.
+    /// The seed that determines the kind of fault and all its parameters.
     pub seed: u64,
 }
 
-/// What happens to a cluster, and when.
+/// The schedule of faults, repairs and maintenance passes for a cluster.
 pub struct Schedule {
     nodes: Vec<NodeId>,
     trace: Arc<Trace>,
-    /// The names of the faults that happen, if not all do.
+    /// The names of the faults to inject, or `None` for all.
     only: Option<Vec<String>>,
-    /// Gives each round its seed.
+    /// Generates the seed of each round.
     rounds: StdRng,
-    /// Decides on the faults of this round.
+    /// Generates the faults of the current round.
     chance: StdRng,
-    /// The number of this round and of its last fault, which are the name of that fault: `2.7`.
+    /// The numbers of the current round and of its latest fault. Together they name that fault: `2.7`.
     last: (u64, u64),
-    /// In the order in which they are due; the number keeps those of one moment in order.
+    /// Pending repairs, ordered by due time. The sequence number breaks ties.
     repairs: BTreeMap<(Instant, u64), Repair>,
     scheduled: u64,
     next_fault: Instant,
     next_care: Instant,
-    /// The node that the last fault was for.
+    /// The target of the latest fault.
     struck: NodeId,
     /// The longest time between two faults of this round, in milliseconds.
     pause_ms_max: u64,
 }
 
 impl Schedule {
-    /// The schedule of a run, for these nodes.
+    /// Creates the schedule of a run for `nodes`.
     pub fn new(run: &Run, nodes: &[NodeId]) -> Self {
         let mut rounds = StdRng::seed_from_u64(!run.seed);
         Self {
@@ -90,7 +90,7 @@ impl Schedule {
         }
     }
 
-    /// From now on faults are for these nodes.
+    /// Sets the nodes that future faults may target.
     pub fn set_nodes(&mut self, nodes: &[NodeId]) {
         self.nodes = nodes.to_vec();
         if !nodes.contains(&self.struck) {
@@ -98,7 +98,7 @@ impl Schedule {
         }
     }
 
-    /// Begins a round, in which faults come more or less often than in others. Returns a seed for its clients.
+    /// Starts a round with a randomly chosen fault rate. Returns a seed for the round's clients.
     pub fn begin_round(&mut self) -> u64 {
         self.chance = StdRng::from_rng(&mut self.rounds);
         self.last = (self.last.0 + 1, 0);
@@ -109,7 +109,7 @@ impl Schedule {
         self.chance.random()
     }
 
-    /// Waits for what is due next; `None` once the round is over.
+    /// Waits for the next scheduled event. Returns `None` once the round is over.
     pub async fn next(&mut self, until: Instant) -> Option<Due> {
         while Instant::now() < until {
             let repair = self.repairs.keys().next().map_or(until, |(due, _)| *due);
@@ -131,13 +131,13 @@ impl Schedule {
         None
     }
 
-    /// Between two faults; now and then the second comes right after the first.
+    /// Draws the delay until the next fault. One delay in four is very short.
     fn pause(&mut self) -> Duration {
         let most = if self.chance.random_range(0..4) == 0 { 100 } else { self.pause_ms_max };
         Duration::from_millis(self.chance.random_range(0..most))
     }
 
-    /// Draws the fault that is due; `None` if it is left out.
+    /// Draws the fault that is due. Returns `None` if the fault filter excludes it.
     fn strike(&mut self) -> Option<Strike> {
         let pause = self.pause();
         self.next_fault += pause;
@@ -153,33 +153,33 @@ impl Schedule {
         format!("{}.{}", self.last.0, self.last.1)
     }
 
-    /// Notes which fault the one is that was due last, and in which states it meets the cluster.
+    /// Records the kind of the latest fault and the cluster states in which it was injected.
     pub fn note(&self, kind: &str, states: &[&str]) {
         self.trace.fault(self.name(), kind, self.struck, states);
     }
 
-    /// Has something mended after a time within these milliseconds.
+    /// Schedules `repair` after a random delay from the range `within`, in milliseconds.
     pub fn mend_within(&mut self, within: Range<u64>, repair: Repair, chance: &mut StdRng) {
         let due = Instant::now() + Duration::from_millis(chance.random_range(within));
         self.scheduled += 1;
         self.repairs.insert((due, self.scheduled), repair);
     }
 
-    /// Takes all repairs, be they due or not. Nodes start last, when their disks work.
+    /// Removes and returns all repairs, due or not. Node starts come last, after their disks are repaired.
     pub fn all_repairs(&mut self) -> Vec<Repair> {
         let mut all: Vec<Repair> = std::iter::from_fn(|| self.next_repair()).collect();
         all.sort_by_key(|repair| matches!(repair, Repair::Start(_)));
         all
     }
 
-    /// Takes the repair that is due next, be it due or not.
+    /// Removes and returns the earliest repair, due or not.
     fn next_repair(&mut self) -> Option<Repair> {
         let (_, repair) = self.repairs.pop_first()?;
         self.trace.repair(&repair);
         Some(repair)
     }
 
-    /// Whether something is broken.
+    /// Returns whether any repair is pending.
     pub fn has_repairs(&self) -> bool {
         !self.repairs.is_empty()
     }

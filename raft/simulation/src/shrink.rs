@@ -1,10 +1,11 @@
-//! Finds the few faults that a failure needs, by delta debugging (Zeller and Hildebrandt, 2002).
+//! Minimizes the set of faults that causes a failure, by delta debugging (Zeller and Hildebrandt, 2002).
 
-/// The most runs that are tried for one failure.
+/// The maximum number of runs used to shrink one failure.
 const TRIES_MAX: usize = 60;
 
-/// Leaves out all faults, then halves of them, quarters and so on, wherever the run fails all the same. `fails` runs with some
-/// faults; if that fails, it returns those that came before the failure.
+/// Tries omitting all faults, then halves, quarters and so on, and keeps each omission with which the run still fails.
+/// `fails` runs the simulation with the given faults; if the run fails, it returns the faults injected before the
+/// failure.
 pub(crate) fn shrink<T: Clone>(
     mut faults: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Option<Vec<T>>,

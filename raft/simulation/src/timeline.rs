@@ -1,4 +1,4 @@
-//! The faults and repairs of a run, drawn with a line for each node.
+//! Renders the faults and repairs of a run as a timeline with one column per node.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -9,13 +9,13 @@ use std::fmt::Write as _;
 pub(crate) struct Moment {
     /// The simulated time.
     pub(crate) seconds: f64,
-    /// The name of the fault, as `--faults` takes it; a repair has none.
+    /// The name of the fault as accepted by `--faults`, or `None` for a repair.
     pub(crate) fault: Option<String>,
     pub(crate) node: u64,
     pub(crate) what: String,
 }
 
-/// Draws time downwards: `x` is a fault, `o` a repair.
+/// Renders the timeline with time running downwards: `x` marks a fault and `o` a repair.
 pub(crate) fn draw(moments: &[Moment]) -> String {
     let nodes: BTreeSet<u64> = moments.iter().map(|moment| moment.node).collect();
     let columns = |cell: &dyn Fn(u64) -> String| {

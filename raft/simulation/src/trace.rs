@@ -1,4 +1,5 @@
-//! What happens in a run, with the simulated time: hashed, so that two runs can be compared, and printed if asked for.
+//! The events of a run with their simulated times. They are hashed so that runs can be compared, and optionally
+//! printed.
 
 use crate::breakage::Mending;
 use crate::schedule::Repair;
@@ -18,19 +19,19 @@ pub struct Trace {
 
 #[derive(Default)]
 struct Seen {
-    /// Its keys are fixed.
+    /// Uses fixed keys, so hashes are comparable across runs.
     hasher: DefaultHasher,
     events: u64,
     timeline: Vec<Moment>,
 }
 
 impl Trace {
-    /// An empty trace whose clock starts now.
+    /// Creates an empty trace whose clock starts now.
     pub fn new(is_printed: bool) -> Self {
         Self { began: Instant::now(), is_printed, seen: Mutex::default() }
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn note(&self, event: fmt::Arguments<'_>) {
         let line = format!("{:>11.3} {event}", self.seconds());
         let mut seen = self.seen.lock().unwrap();
@@ -41,26 +42,26 @@ impl Trace {
         }
     }
 
-    /// Notes a fault, by the name that it has in its schedule.
+    /// Records a fault under its name in the schedule.
     pub(crate) fn fault(&self, name: String, kind: &str, node: NodeId, states: &[&str]) {
         self.note(format_args!("fault {name}: {kind} of {node} while {states:?}"));
         self.mark(Some(name), node, format!("{kind} ({})", states.join(", ")));
     }
 
-    /// Notes something for the timeline that happens whichever faults are left out.
+    /// Records a timeline event that occurs regardless of which faults are omitted.
     pub fn happens(&self, node: NodeId, what: String) {
         self.note(format_args!("{node}: {what}"));
         self.mark(None, node, what);
     }
 
-    /// Notes the end of a fault.
+    /// Records the repair of a fault.
     pub(crate) fn repair(&self, repair: &Repair) {
         self.note(format_args!("repair: {repair:?}"));
         let (node, what) = match repair {
             Repair::Start(node) => (*node, "starts"),
-            Repair::Mend(Mending::Disk(node)) => (*node, "its disk is well"),
+            Repair::Mend(Mending::Disk(node)) => (*node, "disk repaired"),
             Repair::Mend(Mending::Join(links) | Mending::Speed(links)) => {
-                (links[0].0, "its links are well")
+                (links[0].0, "links repaired")
             }
         };
         self.mark(None, node, what.to_owned());
@@ -71,17 +72,17 @@ impl Trace {
         self.seen.lock().unwrap().timeline.push(moment);
     }
 
-    /// The faults and repairs so far.
+    /// Returns the faults and repairs so far.
     pub(crate) fn timeline(&self) -> Vec<Moment> {
         self.seen.lock().unwrap().timeline.clone()
     }
 
-    /// The simulated seconds since the beginning.
+    /// Returns the simulated seconds since the start of the run.
     pub fn seconds(&self) -> f64 {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// The hash of all events so far, and how many they are.
+    /// Returns the hash and the number of all events so far.
     pub fn hash(&self) -> (u64, u64) {
         let seen = self.seen.lock().unwrap();
         (seen.hasher.finish(), seen.events)

@@ -1,11 +1,11 @@
-//! The simulated network. It relays bytes with a delay that chance draws, one chunk after the other.
+//! The simulated network. It relays bytes in order, one chunk at a time, with a random delay.
 //!
-//! | what happens | what the two ends of a connection see |
+//! | event | effect on the two ends of a connection |
 //! |---|---|
-//! | a link is cut, in one direction or both | nothing: the bytes arrive when it is whole again, as with TCP |
-//! | a process dies, its machine lives | the other end is closed as soon as the link lets the news through; its port refuses new connections |
-//! | a machine is off | silence; once it is on again, the connections of before are closed |
-//! | a connection is reset | both ends are closed at once |
+//! | a link is cut in one or both directions | none: as with TCP, the bytes arrive once the link is restored |
+//! | a process dies but its machine stays up | the other end is closed as soon as the link allows; the port refuses new connections |
+//! | a machine is powered off | no response; once it is back on, its old connections are closed |
+//! | a connection is reset | both ends are closed immediately |
 
 use crate::trace::Trace;
 use futures::future::{BoxFuture, FutureExt};
@@ -27,35 +27,35 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// What a direction of a connection holds at each end: as a socket's buffer.
+/// The buffer size per direction at each end of a connection, modelling a socket buffer.
 const BUFFER_BYTES: usize = 256 << 10;
-/// What is relayed at a time.
+/// The maximum number of bytes relayed at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The longest delay of a link that is well.
+/// The maximum delay of a healthy link, in milliseconds.
 const DELAY_MS_MAX: u64 = 3;
-/// Where nodes listen to each other.
+/// The port on which nodes accept peer connections.
 pub const PEER_PORT: u16 = 7000;
 
-/// Where all connections come from.
+/// The source port of all connections.
 const DIALLING_PORT: u16 = 50_000;
 
-/// One direction between two machines.
+/// One direction of the link between two machines.
 #[derive(Debug, Clone, Copy)]
 struct Link {
     is_cut: bool,
     delay_ms_max: u64,
 }
 
-/// A new connection, where it comes from, and what is cancelled when the process dies that dialled.
+/// A new connection, its source address, and a token that is cancelled when the connecting process dies.
 type Incoming = (DuplexStream, SocketAddr, CancellationToken);
 
-/// One machine, as the network sees it.
+/// The network state of one machine.
 #[derive(Default)]
 struct Machine {
     is_on: bool,
-    /// Where the process that listens at a port gets its connections.
+    /// The accept queue of each listening port.
     listeners: BTreeMap<u16, mpsc::UnboundedSender<Incoming>>,
-    /// Cancelled when that process dies.
+    /// Cancelled when the machine's current process dies.
     process: CancellationToken,
 }
 
@@ -63,11 +63,11 @@ struct State {
     chance: StdRng,
     machines: BTreeMap<NodeId, Machine>,
     links: BTreeMap<(NodeId, NodeId), Link>,
-    /// Cancelled to reset the connections that there are.
+    /// Cancelled to reset all existing connections.
     reset: CancellationToken,
 }
 
-/// All links and machines; clones are the same network.
+/// All links and machines of the simulated network. Clones share the same network.
 #[derive(Clone)]
 pub struct Wires {
     state: Arc<Mutex<State>>,
@@ -76,13 +76,13 @@ pub struct Wires {
     trace: Arc<Trace>,
 }
 
-/// The address of a machine's port.
+/// Returns the address of a port on a machine.
 pub fn address_of(machine: NodeId, port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(machine.0).unwrap()], port))
 }
 
 impl Wires {
-    /// Links between all of these machines, which are off yet.
+    /// Creates a fully connected network of `nodes`, all initially powered off.
     pub fn new(seed: u64, nodes: &[NodeId], trace: Arc<Trace>) -> Self {
         let well = Link { is_cut: false, delay_ms_max: DELAY_MS_MAX };
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| ((*from, *to), well)));
@@ -96,14 +96,14 @@ impl Wires {
         Self { state: Arc::new(Mutex::new(state)), changed, tasks: TaskTracker::new(), trace }
     }
 
-    /// Connects a process that starts, and that nobody hears any more once `process` is cancelled.
+    /// Attaches a newly started process to the network. It is disconnected when `process` is cancelled.
     pub fn join(&self, node: NodeId, process: &CancellationToken) {
         let (listeners, process) = (BTreeMap::new(), process.clone());
         self.lock().machines.insert(node, Machine { is_on: true, listeners, process });
         self.changed.send_replace(());
     }
 
-    /// A port of the process that runs on a machine.
+    /// Listens on `port` for the process that runs on `node`.
     pub fn listen(&self, node: NodeId, port: u16) -> Arc<Place> {
         let (listener, incoming) = mpsc::unbounded_channel();
         let mut state = self.lock();
@@ -113,7 +113,7 @@ impl Wires {
         Arc::new(Place { node, port, process, incoming, wires: self.clone() })
     }
 
-    /// A process has died, and perhaps its machine has no power any more.
+    /// Detaches a dead process from the network. `is_on` is false if its machine has also lost power.
     pub fn leave(&self, node: NodeId, is_on: bool) {
         let mut state = self.lock();
         let machine = state.machines.get_mut(&node).unwrap();
@@ -123,13 +123,13 @@ impl Wires {
         self.changed.send_replace(());
     }
 
-    /// Cuts one direction, or joins it again.
+    /// Cuts or restores one direction of a link.
     pub fn cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
         self.lock().links.get_mut(&(from, to)).unwrap().is_cut = is_cut;
         self.changed.send_replace(());
     }
 
-    /// Makes one direction as slow as this; without a time as fast as it was.
+    /// Sets the maximum delay of one direction of a link. `None` restores the default.
     pub fn slow(&self, from: NodeId, to: NodeId, delay_ms_max: Option<u64>) {
         let delay_ms_max = delay_ms_max.unwrap_or(DELAY_MS_MAX);
         self.lock().links.get_mut(&(from, to)).unwrap().delay_ms_max = delay_ms_max;
@@ -140,7 +140,7 @@ impl Wires {
         std::mem::take(&mut self.lock().reset).cancel();
     }
 
-    /// Ends when something that leaves now has arrived.
+    /// Waits until data sent now would arrive.
     async fn travel(&self, from: NodeId, to: NodeId) {
         let delay = {
             let mut state = self.lock();
@@ -154,7 +154,7 @@ impl Wires {
         }
     }
 
-    /// Whether something that leaves now arrives.
+    /// Returns whether data sent now can be delivered.
     pub fn is_open(&self, from: NodeId, to: NodeId) -> bool {
         let state = self.lock();
         let is_on = |node| state.machines[&node].is_on;
@@ -204,7 +204,7 @@ struct Relay {
 }
 
 impl Relay {
-    /// Carries bytes until one end is closed; the other one learns of it when the link lets it.
+    /// Relays bytes until one end closes. The other end sees the close once the link delivers it.
     async fn run(self, near: DuplexStream, far: DuplexStream) {
         let [from, to] = self.ends;
         let (mut near_reads, mut near_writes) = split(near);
@@ -226,7 +226,7 @@ impl Relay {
         }
     }
 
-    /// Carries one direction; returns who closed the connection.
+    /// Relays one direction and returns the node that closed the connection.
     async fn carry(
         &self,
         from: NodeId,
@@ -249,7 +249,7 @@ impl Relay {
     }
 }
 
-/// A process' place in the network: where it dials from, and listens at one port.
+/// A process's network endpoint, which makes outbound connections and listens on one port.
 pub struct Place {
     node: NodeId,
     port: u16,
@@ -290,7 +290,7 @@ impl Network for Place {
             let mut incoming = self.incoming.lock().await;
             loop {
                 match incoming.recv().await {
-                    // Whoever has died meanwhile is not there to greet.
+                    // Skip connections from processes that have died since: they cannot complete a handshake.
                     Some((.., dialler)) if dialler.is_cancelled() => {}
                     Some((stream, from, _)) => {
                         let stream: Box<dyn Stream> = Box::new(BufReader::with_capacity(1, stream));

@@ -1,5 +1,5 @@
-//! A machine's state at the end of a sealed segment. It is also what a snapshot is: a marker without
-//! records, after which every retained entry is sent by log.
+//! The state of a state machine at the end of a sealed segment. A checkpoint also serves as the Raft snapshot, called a
+//! marker: it contains no records, and all retained entries after it are sent by normal log replication.
 
 use crate::adapter::config::{LogId, StoredMembership, Types, log_id, position};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use storage::{Index, Marker, Offset, Position};
 
-/// All a replica needs in place of the entries up to and including `at`.
+/// The state that replaces all entries up to and including `at`.
 ///
-/// Everything in it is *as of* `at`: the true term, the membership then, the log start then. Later
-/// changes come by the log.
+/// Every field, including the term, the membership and the log start offset, has its value *as of* `at`. Later changes
+/// are replayed from the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
-    /// The last entry it stands for; `None` before anything was applied.
+    /// The last entry that the checkpoint covers, or `None` if nothing has been applied.
     pub(crate) at: Option<Position>,
     pub(crate) membership: StoredMembership,
     pub(crate) log_start: Offset,
     pub(crate) next_offset: Offset,
-    /// The machine's own bytes.
+    /// The serialized state of the state machine.
     pub(crate) machine: Vec<u8>,
 }
 
@@ -35,7 +35,7 @@ impl Checkpoint {
         self.at.map(|at| at.index)
     }
 
-    /// Where a log begins that has only this.
+    /// Returns the purge marker for a log that starts right after this checkpoint.
     pub(crate) fn marker(&self) -> Option<Marker> {
         self.at.map(|position| Marker { position, next_offset: self.next_offset })
     }
@@ -51,7 +51,7 @@ impl Checkpoint {
         openraft::Snapshot { meta: self.meta(), snapshot: Box::new(self.clone()) }
     }
 
-    /// Whether openraft means this checkpoint.
+    /// Returns whether this checkpoint is at the log id `last`.
     pub(crate) fn is_at(&self, last: Option<&LogId>) -> bool {
         self.at == last.map(position)
     }

@@ -1,16 +1,16 @@
 //! The encoding of Raft messages between replicas.
 //!
-//! AppendEntries is written by hand, so that payloads are neither copied nor looked at: all heads stand
-//! in front, the payloads follow as the very `Bytes` of the log. The receiver slices them out of the
-//! connection's read buffer. Everything else is small and goes through `storage::codec`.
+//! AppendEntries has a custom encoding so that payloads are neither copied nor parsed: all entry headers come first,
+//! followed by the log's own `Bytes` for each payload. The receiver slices the payloads out of the connection's read
+//! buffer. All other messages are small and use `storage::codec`.
 //!
 //! ```text
 //! format 1 │ vote: term 8, node 8, committed 1 │ prev: 1 [+ 16] │ committed: 1 [+ 16] │ count 4
 //!          │ count × { term 8, index 8, kind 1, length 4 } │ payloads
 //! ```
 //!
-//! Numbers are little endian. The decoder is total: any bytes give a request or an error, and what it
-//! allocates is bounded by the bytes it was given.
+//! Integers are little endian. The decoder never panics: any input yields a request or an error, and allocation is
+//! bounded by the input size.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
@@ -23,20 +23,20 @@ use std::io;
 use std::time::Duration;
 use storage::{EntryKind, planted};
 
-/// AppendEntries as described above.
+/// The version of the AppendEntries format described in the module documentation.
 const FORMAT: u8 = 1;
-/// Head of one entry.
+/// The size of one entry header.
 const ENTRY_HEAD_BYTES: usize = 8 + 8 + 1 + 4;
-/// Most that stands before the entries' heads.
+/// The maximum size of the request header, which precedes the entry headers.
 const HEAD_BYTES: usize = 1 + 17 + 17 + 17 + 4;
-/// In front of a reply: the answer follows.
+/// Reply tag: the response follows.
 const ANSWERED: u8 = 0;
-/// In front of a reply: why there is no answer follows.
+/// Reply tag: the reason for rejecting the request follows.
 const REFUSED: u8 = 1;
-/// In front of a reply to entries: how many microseconds they took to be stored (8 bytes) and the answer follow.
+/// Reply tag for AppendEntries: the time taken to store the entries (microseconds, 8 bytes) follows, then the response.
 const STORED: u8 = 2;
 
-/// What is asked, in the `kind` byte of a transport request.
+/// The request type, encoded in the `kind` byte of a transport request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Vote,
@@ -47,7 +47,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The byte of the one request that is for a node and not for a group: see [`crate::quiescence`].
+    /// The `kind` byte of the only request addressed to a node rather than a group: see [`crate::quiescence`].
     pub(crate) const CLAIMS: u8 = 6;
 
     pub(crate) fn byte(self) -> u8 {
@@ -67,25 +67,26 @@ impl Kind {
     }
 }
 
-/// Puts the replica that a request is for in front of it: the node it goes to may have another one of the group by now.
+/// Prefixes a request with the incarnation of its target replica, because the destination node may now host a different
+/// replica of the group.
 pub(crate) fn address(incarnation: u32, mut request: Vec<Bytes>) -> Vec<Bytes> {
     request.insert(0, Bytes::copy_from_slice(&incarnation.to_le_bytes()));
     request
 }
 
-/// Takes that off again.
+/// Removes and returns the incarnation prefix of a request.
 pub(crate) fn addressee(request: &mut Bytes) -> io::Result<u32> {
     request.try_get_u32_le().map_err(short)
 }
 
-/// A marker on its way to a follower that is too far behind.
+/// A snapshot marker for a follower that is too far behind to catch up from the log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub(crate) vote: Vote,
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// An AppendEntries in pieces: the heads, then the payloads as they are.
+/// Encodes an AppendEntries request as a list of buffers: the headers, then the unmodified payloads.
 pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> {
     let mut head = BytesMut::with_capacity(HEAD_BYTES + request.entries.len() * ENTRY_HEAD_BYTES);
     head.put_u8(FORMAT);
@@ -95,7 +96,7 @@ pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> 
     head.put_u8(u8::from(request.vote.is_committed()));
     put_log_id(&mut head, request.prev_log_id.as_ref());
     put_log_id(&mut head, request.leader_commit.as_ref());
-    head.put_u32_le(u32::try_from(request.entries.len()).expect("openraft counts entries in k"));
+    head.put_u32_le(u32::try_from(request.entries.len()).expect("openraft caps the entry count"));
     let mut payloads = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
         let (stored, _only_on_the_way_to_our_own_log) = to_stored(entry);
@@ -110,11 +111,11 @@ pub(crate) fn encode_append(request: AppendEntriesRequest<Types>) -> Vec<Bytes> 
     pieces
 }
 
-/// Slices an AppendEntries out of `bytes`.
+/// Decodes an AppendEntries request without copying its payloads.
 pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest<Types>> {
     let format = bytes.try_get_u8().map_err(short)?;
     if format != FORMAT {
-        return Err(invalid(format!("AppendEntries of format {format}")));
+        return Err(invalid(format!("unsupported AppendEntries format {format}")));
     }
     let term = bytes.try_get_u64_le().map_err(short)?;
     let node = bytes.try_get_u64_le().map_err(short)?;
@@ -126,7 +127,7 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     let heads_len = usize::try_from(count).ok().and_then(|n| n.checked_mul(ENTRY_HEAD_BYTES));
     let heads_len = heads_len
         .filter(|len| *len <= bytes.len())
-        .ok_or_else(|| invalid(format!("{count} entries in {} bytes", bytes.len())))?;
+        .ok_or_else(|| invalid(format!("{count} entries do not fit in {} bytes", bytes.len())))?;
     let mut heads = bytes.split_to(heads_len);
     let mut entries = Vec::with_capacity(heads_len / ENTRY_HEAD_BYTES);
     while heads.has_remaining() {
@@ -142,10 +143,10 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
 fn get_entry(heads: &mut Bytes, payloads: &mut Bytes) -> io::Result<Entry> {
     let log_id = get_bare_log_id(heads)?;
     let kind = heads.try_get_u8().map_err(short)?;
-    let kind = of_kind_byte(kind).ok_or_else(|| invalid(format!("entry of kind {kind}")))?;
+    let kind = of_kind_byte(kind).ok_or_else(|| invalid(format!("unknown entry kind {kind}")))?;
     let len = heads.try_get_u32_le().map_err(short)?;
     let len = usize::try_from(len).ok().filter(|len| *len <= payloads.len());
-    let len = len.ok_or_else(|| invalid(format!("entry {log_id}: its payload is cut off")))?;
+    let len = len.ok_or_else(|| invalid(format!("entry {log_id}: truncated payload")))?;
     let mut payload = payloads.split_to(len);
     if planted!(FollowerDiffers) && kind == EntryKind::Data && log_id.index % 50 == 0 {
         payload = with_another_byte(&payload);
@@ -153,22 +154,23 @@ fn get_entry(heads: &mut Bytes, payloads: &mut Bytes) -> io::Result<Entry> {
     from_parts(log_id, kind, payload, None)
 }
 
-/// What [`FollowerDiffers`](storage::sabotage::Bug::FollowerDiffers) makes of a batch: its last record ends otherwise.
+/// Corrupts a byte of a batch's last record, for the planted bug
+/// [`FollowerDiffers`](storage::sabotage::Bug::FollowerDiffers).
 fn with_another_byte(payload: &Bytes) -> Bytes {
     let mut bytes = payload.to_vec();
-    // The last byte counts the record's headers.
+    // Skip the last byte, which is the record's header count.
     if let Some(byte) = bytes.iter_mut().rev().nth(1) {
         *byte ^= 1;
     }
     bytes.into()
 }
 
-/// Indices follow each other, from `prev` on: openraft relies on it.
+/// Checks that the entry indices are consecutive and follow `prev`, which openraft assumes.
 fn dense(prev: Option<&LogId>, entries: &[Entry]) -> io::Result<()> {
     let mut due = prev.map_or(Some(0), |prev| prev.index.checked_add(1));
     for entry in entries {
         if due != Some(entry.index()) {
-            return Err(invalid(format!("entry {} where {due:?} is due", entry.log_id())));
+            return Err(invalid(format!("got entry {}, expected index {due:?}", entry.log_id())));
         }
         due = entry.index().checked_add(1);
     }
@@ -197,7 +199,7 @@ fn get_flag(bytes: &mut Bytes) -> io::Result<bool> {
     match bytes.try_get_u8().map_err(short)? {
         0 => Ok(false),
         1 => Ok(true),
-        other => Err(invalid(format!("flag of value {other}"))),
+        other => Err(invalid(format!("invalid flag value {other}"))),
     }
 }
 
@@ -216,7 +218,7 @@ fn of_kind_byte(byte: u8) -> Option<EntryKind> {
     [Blank, Membership, Data, Trim, Command].into_iter().find(|kind| kind_byte(*kind) == byte)
 }
 
-/// A reply with an answer, or why there is none. `stored_within` is how long entries took to be stored.
+/// Encodes a response or a rejection reason. `stored_within` is the time taken to store the entries.
 pub(crate) fn encode_reply<T: Serialize>(
     reply: Result<T, String>,
     stored_within: Option<Duration>,
@@ -241,7 +243,7 @@ pub(crate) fn encode_reply<T: Serialize>(
     vec![bytes.into()]
 }
 
-/// The answer, or why the peer gave none; and how long entries took to be stored there, if it says that.
+/// Decodes a response or the peer's rejection reason, and the time the peer took to store the entries, if reported.
 pub(crate) fn decode_reply<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> io::Result<(Result<T, String>, Option<Duration>)> {
@@ -252,8 +254,8 @@ pub(crate) fn decode_reply<T: DeserializeOwned>(
         }
         Some((&ANSWERED, answer)) => storage::codec::decode(answer).map(Ok),
         Some((&REFUSED, why)) => Ok(Err(String::from_utf8_lossy(why).into_owned())),
-        Some((other, _)) => Err(invalid(format!("reply of kind {other}"))),
-        None => Err(invalid("an empty reply".into())),
+        Some((other, _)) => Err(invalid(format!("unknown reply kind {other}"))),
+        None => Err(invalid("empty reply".into())),
     };
     Ok((reply?, None))
 }
@@ -262,9 +264,9 @@ fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that `map_err` wants")]
+#[expect(clippy::needless_pass_by_value, reason = "`map_err` requires this signature")]
 fn short(error: bytes::TryGetError) -> io::Error {
-    invalid(format!("message cut off: {error}"))
+    invalid(format!("truncated message: {error}"))
 }
 
 #[cfg(test)]
@@ -362,7 +364,7 @@ mod tests {
         let mut gap = request();
         gap.entries.remove(1);
         let error = decode_append(joined(&encode_append(gap))).unwrap_err();
-        assert!(error.to_string().contains("entry 5.12 where Some(11) is due"), "{error}");
+        assert!(error.to_string().contains("got entry 5.12, expected index Some(11)"), "{error}");
     }
 
     #[test]

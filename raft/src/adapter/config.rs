@@ -1,4 +1,4 @@
-//! The types openraft is run with.
+//! The type configuration for openraft.
 //!
 //! One leader per term (`leader_id_std`), so a log id is (term, index) and a partition's leader epoch
 //! is the term.
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use storage::{EntryKind, Index, Offset, Position, Term};
 
-/// The configuration itself: a name without a value.
+/// The marker type that implements openraft's type configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
@@ -56,25 +56,25 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for Completion<T> {
     }
 }
 
-/// What the log says of an entry that was read back.
+/// The offsets that the log assigned to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Placed {
-    /// The offset of its first record, or the next record's.
+    /// The offset of the entry's first record, or of the next record if it has none.
     pub(crate) base_offset: Offset,
-    /// Records in it; 0 for what is not data.
+    /// The number of records; 0 for non-data entries.
     pub(crate) record_count: u32,
 }
 
-/// The data of a normal entry: what was proposed, on its way to the log or back from it.
+/// The proposed content of a normal entry, as written to or read from the log.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Data {
     /// `Data`, `Trim` or `Command`.
     pub(crate) kind: EntryKind,
-    /// The payload; of a `Data` entry that is read to be applied only the batch's header.
+    /// The payload. When a `Data` entry is read to be applied, this is only the batch header.
     pub(crate) payload: Bytes,
-    /// Where it stands, once the log has it.
+    /// The entry's offsets, once the log has assigned them.
     pub(crate) placed: Option<Placed>,
-    /// The proposal it came from; only on the node that proposed it, only on the way to the log.
+    /// The ticket of the originating proposal. Set only on the proposing node, until the entry is appended.
     #[serde(skip)]
     pub(crate) ticket: Option<Arc<Ticket>>,
 }
@@ -91,24 +91,24 @@ impl fmt::Display for Data {
     }
 }
 
-/// What applying an entry answers to its proposer.
+/// The result of applying an entry, returned to its proposer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Answer {
-    /// The offset of the entry's first record, or the next record's.
+    /// The offset of the entry's first record, or of the next record if it has none.
     pub(crate) base_offset: Offset,
-    /// The machine's answer to a command.
+    /// The state machine's response to a command.
     pub(crate) reply: Vec<u8>,
-    /// When it began to be applied, on the node that did.
+    /// The time at which this node began to apply the entry.
     #[serde(skip)]
     pub(crate) committed: Option<Instant>,
 }
 
-/// openraft's name of a position.
+/// Converts a position to an openraft log id.
 pub(crate) fn log_id(position: Position) -> LogId {
     LogId::new_term_index(position.term.get(), position.index.get())
 }
 
-/// The position openraft names.
+/// Converts an openraft log id to a position.
 pub(crate) fn position(log_id: &LogId) -> Position {
     Position::new(Term::new(log_id.leader_id.term), Index::new(log_id.index))
 }

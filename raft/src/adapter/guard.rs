@@ -1,16 +1,16 @@
-//! Validation of a peer's message before it reaches a group's core. openraft trusts its peers: a term that
-//! overflows, a commit index that falls or a malformed batch would stop the group, for good once it is on
-//! disk. So a message that no sound member can have sent ends the connection that it came by.
+//! Validation of a peer's message before it reaches a group's Raft core. openraft trusts its peers: an overflowing
+//! term, a decreasing commit index or a malformed batch would stop the group, permanently once it is on disk. A message
+//! that no correct member could have sent therefore closes the connection on which it arrived.
 //!
-//! | of a message | must hold |
+//! | part of the message | requirement |
 //! |---|---|
-//! | sender | a member of the group or its present leader, and the node that the message's vote names |
-//! | term | at most [`TERM_LEAP_MAX`] beyond ours |
-//! | entries, the one before them, commit index | in the order of terms, none later than the vote |
-//! | the same against what is committed here | no other entry where one is committed, none before it |
-//! | payloads | record batches with a right checksum, trims of eight bytes |
+//! | sender | is a member of the group or its current leader, and is the node named in the message's vote |
+//! | term | is at most [`TERM_LEAP_MAX`] ahead of the local term |
+//! | entries, previous entry, commit index | terms do not decrease, and none exceeds the vote's term |
+//! | those positions, compared with the local commit | do not conflict with any committed entry |
+//! | payloads | record batches have a valid checksum; trims are eight bytes long |
 //!
-//! A message of an older term than ours is let through: openraft refuses it, and its sender learns why.
+//! A message with a term older than the local one passes: openraft rejects it, and the sender learns the newer term.
 
 use crate::adapter::codec::Marker;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
@@ -25,26 +25,26 @@ use protocol::batch::RecordBatch;
 use std::time::Duration;
 use storage::{EntryKind, planted};
 
-/// So far a term may lead ours: no cluster has held that many elections, and 2^32 such leaps are needed to
-/// reach the last term.
+/// The maximum by which a message's term may exceed the local term. No real cluster holds that many elections, and it
+/// takes 2^32 such jumps to exhaust the term range.
 const TERM_LEAP_MAX: u64 = 1 << 32;
-/// So long after a replica has worked with its group it may have missed a change of the members.
+/// After this long without contact with its group, a replica may have missed a membership change.
 const MISSED_AFTER: Duration = Duration::from_secs(10);
-/// The payload of a trim.
+/// The payload size of a trim entry.
 const TRIM_BYTES: usize = 8;
 
-/// Who a message is from.
+/// The membership status of a message's sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sender {
     /// A member of the group.
     Member,
-    /// It was one, and may not know yet that it is no more.
+    /// A former member, which may not know yet that it was removed.
     Removed,
-    /// It never was one.
+    /// A node that was never a member.
     Stranger,
 }
 
-/// What a replica knows when a message comes.
+/// The replica state against which an incoming message is validated.
 pub(crate) struct Guard {
     from: NodeId,
     sender: Sender,
@@ -53,7 +53,8 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// `may_replicate` is the word of the floor above on members that this replica's log does not name.
+    /// Captures the replica's state. `may_replicate` asks the upper layer whether a sender that this replica's log does
+    /// not list may still be a member.
     pub(crate) fn new(group: &Inner, from: NodeId, may_replicate: impl Fn() -> bool) -> Self {
         let (named, is_new, vote, committed) = {
             let metrics = group.raft.metrics();
@@ -63,8 +64,8 @@ impl Guard {
             let is_new = membership.nodes().next().is_none();
             (named, is_new, metrics.vote, metrics.local_committed)
         };
-        // A new replica knows no member before its first entry, and members may have changed while an old one
-        // slept. One that works with its group knows them.
+        // A new replica knows no members before its first entry, and an old one may have missed a membership change
+        // while it was out of contact. A replica in contact with its group knows the current members.
         let sender = if named {
             Sender::Member
         } else if !may_replicate() {
@@ -77,39 +78,39 @@ impl Guard {
         Self { from, sender, vote, committed }
     }
 
-    /// Refuses who is and was no member.
+    /// Rejects a sender that is neither a current nor a former member.
     pub(crate) fn check_known(&self) -> Result<(), Breach> {
         if self.sender == Sender::Stranger {
-            return breach(format!("node {} is no member of the group", self.from));
+            return breach(format!("node {} is not a member of the group", self.from));
         }
         Ok(())
     }
 
-    /// Whether the sender was removed from the group and does not know it: its message is refused, and it learns from
-    /// the metadata why.
+    /// Returns whether the sender was removed from the group without knowing it. Its message is rejected, and it learns
+    /// of its removal from the metadata.
     pub(crate) fn is_from_removed(&self, vote: &Vote) -> bool {
         self.sender == Sender::Removed && !self.is_followed(vote)
     }
 
-    /// Whether the vote is that of the leader that this replica follows. One that was removed leads on until its removal
-    /// is committed (Raft thesis, section 4.2.2).
+    /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader keeps leading until its
+    /// removal is committed (Raft thesis, section 4.2.2).
     fn is_followed(&self, vote: &Vote) -> bool {
         self.vote.is_committed() && self.vote.leader_id() == vote.leader_id()
     }
 
-    /// Checks what every message has.
+    /// Validates the sender and the vote, which every message carries.
     pub(crate) fn check_vote(&self, vote: &Vote) -> Result<(), Breach> {
         let (from, leader) = (self.from, vote.leader_id());
         if self.sender != Sender::Member && !self.is_followed(vote) && !planted!(StrangerHeard) {
-            return breach(format!("node {from} is no member of the group"));
+            return breach(format!("node {from} is not a member of the group"));
         }
         let speaker = Member::of(leader.voted_for).node;
         if speaker != from {
-            return breach(format!("node {from} speaks for node {speaker}"));
+            return breach(format!("node {from} sent a message on behalf of node {speaker}"));
         }
         let ours = self.vote.leader_id().term;
         if leader.term > ours.saturating_add(TERM_LEAP_MAX) {
-            return breach(format!("term {} where ours is {ours}", leader.term));
+            return breach(format!("term {} is too far ahead of local term {ours}", leader.term));
         }
         Ok(())
     }
@@ -125,7 +126,7 @@ impl Guard {
         for entry in &append.entries {
             let at = entry.log_id();
             if last.is_some_and(|last| last.leader_id.term > at.leader_id.term) {
-                return breach(format!("entry {at} after one of a later term"));
+                return breach(format!("entry {at} follows an entry of a later term"));
             }
             self.check_position(&append.vote, Some(&at))?;
             check_payload(entry)?;
@@ -141,7 +142,7 @@ impl Guard {
         }
         let checkpoint = &marker.checkpoint;
         if checkpoint.at.is_none() || checkpoint.log_start > checkpoint.next_offset {
-            return breach("a marker that stands for nothing".to_owned());
+            return breach("snapshot marker has no position or invalid offsets".to_owned());
         }
         self.check_position(
             &marker.vote,
@@ -151,28 +152,28 @@ impl Guard {
 
     fn check_leader(&self, vote: &Vote) -> Result<(), Breach> {
         self.check_vote(vote)?;
-        if vote.is_committed() { Ok(()) } else { breach("entries of a candidate".to_owned()) }
+        if vote.is_committed() { Ok(()) } else { breach("entries from a candidate".to_owned()) }
     }
 
-    /// Whether a log that a quorum chose for this vote can have an entry there.
+    /// Checks that the log of a leader elected with `vote` could contain an entry at `at`.
     fn check_position(&self, vote: &Vote, at: Option<&LogId>) -> Result<(), Breach> {
         let Some(at) = at else { return Ok(()) };
         if at.leader_id.term > vote.leader_id().term {
-            return breach(format!("entry {at} of a later term than its leader's"));
+            return breach(format!("entry {at} has a later term than its leader"));
         }
         let Some(committed) = &self.committed else { return Ok(()) };
         let by_term = at.leader_id.term.cmp(&committed.leader_id.term);
         let by_index = at.index.cmp(&committed.index);
-        // Terms never fall along a log, and one index has one term.
+        // Terms never decrease along a log, and each index has exactly one term.
         if by_term.is_eq() || by_term == by_index {
             Ok(())
         } else {
-            breach(format!("entry {at} where {committed} is committed"))
+            breach(format!("entry {at} conflicts with committed entry {committed}"))
         }
     }
 }
 
-/// Whether the replica has heard a leader lately, or leads and was heard.
+/// Returns whether the replica recently had contact with its leader or, if it is the leader, with a quorum.
 fn works(group: &Inner) -> bool {
     let leads = matches!(*group.role.borrow(), Role::Leading { .. } | Role::Taking { .. });
     if leads {
@@ -191,11 +192,11 @@ fn check_payload(entry: &Entry) -> Result<(), Breach> {
         EntryKind::Data if planted!(FollowerDiffers) => Ok(()),
         EntryKind::Data => match RecordBatch::split_stored(data.payload.clone()) {
             Ok(batches) if batches.len() == 1 => Ok(()),
-            Ok(batches) => breach(format!("entry {at} with {} record batches", batches.len())),
+            Ok(batches) => breach(format!("entry {at} has {} record batches, not 1", batches.len())),
             Err(error) => breach(format!("entry {at}: {error}")),
         },
         EntryKind::Trim if data.payload.len() != TRIM_BYTES => {
-            breach(format!("entry {at}: a trim of {} bytes", data.payload.len()))
+            breach(format!("entry {at}: invalid trim payload of {} bytes", data.payload.len()))
         }
         EntryKind::Trim | EntryKind::Command | EntryKind::Blank | EntryKind::Membership => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! Which messages reach a core: one row for each rule.
+//! Tests of message validation, with one case per rule.
 
 use super::*;
 use crate::adapter::checkpoint::Checkpoint;
@@ -12,7 +12,7 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-/// Node 2 speaks to a replica of term 5 that has committed 4.10.
+/// Returns a guard for a message from node 2 to a replica in term 5 that has committed entry 4.10.
 fn guard() -> Guard {
     Guard {
         from: NodeId(2),
@@ -29,17 +29,17 @@ fn why(checked: Result<(), Breach>) -> String {
 #[test]
 fn a_message_is_its_senders_and_he_a_member() {
     assert_eq!(guard().check_vote(&Vote::new(6, 2)), Ok(()));
-    assert_eq!(why(guard().check_vote(&Vote::new(6, 3))), "node 2 speaks for node 3");
+    assert_eq!(why(guard().check_vote(&Vote::new(6, 3))), "node 2 sent a message on behalf of node 3");
     let stranger = Guard { sender: Sender::Stranger, ..guard() };
-    assert_eq!(why(stranger.check_vote(&Vote::new(6, 2))), "node 2 is no member of the group");
-    // It was removed while it led, and its removal is not committed here yet.
+    assert_eq!(why(stranger.check_vote(&Vote::new(6, 2))), "node 2 is not a member of the group");
+    // The sender was removed while it was leader, and this replica has not committed the removal yet.
     assert_eq!(stranger.check_vote(&Vote::new_committed(5, 2)), Ok(()));
     assert!(!stranger.is_from_removed(&Vote::new(6, 2)));
     let removed = Guard { sender: Sender::Removed, ..stranger };
     assert!(removed.is_from_removed(&Vote::new(6, 2)));
     assert!(
         !removed.is_from_removed(&Vote::new_committed(5, 2)),
-        "it leads on until that is committed"
+        "a removed leader keeps leading until its removal is committed"
     );
 }
 
@@ -49,7 +49,7 @@ fn a_term_leaps_at_most_so_far() {
     for term in [6 + TERM_LEAP_MAX, u64::MAX] {
         assert_eq!(
             why(guard().check_vote(&Vote::new(term, 2))),
-            format!("term {term} where ours is 5")
+            format!("term {term} is too far ahead of local term 5")
         );
     }
 }
@@ -76,16 +76,16 @@ fn append(term: u64, prev: LogId, entries: &[LogId], commit: LogId) -> AppendEnt
 fn what_is_committed_is_neither_replaced_nor_taken_back() {
     for (append, part) in [
         (append(5, id(4, 10), &[id(5, 11), id(5, 12)], id(4, 10)), ""),
-        // An uncommitted tail may be replaced, and an old commit index be said again.
+        // An uncommitted tail may be replaced, and an old commit index may be repeated.
         (append(6, id(4, 10), &[id(6, 11)], id(3, 7)), ""),
-        // Its sender lags behind a change of leader, and is told so by the core.
+        // The sender has missed a leader change; the core responds with the newer term.
         (append(4, id(4, 10), &[id(4, 11)], id(9, 1)), ""),
         (append(6, id(4, 8), &[id(6, 9)], id(4, 10)), "where T4-N"),
         (append(6, id(5, 9), &[], id(4, 10)), "committed"),
         (append(6, id(4, 10), &[id(6, 11)], id(6, 3)), "committed"),
         (append(6, id(3, 12), &[], id(4, 10)), "committed"),
         (append(6, id(4, 10), &[id(7, 11)], id(4, 10)), "later term than its leader"),
-        (append(7, id(4, 10), &[id(6, 11), id(5, 12)], id(4, 10)), "after one of a later term"),
+        (append(7, id(4, 10), &[id(6, 11), id(5, 12)], id(4, 10)), "follows an entry of a later"),
     ] {
         let why = why(guard().check_append(&append));
         assert_eq!(why.is_empty(), part.is_empty(), "{append}: {why}");
@@ -93,7 +93,7 @@ fn what_is_committed_is_neither_replaced_nor_taken_back() {
     }
     let mut candidate = append(6, id(4, 10), &[], id(4, 10));
     candidate.vote = Vote::new(6, 2);
-    assert_eq!(why(guard().check_append(&candidate)), "entries of a candidate");
+    assert_eq!(why(guard().check_append(&candidate)), "entries from a candidate");
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_payload_that_would_stop_the_group_is_refused() {
     let payload = Bytes::from_static(b"12345");
     append.entries[0].payload =
         EntryPayload::Normal(Data { kind: EntryKind::Trim, payload, placed: None, ticket: None });
-    assert!(why(guard().check_append(&append)).contains("a trim of 5 bytes"));
+    assert!(why(guard().check_append(&append)).contains("invalid trim payload of 5 bytes"));
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! The handle on the core of one group. All calls to openraft go through it, because they may be cancelled here.
+//! A cancellation-safe handle to a group's Raft core. All calls to openraft go through it.
 //!
-//! openraft's own may not (0.10.0-alpha.37, `RaftInner::join_core_task`): the first call that finds the core stopped joins its task, and
-//! if that call is dropped meanwhile, every later one panics. Deadlines and `select!` drop calls at any time.
+//! openraft's own calls are not cancellation-safe (0.10.0-alpha.37, `RaftInner::join_core_task`): the first call that
+//! finds the core stopped joins its task, and if that call is dropped while joining, every later call panics. Deadlines
+//! and `select!` can drop a call at any time.
 
 use crate::adapter::config::Types;
 use crate::adapter::machine::Raft;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::task::{JoinError, coop};
 
-/// The way to a running or stopped core.
+/// A handle to a running or stopped Raft core.
 pub(crate) struct RaftHandle(Arc<Raft>);
 
 impl RaftHandle {
@@ -32,12 +33,12 @@ impl RaftHandle {
         self.0.server_metrics()
     }
 
-    /// Starts or stops the election clock.
+    /// Starts or stops the election timer.
     pub(crate) fn tick(&self, runs: bool) {
         self.0.runtime_config().tick(runs);
     }
 
-    /// Makes a call. One that is dropped before the core has taken it has no effect.
+    /// Calls the core. A call that is dropped before the core receives it has no effect.
     pub(crate) fn call<F>(&self, call: impl FnOnce(Arc<Raft>) -> F) -> Call<'_, F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -49,19 +50,19 @@ impl RaftHandle {
         }
     }
 
-    /// Stands for election, with a pre-vote first or without.
+    /// Starts an election, optionally preceded by a pre-vote.
     pub(crate) fn elect(&self, pre_vote: bool) -> Call<'_, Result<(), Fatal<Types>>> {
         self.call(|raft| async move { raft.trigger().elect(pre_vote).await })
     }
 
-    /// Stops the core and waits for its end.
+    /// Stops the core and waits for it to exit.
     pub(crate) fn shutdown(&self) -> Call<'_, Result<(), JoinError>> {
         let mut call = self.call(|raft| async move { raft.shutdown().await });
         call.stops_core = true;
         call
     }
 
-    /// Whether the core has said that it stops, or has panicked.
+    /// Returns whether the core has reported that it is stopping, or has panicked.
     fn has_stopped(&self) -> bool {
         let mut metrics = self.metrics();
         let said_so = metrics.borrow_and_update().running_state.is_err();
@@ -69,11 +70,12 @@ impl RaftHandle {
     }
 }
 
-/// A call under way. If it is dropped when the core has stopped, a task takes it to its end, which comes with that of the core.
+/// An in-flight call. If it is dropped after the core has stopped, a background task drives it until the core has
+/// exited.
 pub(crate) struct Call<'a, T: Send + 'static> {
     handle: &'a RaftHandle,
     unfinished: Option<BoxFuture<'static, T>>,
-    /// Whether it is a shutdown, which joins the core while that still runs.
+    /// Whether this is a shutdown, which starts joining the core while it is still running.
     stops_core: bool,
 }
 
@@ -81,7 +83,7 @@ impl<T: Send> Future for Call<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let call = self.unfinished.as_mut().expect("no future is polled after its end");
+        let call = self.unfinished.as_mut().expect("a future is not polled after completion");
         let answer = ready!(call.poll_unpin(context));
         self.unfinished = None;
         Poll::Ready(answer)

@@ -1,4 +1,4 @@
-//! Calls that are cancelled while a core ends leave the later ones their error.
+//! Tests that cancelling a call while the core is stopping makes later calls return an error instead of panicking.
 
 use crate::transport::{Answer, Handler, Hello, Request};
 use crate::{ClusterSecret, Group, GroupSpec, NoCommands, Node, NodeId, NodeOptions, Timing};
@@ -25,7 +25,7 @@ impl Handler for NoPeers {
     }
 }
 
-/// Runs a test with a replica that waits to be added to its group: nothing else calls its core.
+/// Runs a test with a replica that is waiting to be added to its group, so nothing else calls its core.
 async fn with_replica(test: impl AsyncFnOnce(Group)) {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(StoreOptions {
@@ -66,7 +66,7 @@ async fn with_replica(test: impl AsyncFnOnce(Group)) {
     store.close().unwrap();
 }
 
-/// Uses up this task's cooperative budget but for `left` operations: whatever it awaits after them is pending.
+/// Consumes this task's cooperative budget except for `left` operations. Any await after those returns pending.
 async fn keep_budget(left: usize) {
     yield_now().await;
     let whole = std::iter::from_fn(|| coop::consume_budget().now_or_never()).count();

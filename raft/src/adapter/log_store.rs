@@ -1,9 +1,8 @@
 //! `RaftLogStorage` over `storage::Log`.
 //!
-//! Order is the log's: appends, cuts and votes of a group go through one queue, so a vote is durable
-//! only after every earlier append (a newer vote releases the older leader's pending answers). What
-//! openraft reads to replicate has payloads and is bounded by bytes; what it reads to apply has headers
-//! only.
+//! A group's appends, truncations and votes go through one queue in order, so a vote becomes durable only after every
+//! earlier append (a newer vote releases the previous leader's pending responses). Reads for replication include
+//! payloads and are bounded in bytes. Reads for applying entries return only headers.
 
 use crate::adapter::config::{
     Data, Entry, LogId, Membership, Placed, Types, Vote, log_id, position,
@@ -23,13 +22,13 @@ use storage::{EntryKind, Index, Marker, StoredEntry, planted};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// Payload bytes of one AppendEntries: openraft itself only counts entries. The first entry is sent
-/// whatever its size.
+/// The payload limit of one AppendEntries request; openraft itself only limits the entry count. The first entry is
+/// always sent, regardless of its size.
 const REPLICATION_BYTES_MAX: usize = 1 << 20;
-/// Headers read at a time for apply.
+/// The number of headers read at a time when applying entries.
 const HEADERS_MAX: usize = 256;
 
-/// The log store; also a reader. Clones are the same log.
+/// The log store, which is also its own reader. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     replica: Arc<Replica>,
@@ -40,7 +39,7 @@ impl LogStore {
         Self { replica }
     }
 
-    /// The entries of the range that exist, clamped to the log; of data only the batches' headers.
+    /// Reads the entries of `range` that exist in the log. Data entries contain only their batch header.
     fn headers(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut next = range.start;
@@ -56,7 +55,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// The half-open range that openraft means, within what the log has.
+    /// Converts `range` to a half-open range and clamps it to the log.
     fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
         let state = self.replica.log.state();
         let first = state.purged.map_or(0, |marker| marker.first_kept().get());
@@ -146,7 +145,7 @@ impl RaftLogStorage<Types> for LogStore {
         let (saved, durable) = oneshot::channel();
         let done = Box::new(move |result| drop(saved.send(result)));
         self.replica.log.save_vote(storage::codec::encode(vote), done)?;
-        durable.await.map_err(|_dropped| io::Error::other("the commit thread is gone"))?
+        durable.await.map_err(|_dropped| io::Error::other("the commit thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -154,8 +153,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        // The log answers only what it surely has: openraft would not start on a position beyond its last entry,
-        // and would never let go of a wrong entry below it.
+        // The log returns only a position that it definitely contains: openraft refuses to start with a commit position
+        // beyond its last entry, and would never truncate a wrong entry below that position.
         Ok(self.replica.log.committed()?.map(log_id))
     }
 
@@ -169,7 +168,7 @@ impl RaftLogStorage<Types> for LogStore {
         for entry in entries {
             let (stored, ticket) = to_stored(entry);
             if let Some(ticket) = ticket {
-                // Before the log is called: from here on it may be in the log.
+                // Mark the ticket before calling the log: from this point on, the entry may be in the log.
                 ticket.hand();
                 if let Some(observer) = ticket.followers() {
                     self.replica.observe_followers(stored.position.index, observer);
@@ -203,10 +202,10 @@ impl RaftLogStorage<Types> for LogStore {
         if planted!(TruncateNothing) {
             return Ok(());
         }
-        // The last guard: better a replica that stands still than one that forgot what it served.
+        // Last line of defense: it is better to stop the replica than to lose entries that it has already served.
         let applied = self.replica.watermark.borrow().applied;
         if applied.map(Index::get) > last.map(|last| last.index) {
-            let why = format!("entries after {last:?} are to go, but {applied:?} is applied");
+            let why = format!("cannot truncate after {last:?}: {applied:?} is already applied");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         let log = self.replica.log.clone();
@@ -219,7 +218,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-/// Purges up to a log id: what the log knows of its own entries, or the installed marker beyond them.
+/// Purges the log up to `upto`. The next offset comes from the installed snapshot marker if there is one, and otherwise
+/// from the log.
 fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
     let position = position(upto);
     let state = replica.log.state();
@@ -239,8 +239,8 @@ fn purge(replica: &Replica, upto: &LogId) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs disk work off the async threads. A runtime of one thread is that of a simulation, where other threads would make
-/// chance of the order of things, or of a test: there it runs at once.
+/// Runs disk I/O on the blocking thread pool. On a single-threaded runtime it runs inline: that runtime belongs to a
+/// test or a simulation, where extra threads would make the order of events nondeterministic.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -250,7 +250,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// The last log id of each term within `first..=last`: openraft's list of leaders.
+/// Returns the last log id of each term within `first..=last`, from which openraft builds its list of leaders.
 fn last_of_each_term(terms: &[(storage::Term, Index)], first: LogId, last: LogId) -> Vec<LogId> {
     let mut ids: Vec<LogId> = terms
         .iter()
@@ -261,7 +261,7 @@ fn last_of_each_term(terms: &[(storage::Term, Index)], first: LogId, last: LogId
     ids
 }
 
-/// What openraft hands over, as the log keeps it, and the proposal it came from.
+/// Converts an openraft entry to a storage entry and the ticket of its proposal.
 pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<Ticket>>) {
     let position = position(&entry.log_id());
     let (kind, payload, ticket) = match entry.payload {
@@ -274,14 +274,14 @@ pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<Ticket>>) {
     (storage::Entry { position, kind, payload }, ticket)
 }
 
-/// An entry as the log gives it back.
+/// Converts an entry read from the log to an openraft entry.
 fn from_stored(stored: StoredEntry) -> io::Result<Entry> {
     let StoredEntry { header, payload } = stored;
     let placed = Placed { base_offset: header.base_offset, record_count: header.record_count };
     from_parts(log_id(header.position), header.kind, payload, Some(placed))
 }
 
-/// An entry from its parts; a membership is decoded.
+/// Builds an entry from its parts, decoding the payload of a membership entry.
 pub(crate) fn from_parts(
     log_id: LogId,
     kind: EntryKind,

@@ -1,14 +1,14 @@
-//! `RaftStateMachine`: applies headers, moves the watermark, takes checkpoints at segments' ends.
+//! `RaftStateMachine`: applies entry headers, advances the watermark, and takes checkpoints at segment boundaries.
 //!
-//! Invariants, checked in release (a breach stops the group):
-//! - applied indices are dense;
-//! - an entry's base offset is the next offset of what was applied before it;
-//! - `log_start <= high watermark`, and both only grow;
-//! - a checkpoint stands at a sealed segment's end that this node's disk has, so after a crash it is
-//!   never ahead of the log (openraft closes such a hole by purging the whole log).
+//! Invariants, also checked in release builds (a violation stops the group):
+//! - applied indices are consecutive;
+//! - an entry's base offset equals the next offset after the previously applied entry;
+//! - `log_start <= high watermark`, and neither decreases;
+//! - a checkpoint is taken at the end of a sealed segment that is durable on this node, so after a crash it is never
+//!   ahead of the log (openraft would close such a gap by purging the whole log).
 //!
-//! The segment that ends at `i` is sealed when `i + 1` is appended. So the state as of `i` is caught
-//! right before `i + 1` is applied: earlier the segment's end is not known, and later that state is gone.
+//! The segment that ends at `i` is sealed when `i + 1` is appended. The state as of `i` is therefore captured just
+//! before `i + 1` is applied: before that the segment boundary is unknown, and afterwards the state has changed.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::config::{Answer, Data, Entry, LogId, StoredMembership, Types, position};
@@ -26,10 +26,10 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use storage::{EntryKind, Index, Offset, Position};
 
-/// Entries applied between two moves of the watermark.
+/// The maximum number of entries applied between two watermark updates.
 const APPLY_MAX: usize = 256;
-/// Checkpoints that wait for their entry to be flushed. When full the oldest goes: the log is then
-/// purged in larger steps, no more.
+/// The maximum number of checkpoints waiting for their entry to be flushed. On overflow the oldest is dropped, which
+/// only means that the log is purged in larger steps.
 const PENDING_MAX: usize = 4;
 
 /// openraft with this state machine.
@@ -38,15 +38,15 @@ pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 /// A replica's state machine.
 pub(crate) struct StateMachine {
     replica: Arc<Replica>,
-    /// Behind a lock only because openraft asks for `Sync`.
+    /// Locked only because openraft requires `Sync`.
     machine: Mutex<Box<dyn Machine>>,
     applied: Option<Position>,
     membership: StoredMembership,
     log_start: Offset,
     next_offset: Offset,
-    /// Taken at a segment's end, not yet durable.
+    /// Checkpoints taken at a segment boundary that are not durable yet.
     pending: VecDeque<Checkpoint>,
-    /// What a follower that is too far behind is sent; shared with the builder.
+    /// The snapshot sent to a follower that is too far behind; shared with the snapshot builder.
     current: Arc<Mutex<Option<Arc<Checkpoint>>>>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct StateMachine {
 const UNPOISONED: &str = "a machine that panicked is never used again";
 
 impl StateMachine {
-    /// The machine as of the newest checkpoint the log still reaches; openraft replays the rest.
+    /// Restores the state machine from the newest checkpoint that matches the log. openraft replays the later entries.
     pub(crate) fn recover(replica: &Arc<Replica>, machine: Box<dyn Machine>) -> io::Result<Self> {
         let state = replica.log.state();
         let mut restored = Self {
@@ -88,7 +88,7 @@ impl StateMachine {
             (None, None) => {}
             (None, Some(purged)) => {
                 return Err(broken(format!(
-                    "{}: the log begins after {purged} and no checkpoint stands there",
+                    "{}: the log is purged up to {purged}, but has no checkpoint there",
                     replica.log.name()
                 )));
             }
@@ -106,7 +106,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// The state as it is now.
+    /// Returns a checkpoint of the current state.
     fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             at: self.applied,
@@ -129,12 +129,12 @@ impl StateMachine {
         ));
     }
 
-    /// Applies one entry; checks that it is the next one.
+    /// Applies one entry after checking that it is the next in sequence.
     fn apply_one(&mut self, entry: Entry) -> io::Result<Answer> {
         let at = position(&entry.log_id());
         let due = self.applied.map_or(Index::ZERO, |applied| applied.index.next());
         if at.index != due {
-            return Err(self.breach(at, &format!("entry {due} is the next to apply")));
+            return Err(self.breach(at, &format!("expected entry {due}")));
         }
         let base_offset = self.next_offset;
         let reply = match entry.payload {
@@ -152,17 +152,17 @@ impl StateMachine {
 
     fn apply_data(&mut self, at: Position, data: &Data) -> io::Result<Vec<u8>> {
         let Some(placed) = data.placed else {
-            return Err(self.breach(at, "the log gave no offsets"));
+            return Err(self.breach(at, "the log assigned no offsets"));
         };
         if placed.base_offset != self.next_offset {
-            let why = format!("offset {} is due, not {}", self.next_offset, placed.base_offset);
+            let why = format!("expected offset {}, got {}", self.next_offset, placed.base_offset);
             return Err(self.breach(at, &why));
         }
         match data.kind {
             EntryKind::Data => {
                 let Some(header) = data.payload.get(..HEADER_BYTES) else {
                     let have = data.payload.len();
-                    return Err(self.breach(at, &format!("{have} bytes of a batch's header")));
+                    return Err(self.breach(at, &format!("batch header has only {have} bytes")));
                 };
                 let machine = self.machine.get_mut().expect(UNPOISONED);
                 machine.data(at, placed.base_offset, header);
@@ -179,16 +179,16 @@ impl StateMachine {
                 machine.apply(at, &data.payload)
             }
             EntryKind::Blank | EntryKind::Membership => {
-                Err(self.breach(at, "a blank or a membership is not a normal entry"))
+                Err(self.breach(at, "a normal entry has the kind blank or membership"))
             }
         }
     }
 
     fn breach(&self, at: Position, why: &str) -> io::Error {
-        broken(format!("{}: apply of {at}: {why}", self.replica.log.name()))
+        broken(format!("{}: cannot apply {at}: {why}", self.replica.log.name()))
     }
 
-    /// Before the entry after a sealed segment's end is applied: catches the state as of that end.
+    /// Captures a checkpoint if the last applied entry ends a sealed segment. Called before the next entry is applied.
     fn catch(&mut self, ends: &mut VecDeque<Index>) {
         let Some(applied) = self.applied.map(|applied| applied.index) else { return };
         while ends.pop_front_if(|end| *end < applied).is_some() {}
@@ -201,7 +201,7 @@ impl StateMachine {
         }
     }
 
-    /// Makes checkpoints durable whose entry is.
+    /// Persists the pending checkpoints whose entries have been flushed.
     async fn settle(&mut self) -> io::Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -215,13 +215,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// The ends of sealed segments from the applied entry on.
+    /// Returns the last index of each sealed segment, starting at the last applied entry.
     fn ends(&self) -> VecDeque<Index> {
         let from = self.applied.map_or(Index::ZERO, |applied| applied.index);
         self.replica.log.sealed_from(from).into()
     }
 
-    /// Applies a chunk, moves the watermark, then answers: who hears of its write can read it.
+    /// Applies a chunk of entries and advances the watermark before responding, so an acknowledged write is always
+    /// readable.
     async fn apply_chunk(
         &mut self,
         chunk: Vec<io::Result<EntryResponder<Types>>>,
@@ -296,20 +297,21 @@ impl RaftStateMachine<Types> for StateMachine {
         let checkpoint = *snapshot;
         if !checkpoint.is_at(meta.last_log_id.as_ref()) {
             return Err(broken(format!(
-                "{}: a marker of {:?} came for {:?}",
+                "{}: snapshot marker is at {:?}, expected {:?}",
                 self.replica.log.name(),
                 checkpoint.at,
                 meta.last_log_id
             )));
         }
         if let Some(marker) = checkpoint.marker() {
-            // Durable before openraft purges the log up to it; useless, not harmful, until then.
+            // The checkpoint must be durable before openraft purges the log up to it. Until then it is unused but
+            // harmless.
             put(Arc::clone(&self.replica), &checkpoint).await?;
             self.replica.install(marker);
         }
         self.pending.clear();
         self.restore(&checkpoint)?;
-        // What lies below is about to be purged here.
+        // The records below the checkpoint are about to be purged on this replica.
         self.log_start = self.log_start.max(checkpoint.next_offset);
         self.publish();
         self.set_current(checkpoint);
@@ -327,7 +329,7 @@ impl RaftStateMachine<Types> for StateMachine {
 enum Source {
     /// The durable checkpoint at a purge point.
     Stored(Index),
-    /// The state as it was when the builder was made.
+    /// The applied state at the time the builder was created.
     Applied(Box<Checkpoint>),
 }
 
@@ -358,7 +360,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// The durable checkpoint at `index`.
+/// Reads the durable checkpoint at `index`.
 fn stored(replica: &Replica, index: Index) -> io::Result<Checkpoint> {
     let checkpoints = replica.log.checkpoints()?;
     let found = checkpoints.iter().find(|(at, _)| at.index == index);
@@ -379,19 +381,19 @@ async fn put(replica: Arc<Replica>, checkpoint: &Checkpoint) -> io::Result<()> {
     .await
 }
 
-/// Our invariant or the disk: the group stops.
+/// Returns the error for a violated invariant or corrupt data, which stops the group.
 fn broken(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// The payload of a trim.
+/// Encodes the payload of a trim entry.
 pub(crate) fn trim_payload(offset: Offset) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(&offset.get().to_be_bytes())
 }
 
 fn trim_offset(payload: &[u8]) -> io::Result<Offset> {
     let bytes = payload.try_into().map_err(|_wrong_length| {
-        broken(format!("a trim has 8 bytes of payload, not {}", payload.len()))
+        broken(format!("a trim payload must be 8 bytes, got {}", payload.len()))
     })?;
     Ok(Offset::new(u64::from_be_bytes(bytes)))
 }

@@ -1,17 +1,17 @@
-//! openraft's traits over Ottla's own log, transport and machines. Private: nothing above this
-//! module sees a type of openraft.
+//! Implementations of openraft's traits on Ottla's own log, transport and state machines. The module is private, and
+//! openraft's types are not exposed to higher layers.
 //!
 //! ```text
-//!   config      the types openraft is run with: an entry's data, its answer, the responder
-//!   handle      calls to the core, made safe to cancel
-//!   ticket      what became of one proposal of this node, told by the log itself
-//!   replica     what the parts of one replica share: log, watermark, purge point
+//!   config      openraft's type configuration: entry data, apply result, responder
+//!   handle      cancellation-safe calls to the core
+//!   ticket      the progress of one local proposal, as reported by the log
+//!   replica     state shared by the parts of one replica: log, watermark, purge point
 //!   log_store   RaftLogStorage   over storage::Log
-//!   machine     RaftStateMachine over Machine: apply reads headers, moves watermarks
-//!   checkpoint  a machine's state at a segment's end; also what a snapshot is
-//!   codec       AppendEntries around `Bytes`; every other message by storage::codec
+//!   machine     RaftStateMachine over Machine: applies headers, advances watermarks
+//!   checkpoint  machine state at a segment boundary; also used as the snapshot
+//!   codec       zero-copy AppendEntries; all other messages use storage::codec
 //!   network     RaftNetworkV2    over Transport
-//!   guard       what a peer's message must be before the core hears it
+//!   guard       validation of peer messages before they reach the core
 //!   service     the receiving end of network
 //! ```
 

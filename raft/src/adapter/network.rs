@@ -1,9 +1,9 @@
-//! `RaftNetworkV2` over the transport: what a replica asks of its peers.
+//! `RaftNetworkV2` over the transport: the requests that a replica sends to its peers.
 //!
-//! Votes, pre-votes, heartbeats and leadership transfers take the control lane, entries and markers the
-//! data lane, so a full data connection never costs an election. Catch-up traffic for a lagging replica has its own
-//! lane, and is throttled if the replica is new. Each request has a deadline of its own: openraft's is too short for a
-//! large batch on a slow disk, and without one a hung peer would hold up the purge for ever.
+//! Votes, pre-votes, heartbeats and leadership transfers use the control lane, while entries and snapshot markers use
+//! the data lane, so a saturated data connection never causes an election. Catch-up traffic for a lagging replica has
+//! its own lane, and is throttled if the replica is new. Each request has its own deadline: openraft's is too short for
+//! a large batch on a slow disk, and without one a hung peer would block log purging forever.
 
 use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, Kind};
@@ -33,23 +33,25 @@ use std::time::Duration;
 use storage::{EntryKind, Index};
 use tokio::time::{Instant, timeout_at};
 
-/// A follower answers entries when they are on its disk; a disk may stall for seconds.
+/// The AppendEntries timeout. A follower responds once the entries are on disk, and a disk may stall for seconds.
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
 /// The slowest link that large entries must get through: a request's timeout grows with its size at this rate.
 /// With a fixed timeout, an entry that takes longer to send would be sent again forever.
 const APPEND_BYTES_PER_SECOND_MIN: usize = 1 << 20;
-/// A new replica takes its turn among those that its node gets.
+/// The AppendEntries timeout for a new replica, whose writes queue behind those of other new replicas on its node.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
-/// How far the log is committed goes with the next entries, if some come so soon, and else by itself.
+/// How long a commit index update waits to be piggybacked on the next entries before it is sent on its own.
 const COMMIT_WITHIN: Duration = Duration::from_millis(10);
-/// The same after records. Leaders serve those, so nothing on a follower waits for their commit.
+/// The commit index delay after record batches. It is longer because only leaders serve records, so nothing on a
+/// follower waits for their commit.
 const RECORDS_COMMIT_WITHIN: Duration = Duration::from_millis(100);
-/// What a new replica is sent at a time: live records that share a disk or a thread with it wait for no more than this.
+/// The size of the pieces sent to a new replica. Live traffic that shares its disk or thread waits for at most one
+/// piece.
 const PIECE_BYTES: usize = 256 << 10;
-/// A marker is at most 16 MiB and made durable before it is answered.
+/// The timeout for a snapshot marker, which is at most 16 MiB and is made durable before the response.
 const MARKER_WITHIN: Duration = Duration::from_secs(10);
 
-/// Makes a client per peer for one group.
+/// The factory for one group's per-peer clients.
 #[derive(Clone)]
 pub(crate) struct Network {
     transport: Transport,
@@ -69,8 +71,8 @@ impl Network {
     }
 }
 
-/// The payload bytes of a request whose entries are all committed: it goes to a replica that is behind, for which nobody
-/// waits.
+/// Returns the payload size of a catch-up request, or `None` for any other request. A catch-up request contains only
+/// committed entries, so its target is lagging and no proposal waits for it.
 pub(crate) fn catch_up_bytes(request: &AppendEntriesRequest<Types>) -> Option<usize> {
     let last = request.entries.last()?.log_id();
     let is_behind = last.index < request.leader_commit?.index;
@@ -84,12 +86,13 @@ fn payload_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Whether an entry is a batch of records.
+/// Returns whether an entry is a record batch.
 pub(crate) fn is_records(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Data)
 }
 
-/// Takes the first entries off a request, one at least and [`PIECE_BYTES`] at most, as a request of their own.
+/// Splits the leading entries off `request` into a new request: at least one entry, and otherwise at most
+/// [`PIECE_BYTES`].
 fn first_piece(request: &mut AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
     let mut bytes = 0;
     let is_beyond = |entry: &Entry| {
@@ -104,8 +107,8 @@ fn first_piece(request: &mut AppendEntriesRequest<Types>) -> AppendEntriesReques
     piece
 }
 
-/// Leaves out the requests that only say how far the log is committed, where entries follow soon that say it too: a lone record
-/// costs two frames less then.
+/// Drops requests that only update the commit index if a later request soon carries the same update. This saves two
+/// frames for each individually produced record.
 fn without_lone_commits(
     requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> {
@@ -131,10 +134,10 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The answers to a stream of AppendEntries.
+/// The responses to a stream of AppendEntries requests.
 type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
-/// One peer of one group.
+/// The client for one peer of one group.
 pub(crate) struct Peer {
     network: Network,
     target: Member,
@@ -142,7 +145,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Sends one AppendEntries, and notes what the follower has stored.
+    /// Sends one AppendEntries request and records the follower's progress.
     async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -173,7 +176,7 @@ impl Peer {
         Ok(answer)
     }
 
-    /// Sends a new replica what it lacks, piece by piece and at the pace of this node.
+    /// Sends catch-up entries to a new replica in pieces, throttled to this node's catch-up rate.
     async fn fill(
         &mut self,
         mut request: AppendEntriesRequest<Types>,
@@ -184,7 +187,7 @@ impl Peer {
             self.network.paces.sent.pass(piece.entries.iter().map(payload_bytes).sum()).await;
             match self.append(piece, Lane::CatchUp, CATCH_UP_WITHIN).await? {
                 AppendEntriesResponse::Success if !request.entries.is_empty() => is_first = false,
-                // openraft would take it for a conflict at the beginning of the whole request.
+                // openraft would misread this as a conflict at the start of the whole request.
                 AppendEntriesResponse::Conflict if !is_first => {
                     let why = "the follower lost entries between two pieces";
                     return Err(RPCError::Network(NetworkError::from_string(why)));
@@ -197,7 +200,7 @@ impl Peer {
         }
     }
 
-    /// Tells of a follower whose log got shorter than what it had acknowledged.
+    /// Detects and logs a follower that has lost entries it had acknowledged.
     fn watch(
         &mut self,
         previous: Option<Index>,
@@ -218,12 +221,12 @@ impl Peer {
             Some(Setback::Lost(last)) => {
                 self.network.replica.followers.note_setback(follower, last);
                 tracing::error!(
-                    "{log}: node {follower} has lost entries up to {last} that it had acknowledged, and gets them again: \
-                     its disk is an older copy, or does not keep what it was told to flush"
+                    "{log}: node {follower} lost acknowledged entries up to {last}; resending them. \
+                        Its disk was restored from an older copy, or does not persist flushed data"
                 );
             }
             Some(Setback::Over) => {
-                tracing::info!("{log}: node {follower} has again what its log had lost");
+                tracing::info!("{log}: node {follower} has recovered its lost entries");
             }
             None => {}
         }
@@ -239,7 +242,7 @@ impl Peer {
         Ok(self.ask_timed(lane, kind, body, within).await?.0)
     }
 
-    /// The answer, and how long entries took to be stored there.
+    /// Sends a request. Returns the response and, for entries, the time the peer took to store them.
     async fn ask_timed<T: DeserializeOwned>(
         &self,
         lane: Lane,
@@ -254,9 +257,9 @@ impl Peer {
             .call(self.target.node, lane, kind.byte(), replica.group, body, deadline)
             .await
             .map_err(|error| match error {
-                // It backs off, ...
+                // openraft backs off from an unreachable peer.
                 CallError::NotSent { .. } => Unreachable::from_string(error).into(),
-                // ... or tries again: the peer was there.
+                // The peer was reachable, so openraft retries without backing off.
                 CallError::Unanswered { .. } => RPCError::Network(NetworkError::from_string(error)),
             })?;
         match codec::decode_reply(&reply) {
@@ -285,7 +288,7 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let lane = match catch_up_bytes(&request) {
-            // One that votes was away, and is needed: it comes back as fast as it can.
+            // A lagging voter is needed for the quorum, so it catches up without throttling.
             Some(_) if self.network.replica.votes(self.target) => Lane::CatchUp,
             Some(_) => return Box::pin(self.fill(request)).await,
             None if request.entries.is_empty() => Lane::Control,
@@ -356,7 +359,7 @@ mod tests {
         log_id(Position::new(Term::new(1), Index::new(index)))
     }
 
-    /// A request that has the entry after the committed one, or none.
+    /// Builds a request that carries either the entry after `committed` or no entries.
     fn request(committed: u64, has_entry: bool) -> AppendEntriesRequest<Types> {
         let entry = Entry { log_id: at(committed + 1), payload: EntryPayload::Blank };
         AppendEntriesRequest {
@@ -376,7 +379,7 @@ mod tests {
         sender.unbounded_send(request(1, false)).unwrap();
         sender.unbounded_send(request(2, false)).unwrap();
         sender.unbounded_send(request(3, true)).unwrap();
-        assert_eq!(next().await, Some((Some(at(3)), 1)), "the others say less");
+        assert_eq!(next().await, Some((Some(at(3)), 1)), "earlier commit updates are superseded");
 
         let before = Instant::now();
         sender.unbounded_send(request(4, false)).unwrap();
@@ -385,11 +388,11 @@ mod tests {
 
         sender.unbounded_send(request(5, false)).unwrap();
         drop(sender);
-        assert_eq!(next().await, Some((Some(at(5)), 0)), "nothing is lost at the end");
+        assert_eq!(next().await, Some((Some(at(5)), 0)), "the last update is still sent");
         assert_eq!(next().await, None);
     }
 
-    /// A request with batches of these sizes, from entry 1 on.
+    /// Builds a request with batches of the given sizes, starting at index 1.
     fn batches(sizes: &[usize]) -> AppendEntriesRequest<Types> {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();

@@ -1,4 +1,4 @@
-//! What the parts of one replica share: the log store, the state machine and the group's handle.
+//! The state shared by a replica's log store, state machine and group handle.
 
 use crate::adapter::config::StoredMembership;
 use crate::followers::{FollowerObserver, Followers};
@@ -13,19 +13,20 @@ use tokio::sync::{Notify, watch};
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) log: Log,
-    /// Written by the state machine alone.
+    /// Written only by the state machine.
     pub(crate) watermark: watch::Sender<Watermark>,
-    /// A marker that was installed and not yet handed to the log: where the log is to begin.
+    /// The new start of the log after a snapshot marker was installed, until the log is purged up to it.
     installed: Mutex<Option<Marker>>,
-    /// Up to where the supervisor wants the log purged: the next snapshot is the checkpoint there.
+    /// The index up to which the supervisor wants the log purged. The checkpoint at that index becomes the next
+    /// snapshot.
     wanted: Mutex<Option<Index>>,
-    /// The checkpoints that are durable.
+    /// The indices of the durable checkpoints.
     checkpointed: Mutex<BTreeSet<Index>>,
-    /// The members that vote, as of the last membership that was applied.
+    /// The voters in the last applied membership.
     voters: RwLock<BTreeSet<u64>>,
-    /// What the followers have stored, while this replica leads.
+    /// The followers' replication progress while this replica is leader.
     pub(crate) followers: Followers,
-    /// Something may be purged that could not before.
+    /// Notified when more of the log may have become purgeable.
     pub(crate) purgeable: Notify,
 }
 
@@ -53,18 +54,19 @@ impl Replica {
         *self.voters.write().expect(UNPOISONED) = membership.voter_ids().collect();
     }
 
-    /// Whether a member votes.
+    /// Returns whether `member` is a voter.
     pub(crate) fn votes(&self, member: Member) -> bool {
         self.voters.read().expect(UNPOISONED).contains(&member.raft_id())
     }
 
-    /// Has somebody told when the followers have stored an entry that the log here is about to take.
+    /// Registers `observer` to be notified as followers store the entry at `index`, which is about to be appended
+    /// locally.
     pub(crate) fn observe_followers(&self, index: Index, observer: Arc<dyn FollowerObserver>) {
         let followers = self.voters.read().expect(UNPOISONED).len().saturating_sub(1);
         self.followers.observe(index, followers, observer);
     }
 
-    /// Whether the log has exactly this entry, or begins right after it.
+    /// Returns whether the log contains exactly this entry or starts right after it.
     pub(crate) fn log_holds(&self, at: Position) -> io::Result<bool> {
         let state = self.log.state();
         if state.purged.is_some_and(|purged| purged.position == at) {
@@ -73,7 +75,7 @@ impl Replica {
         Ok(self.log.header(at.index)?.is_some_and(|header| header.position == at))
     }
 
-    /// The offset of the first record the log can still have.
+    /// Returns the offset of the first record that has not been purged.
     pub(crate) fn purged_offset(&self) -> Offset {
         self.log.state().purged.map_or(Offset::ZERO, |marker| marker.next_offset)
     }
@@ -82,7 +84,7 @@ impl Replica {
         *self.installed.lock().expect(UNPOISONED) = Some(marker);
     }
 
-    /// The installed marker at `index`, if that is what was installed; taken out.
+    /// Removes and returns the installed marker if it is at `index`.
     pub(crate) fn take_installed(&self, index: Index) -> Option<Marker> {
         let mut installed = self.installed.lock().expect(UNPOISONED);
         installed.take_if(|marker| marker.position.index == index)
@@ -96,7 +98,7 @@ impl Replica {
         *self.wanted.lock().expect(UNPOISONED)
     }
 
-    /// Notes that the wish was granted, unless it grew meanwhile.
+    /// Records a completed purge and clears the purge target, unless the target has advanced in the meantime.
     pub(crate) fn purged(&self, upto: Index) {
         self.wanted.lock().expect(UNPOISONED).take_if(|wanted| *wanted <= upto);
         self.checkpointed.lock().expect(UNPOISONED).retain(|index| *index >= upto);

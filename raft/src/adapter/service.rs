@@ -1,4 +1,4 @@
-//! The receiving end of `network`: a peer's request to one group, and the reply.
+//! The receiving end of `network`: handles a peer's request to one group and encodes the reply.
 
 use crate::NodeId;
 use crate::adapter::codec::{self, Kind};
@@ -21,13 +21,14 @@ use std::time::Duration;
 use storage::{Term, planted};
 use tokio::time::{Instant, timeout};
 
-/// How long the entries that a new replica lacks wait for their turn at most: their leader waits for the answer.
+/// The maximum time that catch-up entries for a new replica are throttled, since the leader is waiting for the
+/// response.
 const PACE_PATIENCE: Duration = Duration::from_secs(20);
-/// Why a replica of a quiescent group gives no vote.
+/// The reason with which a replica of a quiescent group rejects a vote request.
 const HAS_LEADER: &str = "the group has a leader";
 
-/// Asks the group's core and encodes what it says. A refusal makes the peer back off; what no sound member
-/// sends is a breach, and the core does not hear of it.
+/// Passes a request to the group's core and encodes the response. A rejection makes the peer back off. A message that
+/// no correct member would send is a protocol violation (`Breach`) and never reaches the core.
 pub(crate) async fn serve(
     group: &Inner,
     from: NodeId,
@@ -41,11 +42,11 @@ pub(crate) async fn serve(
     if addressee != group.member.incarnation && !planted!(NewcomerVotes) {
         told(group, guard.check_known())?;
         return Ok(refuse(format!(
-            "the replica here is {}, not its replica {addressee}",
+            "the request is for replica {addressee}, but the local replica is {}",
             group.member
         )));
     }
-    let removed = || Ok(refuse(format!("node {from} is no member of the group any more")));
+    let removed = || Ok(refuse(format!("node {from} is no longer a member of the group")));
     let answered = match kind {
         Kind::Append => {
             let request = understood(group, codec::decode_append(body))?;
@@ -97,13 +98,13 @@ pub(crate) async fn serve(
     Ok(answered)
 }
 
-/// Has the log take entries. What a new replica lacks waits for its turn on the disk.
+/// Appends entries to the log. Catch-up writes to a new replica are throttled.
 async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Bytes> {
     let raft = &group.raft;
 
-    // What little there is left is for what makes room: trims, votes, the metadata, commits.
+    // The remaining disk space is reserved for writes needed to free space: trims, votes, metadata and commits.
     if request.entries.iter().any(is_records) && !group.log.takes_records() {
-        return refuse("the disk of this node is full: it takes no records");
+        return refuse("this node's disk is full and accepts no more records");
     }
     let turn = match catch_up_bytes(&request) {
         Some(bytes) if !group.replica.votes(group.member) => {
@@ -114,8 +115,8 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
     };
     let began = (!request.entries.is_empty()).then(Instant::now);
     let answer = raft.call(|raft| async move { raft.append_entries(request).await }).await;
-    // What a replica acknowledges before it votes is flushed under every policy: once it votes, the replica that it replaces is
-    // deleted, and a power cut must not take a whole log with it.
+    // A learner flushes before acknowledging, regardless of the flush policy. Once it becomes a voter, the replica it
+    // replaces is deleted, and a power failure must not then lose the whole log.
     if began.is_some() && !group.replica.votes(group.member) && !group.log.is_durable() {
         let log = group.log.clone();
         if let Err(error) = blocking(move || log.sync()).await {
@@ -127,7 +128,7 @@ async fn append(group: &Inner, request: AppendEntriesRequest<Types>) -> Vec<Byte
         turn.end();
     }
     match &answer {
-        // Of an older term: not our leader.
+        // The sender has an older term, so it is not the current leader.
         Ok(AppendEntriesResponse::HigherVote(_)) | Err(_) => {}
         Ok(
             AppendEntriesResponse::Success
@@ -146,7 +147,7 @@ fn understood<T>(group: &Inner, decoded: io::Result<T>) -> Result<T, Breach> {
     told(group, decoded.map_err(|error| Breach(error.to_string())))
 }
 
-/// A breach says which group it was about.
+/// Adds the group name to a protocol violation.
 fn told<T>(group: &Inner, checked: Result<T, Breach>) -> Result<T, Breach> {
     checked.map_err(|Breach(why)| Breach(format!("{}: {why}", group.name)))
 }
@@ -155,7 +156,7 @@ fn reply<T: Serialize>(answer: Result<T, impl Display>) -> Vec<Bytes> {
     codec::encode_reply(answer.map_err(|error| error.to_string()), None)
 }
 
-/// Says why there is no answer.
+/// Encodes a rejection with the given reason.
 pub(crate) fn refuse(why: impl Display) -> Vec<Bytes> {
     codec::encode_reply::<()>(Err(why.to_string()), None)
 }

@@ -1,8 +1,8 @@
-//! openraft's own store suite, over Ottla's log on both engines.
+//! Runs openraft's storage test suite against Ottla's log on both engines.
 //!
-//! The suite appends and applies with gaps (it begins at 1, it jumps from 3 to 100), which a core never
-//! does and our log and machine refuse. So the suite talks to them through [`Gapless`], which fills a
-//! gap with blank entries; everything else reaches them as it is.
+//! The suite appends and applies entries with gaps (it starts at 1 and jumps from 3 to 100). A real core never does
+//! that, and Ottla's log and state machine reject it. The suite therefore runs through [`Gapless`], which fills gaps
+//! with blank entries and forwards everything else unchanged.
 
 use crate::NoCommands;
 use crate::adapter::checkpoint::Checkpoint;
@@ -22,10 +22,10 @@ use storage::disk::RealDisk;
 use storage::{EngineKind, GroupId, Store, StoreOptions};
 use tempfile::TempDir;
 
-/// Ours, with gaps filled before they reach it.
+/// A wrapper for the log store or state machine that fills index gaps.
 struct Gapless<T>(T);
 
-/// Blank entries between `last` and `first`, in `last`'s term.
+/// Returns blank entries for the gap between `last` and `first`, in `last`'s term.
 fn fill(last: Option<LogId>, first: LogId) -> impl Iterator<Item = Entry> {
     let next = last.map_or(0, |last| last.index + 1);
     let term = last.unwrap_or(first).leader_id.term;

@@ -1,16 +1,16 @@
-//! What became of one proposal, told by the log itself.
+//! Tracks the progress of one proposal, as reported by the log.
 //!
-//! openraft says how a proposal ended, but not always whether it entered the log: when the core stops,
-//! its responders are simply dropped. So every proposal carries a ticket that the log store marks. The
-//! ticket is marked *before* the log is called: `submitted` may be too early, never too late.
+//! openraft reports how a proposal ended, but not always whether it entered the log: when the core stops, it simply
+//! drops its responders. Every proposal therefore carries a ticket, which the log store marks *before* it calls the
+//! log. `submitted` may thus be set too early, but never too late.
 //!
-//! | the responder | ticket | the proposal |
+//! | responder | ticket | outcome |
 //! |---|---|---|
-//! | answers `ForwardToLeader` | – | refused before it got an index: never in the log |
-//! | answers `LogEntryDiscarded` | handed | may be committed by another leader: unknown |
-//! | is dropped (the core stopped) | not handed | the core can no longer append it: never in the log |
-//! | is dropped (the core stopped) | handed | in our log, perhaps on a majority: unknown |
-//! | says nothing until the deadline | either | unknown: a proposal in the core's queue cannot be called back |
+//! | returns `ForwardToLeader` | – | rejected before it got an index: not in the log |
+//! | returns `LogEntryDiscarded` | submitted | unknown: another leader may commit it |
+//! | is dropped (the core stopped) | not submitted | not in the log: the core can no longer append it |
+//! | is dropped (the core stopped) | submitted | unknown: in the local log, and possibly on a quorum |
+//! | returns nothing by the deadline | either | unknown: a proposal in the core's queue cannot be withdrawn |
 
 use crate::NodeId;
 use crate::followers::FollowerObserver;
@@ -19,42 +19,42 @@ use std::time::Instant;
 use storage::{Offset, Position};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePermit, oneshot};
 
-/// When the proposer wants to hear, besides at commit.
+/// The stage before commit at which the proposer is notified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Early {
-    /// As soon as the log has it.
+    /// As soon as the entry is appended to the local log.
     Appended,
-    /// As soon as this node's disk has it, by the log's policy.
+    /// As soon as the entry is flushed locally, according to the log's flush policy.
     Flushed,
 }
 
-/// Where the log put a proposal.
+/// The log position and base offset assigned to a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) position: Position,
     pub(crate) base_offset: Offset,
 }
 
-/// How far a proposal came on the node that proposed it, and when. What it did not come to is missing.
+/// The times at which a proposal reached each stage on the proposing node. Stages not reached are `None`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Timeline {
-    /// The node's own log took it, and its followers could be sent it.
+    /// When the entry was submitted to the local log and became available for replication.
     pub submitted: Option<Instant>,
-    /// The node's own disk had it, by the log's policy.
+    /// When the entry was flushed locally, according to the log's flush policy.
     pub flushed: Option<Instant>,
-    /// A majority had it, and it began to be applied here.
+    /// When the entry, having been stored by a quorum, began to be applied locally.
     pub committed: Option<Instant>,
-    /// The follower that made it a majority.
+    /// The follower whose acknowledgement completed the quorum.
     pub follower: Option<NodeId>,
 }
 
-/// Who is told what becomes of a proposal, also after its proposer has stopped waiting. It is dropped
-/// when openraft is done with the proposal: if it was not handed by then, it never will be.
+/// An observer of a proposal's progress, notified even after the proposer has stopped waiting. It is dropped when
+/// openraft is done with the proposal; a proposal not submitted by then will never be in the log.
 pub trait ProposalObserver: Send + Sync + 'static {
-    /// The log is about to take it: from now on it may be there.
+    /// Called just before the entry is appended. From this point on, it may be in the log.
     fn submitted(&self);
-    /// The log has it, here, and its first record at this offset. What is proposed from now on in the
-    /// same term comes after it.
+    /// Called once the entry is in the local log, with the offset of its first record. Any later proposal in the same
+    /// term is ordered after it.
     fn placed(&self, base_offset: Offset);
 }
 
@@ -76,7 +76,7 @@ impl Progress {
             None => false,
         };
         if due && let Some((_, waiter)) = self.waiter.take() {
-            // A proposer that gave up no longer listens.
+            // The proposer may have stopped waiting.
             waiter.send(place).ok();
         }
     }
@@ -92,36 +92,36 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    /// A ticket whose proposer waits for the commit alone.
+    /// Creates a ticket whose proposer waits only for the commit.
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
-    /// A ticket whose proposer hears early.
+    /// Creates a ticket whose proposer is notified at the stage `when`, before the commit.
     pub(crate) fn early(when: Early) -> (Self, oneshot::Receiver<Place>) {
         let (waiter, heard) = oneshot::channel();
         let progress = Progress { waiter: Some((when, waiter)), ..Progress::default() };
         (Self { progress: Mutex::new(progress), ..Self::default() }, heard)
     }
 
-    /// With someone else who hears of it.
+    /// Sets the observer of the proposal's progress.
     pub(crate) fn with_witness(mut self, observer: Option<Arc<dyn ProposalObserver>>) -> Self {
         self.observer = observer;
         self
     }
 
-    /// With someone who hears of what followers do.
+    /// Sets the observer that is notified when followers store the entry.
     pub(crate) fn with_followers(mut self, observer: Option<Arc<dyn FollowerObserver>>) -> Self {
         self.followers = observer;
         self
     }
 
-    /// Who hears of what followers do.
+    /// Returns the follower observer, if any.
     pub(crate) fn followers(&self) -> Option<Arc<dyn FollowerObserver>> {
         self.followers.clone()
     }
 
-    /// The log store is about to append it.
+    /// Marks the proposal as submitted, just before the log store appends it.
     pub(crate) fn hand(&self) {
         self.handed.get_or_init(Instant::now);
         if let Some(observer) = &self.observer {
@@ -129,12 +129,12 @@ impl Ticket {
         }
     }
 
-    /// Whether the log may have it.
+    /// Returns whether the entry may be in the log.
     pub(crate) fn submitted(&self) -> bool {
         self.handed.get().is_some()
     }
 
-    /// The log has it, here.
+    /// Records the position at which the entry was appended.
     pub(crate) fn place(&self, place: Place) {
         if let Some(observer) = &self.observer {
             observer.placed(place.base_offset);
@@ -142,24 +142,24 @@ impl Ticket {
         self.with(|progress| progress.place = Some(place));
     }
 
-    /// Where the log has it, here, if it was placed.
+    /// Returns the entry's position in the local log, if it has been appended.
     pub(crate) fn placed(&self) -> Option<Place> {
-        self.progress.lock().expect("no one panics with a ticket in hand").place
+        self.progress.lock().expect("nothing panics under this lock").place
     }
 
-    /// This node's disk has it. May come before [`Ticket::place`]: the commit thread is fast.
+    /// Records that the entry was flushed locally. The commit thread may call this before [`Ticket::place`] is called.
     pub(crate) fn flush(&self) {
         self.with(|progress| progress.flushed = Some(Instant::now()));
     }
 
-    /// A majority has it, since then and by this follower.
+    /// Records the commit time and the follower that completed the quorum.
     pub(crate) fn commit(&self, at: Option<Instant>, follower: Option<NodeId>) {
         self.with(|progress| (progress.committed, progress.follower) = (at, follower));
     }
 
-    /// How far the proposal has come.
+    /// Returns the stages that the proposal has reached.
     pub(crate) fn timeline(&self) -> Timeline {
-        let progress = self.progress.lock().expect("no one panics with a ticket in hand");
+        let progress = self.progress.lock().expect("nothing panics under this lock");
         Timeline {
             submitted: self.handed.get().copied(),
             flushed: progress.flushed,
@@ -169,34 +169,34 @@ impl Ticket {
     }
 
     fn with(&self, change: impl FnOnce(&mut Progress)) {
-        let mut progress = self.progress.lock().expect("no one panics with a ticket in hand");
+        let mut progress = self.progress.lock().expect("nothing panics under this lock");
         change(&mut progress);
         progress.tell();
     }
 }
 
-/// The right to append data to a group, by itself or among others.
+/// A shared or exclusive lock for appending data to a group.
 #[derive(Debug)]
-#[expect(dead_code, reason = "held for their drop alone")]
+#[expect(dead_code, reason = "the guards are only held until dropped")]
 pub(crate) enum Turn {
-    /// Others may append at the same time.
+    /// Shared: other proposals may append concurrently.
     Shared(OwnedRwLockReadGuard<()>),
-    /// Nothing else is on its way: the end of the log stays where it is.
+    /// Exclusive: no other data is in flight, so the log end offset does not change.
     Alone(OwnedRwLockWriteGuard<()>),
-    /// The same for all batches of one sequence.
+    /// Exclusive, and held jointly by all batches of one sequence.
     Together(Arc<OwnedRwLockWriteGuard<()>>),
 }
 
-/// What a proposal holds until openraft is done with it, even if its proposer gave up earlier: an
-/// abandoned proposal may still move the end of the log, and its bytes are still in memory.
-#[expect(dead_code, reason = "held for their drop alone")]
+/// The resources that a proposal holds until openraft is done with it, even if the proposer stopped waiting. An
+/// abandoned proposal may still advance the log end offset, and its payload is still in memory.
+#[expect(dead_code, reason = "the fields are only held until dropped")]
 pub(crate) struct Held {
     pub(crate) bytes: OwnedSemaphorePermit,
     pub(crate) turn: Option<Turn>,
     pub(crate) observer: Option<Arc<dyn ProposalObserver>>,
 }
 
-/// Tells a proposer how openraft ended it, and gives back what it held.
+/// Delivers openraft's result to the proposer and returns the resources that the proposal held.
 pub(crate) struct Completion<T> {
     ended: oneshot::Sender<(T, Held)>,
     held: Held,
@@ -208,9 +208,9 @@ impl<T> Completion<T> {
         (Self { ended, held }, hears)
     }
 
-    /// Ends the proposal.
+    /// Completes the proposal with `result`.
     pub(crate) fn complete(self, result: T) {
-        // A proposer that gave up no longer listens; what it held is dropped with the message.
+        // If the proposer has stopped waiting, the held resources are dropped with the message.
         drop(self.ended.send((result, self.held)));
     }
 }

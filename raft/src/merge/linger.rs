@@ -1,25 +1,27 @@
-//! Whether the next merge waits for the callers of the last one.
+//! Decides whether the next merge waits for the callers of the previous one.
 //!
-//! Callers that send their next record as soon as they are answered fall into two groups that take turns: one is replicated while the
-//! other comes back. If the next merge waits for those who were just answered, all of them share one round, and there are half as many
-//! rounds. MySQL's `binlog_group_commit_sync_no_delay_count` does the same with a fixed number.
+//! Callers that send their next record as soon as they get a response split into two alternating sets: one set is being
+//! replicated while the other prepares its next records. If the next merge waits for the callers that just got a
+//! response, all of them share one replication round, which halves the number of rounds. MySQL's
+//! `binlog_group_commit_sync_no_delay_count` does the same with a fixed count.
 //!
-//! Records that come at their own pace, whatever was answered, would only be delayed. They show themselves by not coming in time, and
-//! then nothing lingers for a while.
+//! Waiting would only delay records that arrive independently of responses. That workload is detected when the expected
+//! batches do not arrive in time, and lingering is then paused for a while.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Fewer batches in a merge promise no more for the next one.
+/// The minimum number of batches in a merge for the next merge to linger.
 const BATCHES_MIN: usize = 3;
-/// A merge lingers for at most so many times what the last one took, and never longer than [`LINGER_MAX`].
+/// A merge lingers for at most this multiple of the previous merge's duration, and never longer than [`LINGER_MAX`].
 const ROUNDS_MAX: u32 = 4;
 const LINGER_MAX: Duration = Duration::from_millis(10);
-/// After so many waits in a row that were in vain, there is none for [`PAUSE`]. One may be a caller who has left.
+/// After this many consecutive timeouts, lingering is suspended for [`PAUSE`]. A single timeout may just mean that a
+/// caller has left.
 const MISSES_MAX: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What came of lingering in one group.
+/// The recent results of lingering in one group.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     misses: u32,
@@ -27,13 +29,13 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// How long to wait, after a merge of so many batches that took so long, for as many further ones.
+    /// Returns how long to wait for another `batches` batches after a merge of that many batches lasted `took`.
     pub(super) fn after(&self, batches: usize, took: Duration, now: Instant) -> Option<Duration> {
         let is_paused = self.paused_until.is_some_and(|until| now < until);
         (batches >= BATCHES_MIN && !is_paused).then(|| (took * ROUNDS_MAX).min(LINGER_MAX))
     }
 
-    /// Notes whether all batches came in that time.
+    /// Records whether all expected batches arrived in time.
     pub(super) fn ended(&mut self, were_in_time: bool, now: Instant) {
         self.misses = if were_in_time { 0 } else { self.misses + 1 };
         if self.misses == MISSES_MAX {

@@ -1,15 +1,16 @@
-//! Small batches that come while an earlier one is being replicated become one entry.
+//! Merges small batches into one entry if they arrive while an earlier batch is being replicated.
 //!
-//! They would share the next round of replication anyway. As one batch they also share a write on the leader, a frame on each disk and
-//! a batch header. It is what a Kafka producer does with its records, done on the leader for callers that send them one by one.
+//! They would share the next replication round anyway. As one batch they also share a write on the leader, a frame on
+//! each disk and a batch header. This is the batching of a Kafka producer, done on the leader for callers that send
+//! records one at a time.
 //!
 //! ```text
-//!   nothing is under way ──▶ the batch is proposed at once, as it is
-//!   else ──▶ it joins the open merge ──▶ that is proposed after the one under way (see `linger`), when it is full, or after WAIT_MAX
+//!   nothing in flight ──▶ the batch is proposed immediately, unchanged
+//!   else ──▶ it joins the open merge ──▶ proposed after the in-flight one (see `linger`), when full, or after WAIT_MAX
 //! ```
 //!
-//! A merge is proposed once. If it is certain that it did not enter the log, each of its batches is proposed by itself: a refusal is
-//! always that of the batch alone.
+//! A merge is proposed only once. If it definitely did not enter the log, each of its batches is proposed individually,
+//! so a rejection always applies to a single batch.
 
 mod linger;
 
@@ -26,14 +27,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The largest merged batch: the default `batch.size` of Kafka's producers.
 const MERGED_BYTES_MAX: usize = 16 << 10;
-/// A batch is small if so many of its size fit into a merged one.
+/// A batch counts as small if this many batches of its size fit into a merged batch.
 const BATCHES_MIN: usize = 4;
-/// How long a merge waits for the one before it, which a slow disk or a lost majority may hold up for seconds.
+/// The maximum time a merge waits for the previous one, which a slow disk or a lost quorum can delay for seconds.
 const WAIT_MAX: Duration = Duration::from_millis(25);
 
-/// The merging of one group's batches.
+/// The merge state of one group.
 pub(crate) struct Merger {
-    /// Its one permit is held by the small batch or the merge that is under way.
+    /// A single permit, held by the small batch or merge that is in flight.
     under_way: Semaphore,
     state: Mutex<State>,
 }
@@ -41,12 +42,12 @@ pub(crate) struct Merger {
 #[derive(Default)]
 struct State {
     open: Option<OpenMerge>,
-    /// For how many further batches the open merge lingers. The sender is dropped with the last of them.
+    /// The number of batches for which the open merge still lingers. The sender is dropped when the last one arrives.
     awaited: Option<(usize, oneshot::Sender<()>)>,
     linger: Linger,
 }
 
-/// A merge that takes further batches, and the way to the task that proposes it.
+/// A merge that still accepts batches, and the channel to the task that proposes it.
 struct OpenMerge {
     merge: Merge,
     closed: oneshot::Sender<Merge>,
@@ -61,10 +62,10 @@ struct Merge {
 
 /// The proposer of one batch of a merge.
 struct Waiter {
-    /// How many records are before those of its batch.
+    /// The number of records in the merge that precede this batch.
     delta: u32,
     deadline: Instant,
-    /// Gets `None` if the merge is certainly not in the log.
+    /// Receives `None` if the merge is definitely not in the log.
     outcome: oneshot::Sender<Option<Outcome>>,
 }
 
@@ -76,7 +77,7 @@ pub(crate) struct Small<'a> {
     deadline: Instant,
 }
 
-/// How a small batch goes to the log.
+/// Whether a small batch is proposed on its own or as part of a merge.
 enum Way<'a> {
     Alone(SemaphorePermit<'a>),
     Merged(oneshot::Receiver<Option<Outcome>>),
@@ -93,8 +94,8 @@ impl Merger {
         self.state.lock().expect("a batch is checked before it is merged under this lock")
     }
 
-    /// Begins to count the batches that come after a merge of so many, which took so long. Gives the wait for as many further ones, if
-    /// that is worth it.
+    /// Starts counting the batches that arrive after a merge of `batches` batches that lasted `took`. Returns a future
+    /// that waits for the same number again, or `None` if lingering is not worthwhile.
     fn linger(&self, batches: usize, took: Duration) -> Option<impl Future<Output = ()>> {
         let mut state = self.state();
         let at_most = state.linger.after(batches, took, Instant::now())?;
@@ -108,7 +109,7 @@ impl Merger {
 }
 
 impl OpenMerge {
-    /// Opens a merge. A task proposes it, since each of its proposers may go away.
+    /// Opens a merge. A separate task proposes it, because any of its proposers may be cancelled.
     fn new(group: &Arc<Inner>) -> Self {
         let (closed, merge) = oneshot::channel();
         group.tasks.spawn(run(Arc::clone(group), merge));
@@ -116,7 +117,7 @@ impl OpenMerge {
     }
 
     fn close(self) {
-        // Without its task the process is ending, and the waiters learn that.
+        // If the task is gone, the process is shutting down, and the waiters see their channels close.
         drop(self.closed.send(self.merge));
     }
 }
@@ -137,7 +138,8 @@ impl Waiter {
 }
 
 impl<'a> Small<'a> {
-    /// The proposal, if it is small, has no condition, waits for a majority, and has the time to wait for others.
+    /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time left to wait for
+    /// other batches.
     pub(crate) fn of(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
         let Payload::Batch(batch) = &proposal.payload else { return None };
         let merged_bytes_max = proposal.merged_bytes_max.min(MERGED_BYTES_MAX);
@@ -149,21 +151,21 @@ impl<'a> Small<'a> {
         is_small.then_some(Self { proposal, batch, merged_bytes_max, deadline })
     }
 
-    /// Proposes it; answers by its deadline.
+    /// Proposes the batch and returns its outcome by the deadline.
     pub(crate) async fn propose(self, group: &Arc<Inner>, progress: &ProposalProgress) -> Outcome {
         let _under_way = match self.join(group, progress) {
             Way::Alone(permit) => Some(permit),
             Way::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
                 Ok(Ok(None)) => None,
-                Ok(Err(_dropped)) => return Outcome::Unknown("the node stopped meanwhile".into()),
+                Ok(Err(_dropped)) => return Outcome::Unknown("the node stopped during the write".into()),
                 Err(_elapsed) => return Outcome::Unknown("the deadline passed".into()),
             },
         };
         propose_alone(group, self.proposal.clone(), None, self.deadline, progress).await
     }
 
-    /// Adds the batch to the open merge, unless nothing is under way.
+    /// Adds the batch to the open merge, unless nothing is in flight.
     fn join<'g>(&self, group: &'g Arc<Inner>, progress: &ProposalProgress) -> Way<'g> {
         let State { open, awaited, .. } = &mut *group.merger.state();
         if open.is_none()
@@ -189,7 +191,7 @@ impl<'a> Small<'a> {
     }
 }
 
-/// Waits for the turn of a merge, proposes it, and answers its proposers.
+/// Waits until the merge is due, proposes it, and sends the outcome to its proposers.
 async fn run(group: Arc<Inner>, mut closed: oneshot::Receiver<Merge>) {
     let merger = &group.merger;
     let (merge, under_way) = tokio::select! {
@@ -208,7 +210,8 @@ async fn run(group: Arc<Inner>, mut closed: oneshot::Receiver<Merge>) {
     let deadlines = deadlines().min().zip(deadlines().max()).expect("a merge has a batch");
     let (batch, began) = (records.finish(Compression::None), Instant::now());
     let outcome = propose_once(&group, batch, deadlines, &progress).await;
-    // Before the answers: the first caller may be back before the last has one.
+    // Start counting before responding: the first caller may send its next batch before the last caller gets its
+    // response.
     let linger = under_way.as_ref().and_then(|_| merger.linger(waiters.len(), began.elapsed()));
     for waiter in waiters {
         waiter.answer(&outcome);
