@@ -101,7 +101,7 @@ pub(crate) struct Inner {
     /// Whether this node is its preferred leader.
     pub(crate) is_preferred: bool,
     pub(crate) node: NodeId,
-    /// The name of this replica in the group.
+    /// The identity of this replica in the group.
     pub(crate) member: Member,
     pub(crate) timing: Timing,
     pub(crate) log: Log,

@@ -1,4 +1,4 @@
-//! Groups of a whole cluster: elections, proposals, stops, restarts, transfers.
+//! Tests of Raft groups in a multi-node cluster: elections, proposals, stops, restarts and leadership transfers.
 
 #![allow(
     clippy::unwrap_used,
@@ -55,7 +55,7 @@ async fn a_command_is_answered_by_the_machine() {
     }
 }
 
-/// Counts the machines of its kind that somebody keeps.
+/// A state machine whose live instances are counted through an `Arc`.
 struct Counted(#[expect(dead_code, reason = "counted")] Arc<()>);
 
 impl Machine for Counted {
@@ -91,7 +91,7 @@ async fn a_group_opened_many_times_at_once_has_one_core() {
     }))
     .await;
     assert!(opened.iter().all(Result::is_ok));
-    assert_eq!(Arc::strong_count(&kept), 2, "ours, and that of the one core");
+    assert_eq!(Arc::strong_count(&kept), 2, "one reference here and one in the single core");
     let Ok(first) = &opened[0] else { panic!("open") };
     for group in opened.iter().flatten() {
         until("it leads", async || matches!(group.role(), Role::Leading { .. }).then_some(()))
@@ -102,7 +102,7 @@ async fn a_group_opened_many_times_at_once_has_one_core() {
     assert_eq!(first.watermark().high_watermark.get(), 8, "all handles are the same group");
 }
 
-/// Proposes at one replica and notes what became of each.
+/// Sends a series of proposals to one replica and records their outcomes.
 async fn propose_all(
     cluster: &Cluster,
     node: NodeId,
@@ -116,7 +116,7 @@ async fn propose_all(
     }
 }
 
-/// Every replica has the same, and what was said of every proposal is true.
+/// Checks that all replicas have the same log and that it matches every reported outcome.
 async fn check_all(cluster: &Cluster, before: &[String], outcomes: &[(String, Outcome)]) {
     cluster.settle(1).await;
     for node in cluster.running() {
@@ -143,7 +143,7 @@ async fn a_leader_that_stops_hands_over_and_takes_nothing_with_it() {
     check_all(&cluster, &before, &outcomes).await;
 }
 
-/// By then it has their votes, or not yet, and its log is perhaps nowhere else.
+/// The first leader is killed before or just after it wins the election, possibly before replicating any entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_groups_whose_first_leader_dies_at_once_get_another() {
     let mut cluster = Cluster::new(3);
@@ -161,7 +161,7 @@ async fn new_groups_whose_first_leader_dies_at_once_get_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_dies_is_replaced_before_an_election_timeout() {
     let mut cluster = Cluster::new(3);
-    // Far beyond what an election takes, on a busy machine too.
+    // Far longer than an election takes, even on a busy machine.
     cluster.timing.election_min = Duration::from_mins(1);
     cluster.timing.election_max = Duration::from_mins(2);
     cluster.start_all().await;
@@ -317,7 +317,7 @@ async fn a_full_queue_is_said_to_be_busy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_deposed_leader_said_of_its_proposals_is_true() {
     let mut cluster = Cluster::new(3);
-    // A lease that a busy machine does not use up before the first proposal.
+    // Use a lease long enough not to expire before the first proposal on a busy machine.
     cluster.timing.election_min = Duration::from_secs(2);
     cluster.timing.election_max = Duration::from_secs(4);
     cluster.wire().await;
@@ -341,7 +341,7 @@ async fn what_a_deposed_leader_said_of_its_proposals_is_true() {
     })
     .await;
     let unknown = lost.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Unknown(_)));
-    assert!(unknown.count() > 0, "some were in its log");
+    assert!(unknown.count() > 0, "some proposals reached the old leader's log");
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|node| *node != old).collect();
     let new = cluster.leader_among(1, &others).await;
     outcomes.extend(lost);
@@ -377,7 +377,7 @@ async fn leaders_of_many_groups_spread_when_a_node_dies() {
         *led.entry(cluster.leader(group).await).or_default() += 1;
     }
     println!("30 groups led again {:?} after the kill: {led:?}", killed.elapsed());
-    assert!(led.values().all(|count| *count > 10), "both take over some: {led:?}");
+    assert!(led.values().all(|count| *count > 10), "both nodes gain leaderships: {led:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -399,7 +399,7 @@ async fn three_hundred_groups_elect() {
     invariants::election_safety::check(&cluster.history);
 }
 
-/// Several hundred groups that one node leads, and that are all due in every round.
+/// One node leads several hundred groups, all of which are due for a heartbeat in every round.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
     const GROUPS: std::ops::RangeInclusive<u64> = 1..=300;
@@ -416,7 +416,7 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
     }
     let after = tokio::time::Instant::now() + heartbeat;
     for group in GROUPS {
-        until("the follower hears its leader, round after round", async || {
+        until("the follower keeps receiving heartbeats", async || {
             let heard = cluster.replicas(group).iter().filter_map(Group::last_heard).max();
             (heard > Some(after)).then_some(())
         })
@@ -428,7 +428,7 @@ async fn heartbeats_reach_every_one_of_hundreds_of_groups() {
     }
 }
 
-/// With openraft's own timeouts nobody would stand for an hour.
+/// With only openraft's own timeouts, no election would start for an hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_node_falls_silent_is_succeeded_before_openraft_gives_it_up() {
     let mut cluster = Cluster::new(3);
@@ -464,10 +464,10 @@ async fn a_leader_that_was_cut_off_has_no_lease() {
     cluster.isolate(leader, false);
     let next = cluster.leader(1).await;
     let next = cluster.group(next, 1);
-    until("whoever leads now has one", async || next.renew_lease(soon()).await.ok()).await;
+    until("the current leader has a lease", async || next.renew_lease(soon()).await.ok()).await;
 }
 
-/// The leader of group 1, once it is quiescent.
+/// Waits until group 1 is quiescent and returns its leader.
 async fn quiescent(cluster: &Cluster) -> NodeId {
     let is_quiescent = |node: &NodeId| cluster.group(*node, 1).is_quiescent();
     until("the group is quiescent", async || cluster.running().into_iter().find(is_quiescent)).await

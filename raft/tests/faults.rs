@@ -1,4 +1,4 @@
-//! Disks that fail, logs that are damaged, and everything at once: what was said stays true.
+//! Tests that reported outcomes stay correct under disk failures, damaged logs and combined faults.
 
 #![allow(
     clippy::unwrap_used,
@@ -42,7 +42,7 @@ async fn a_failed_disk_stops_the_group_there_and_the_others_go_on() {
     disk.fail_syncs(u32::MAX);
     let group = cluster.group(failing, 1);
     let during = group.propose(records(&["during"]), soon()).await;
-    let why = until("the group says that it is broken", async || match group.health() {
+    let why = until("the group reports that it is broken", async || match group.health() {
         GroupHealth::Broken(why) => Some(why),
         GroupHealth::Running => None,
     })
@@ -60,7 +60,7 @@ async fn a_failed_disk_stops_the_group_there_and_the_others_go_on() {
     invariants::acknowledged::check(&said, &cluster.values(next, 1).await);
 }
 
-/// Cuts the last entry off the log of a node that does not run.
+/// Truncates the last entry from the log of a stopped node.
 fn shorten(cluster: &Cluster, node: NodeId) {
     let store = cluster.store(node);
     let log = store.log(GroupId::new(1)).unwrap();
@@ -82,14 +82,14 @@ async fn a_log_that_came_back_without_committed_entries_says_so_until_it_has_the
     cluster.start(unlucky).await;
     let group = cluster.group(unlucky, 1);
     let why = group.loss().unwrap();
-    assert!(why.contains("waits to get it from another replica"), "{why}");
+    assert!(why.contains("waiting to recover them from another replica"), "{why}");
     cluster.start(NodeId(2)).await;
     cluster.start(NodeId(3)).await;
     until("it has all entries again", async || group.loss().is_none().then_some(())).await;
     assert_eq!(cluster.values(unlucky, 1).await, ["one", "two"]);
 }
 
-/// Somebody has put an older copy of its disk in place.
+/// Simulates a follower whose disk was restored from an older copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_comes_back_without_what_it_acknowledged_gets_it_again_and_is_told_of() {
     let mut cluster = Cluster::three().await;
@@ -121,15 +121,15 @@ async fn committed_entries_that_others_stand_in_for_are_lost_for_good() {
     cluster.start(NodeId(1)).await;
     cluster.produce(1, &["later"]).await;
     let group = cluster.group(NodeId(1), 1);
-    let why = until("the loss is told", async || {
-        group.loss().filter(|why| why.contains("other ones stand in their place"))
+    let why = until("the loss is reported", async || {
+        group.loss().filter(|why| why.contains("replaced by other entries"))
     })
     .await;
     assert!(why.contains("are lost"), "{why}");
 }
 
-/// What `os` gives up is the leader's to give back: a follower whose unflushed tail is lost in a power
-/// cut takes it again from its leader.
+/// With the `os` flush policy, a follower can lose its unflushed tail in a power failure. It must recover those entries
+/// from the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_lost_its_unflushed_tail_takes_it_again() {
     let mut cluster = Cluster::new(3);
@@ -154,7 +154,7 @@ async fn a_follower_that_lost_its_unflushed_tail_takes_it_again() {
     invariants::log_matching::check(&cluster.replicas(1));
 }
 
-/// The first segment of a group below a data directory.
+/// Returns the path of a group's first segment within a data directory.
 fn segment_of(dir: &Path, group: &str) -> PathBuf {
     let mut found = Vec::new();
     let mut left = vec![dir.to_owned()];
@@ -191,7 +191,7 @@ async fn a_damaged_log_is_refused_and_other_groups_open() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[5000] ^= 0xff;
     std::fs::write(&path, bytes).unwrap();
-    // It has the same bytes, and would mend them.
+    // The journal holds a copy of the same bytes and would repair the segment.
     std::fs::remove_file(cluster.dir(NodeId(1)).join("journal")).unwrap();
 
     cluster.start(NodeId(1)).await;
@@ -202,7 +202,7 @@ async fn a_damaged_log_is_refused_and_other_groups_open() {
     assert_eq!(cluster.values(NodeId(1), 2).await.len(), 20);
 }
 
-/// Proposes at whichever node, patient or not, and notes what it was told.
+/// Sends proposals to random nodes with random timeouts, and returns their outcomes.
 async fn propose_on(
     groups: Arc<Mutex<Vec<Group>>>,
     name: usize,
@@ -230,7 +230,7 @@ async fn propose_on(
 async fn whatever_happens_what_was_said_is_true() {
     const PRODUCERS: usize = 4;
     const FAULTS: usize = 10;
-    // Another seed by hand: OTTLA_TEST_SEED=7.
+    // To use a different seed, set `OTTLA_TEST_SEED=7`.
     let seed = std::env::var("OTTLA_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(3);
@@ -264,13 +264,13 @@ async fn whatever_happens_what_was_said_is_true() {
             }
             _ => {
                 let to = NodeId(random.random_range(1..=3));
-                // Refused if it does not lead: then nothing happens this time.
+                // The transfer is rejected if this node is not the leader, which is fine.
                 drop(cluster.group(node, 1).transfer_leader(to).await);
                 sleep(pause / 4).await;
             }
         }
     }
-    // All that was promised is compared with what is there once somebody leads again.
+    // Wait for a leader, then compare all reported outcomes with the log.
     cluster.produce(1, &["the last but one"]).await;
     ending.cancel();
     let mut said = Vec::new();
@@ -310,5 +310,5 @@ async fn a_proposal_that_waited_for_the_disk_says_so() {
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
     let (submitted, flushed) = (timeline.submitted.unwrap(), timeline.flushed.unwrap());
     assert!(flushed - submitted >= delay, "{timeline:?}");
-    assert!(timeline.committed.unwrap() >= flushed, "alone it is the majority: {timeline:?}");
+    assert!(timeline.committed.unwrap() >= flushed, "a single node is the quorum: {timeline:?}");
 }

@@ -1,4 +1,4 @@
-//! Groups that change their members: whoever leads carries on, and no record is lost.
+//! Tests of membership changes: any leader resumes a change, and no record is lost.
 
 #![allow(
     clippy::unwrap_used,
@@ -21,7 +21,7 @@ fn voters(nodes: &[u64]) -> Membership {
     Membership::of_voters(nodes.iter().copied().map(NodeId).map(Member::founder))
 }
 
-/// The voters of a group, as its leader has them.
+/// Returns the voters of a group according to its leader.
 async fn voters_of(cluster: &Cluster, group: u64) -> Vec<u64> {
     let (voters, _) = cluster.group(cluster.leader(group).await, group).members();
     voters.into_iter().map(|node| node.0).collect()
@@ -40,7 +40,7 @@ async fn every_leader_dies_after_its_step_and_the_group_moves_all_the_same() {
         let step = cluster.group(leader, 1).approach(&wanted, soon()).await;
         match step {
             Ok(Step::Done) => break,
-            // The followers are on their way, or somebody else leads by now.
+            // The followers are still catching up, or the leader has changed.
             Ok(Step::CatchUp(_) | Step::Settle) | Err(_) => {}
             Ok(step) => {
                 cluster.kill(leader).await;
@@ -94,7 +94,7 @@ async fn a_replica_that_left_comes_back_as_another_member() {
     assert_eq!(group(3).watermark().high_watermark.get(), 3);
 }
 
-/// The byte of a request for a vote, and the first one of an answer that refuses.
+/// The `kind` byte of a vote request. `REFUSED` is the first byte of a rejection.
 const VOTE: u8 = 1;
 const REFUSED: u8 = 1;
 
@@ -107,7 +107,7 @@ async fn a_new_replica_does_not_vote_for_the_one_that_was_on_its_node_before() {
     let group = cluster.group(NodeId(1), 1).id();
     cluster.node(NodeId(3)).remove(group).await.unwrap();
     cluster.open_newcomer(NodeId(3), 1, 1).await;
-    // Node 2 has slept since the group was on all three: with the vote of node 3 it would lead.
+    // Node 2 has missed the membership change, so a vote from node 3 would make it leader.
     cluster.kill(NodeId(2)).await;
     let hello = Hello {
         from: NodeId(2),
@@ -155,7 +155,7 @@ async fn one_replica_goes_on_alone_when_the_majority_is_gone_for_good() {
         cluster.kill(node).await;
     }
     cluster.survive(NodeId(1), 1);
-    // The second time it is left as it is.
+    // On the second start, the takeover is not repeated.
     for value in ["alone", "alone again"] {
         cluster.start(NodeId(1)).await;
         assert_eq!(cluster.leader(1).await, NodeId(1));

@@ -1,4 +1,4 @@
-//! Small batches that are proposed at the same time, and become one entry.
+//! Tests of merging concurrently proposed small batches into one entry.
 
 #![allow(
     clippy::unwrap_used,
@@ -19,11 +19,11 @@ use futures::future::join_all;
 use harness::{Cluster, records, soon, until, values};
 use raft::{Group, NotAppended, Offset, Outcome, Proposal};
 
-/// Few enough for `join_all` to begin all of them in one poll.
+/// Few enough for `join_all` to start all of them in one poll.
 const PROPOSERS: usize = 30;
 const ANY_SIZE: usize = usize::MAX;
 
-/// The two values of each proposer.
+/// Returns the two values of each proposer.
 fn pairs() -> Vec<[String; 2]> {
     (0..PROPOSERS).map(|number| [format!("a{number}"), format!("b{number}")]).collect()
 }
@@ -32,7 +32,7 @@ async fn propose(group: &Group, [a, b]: &[String; 2], merged_bytes_max: usize) -
     group.propose(Proposal { merged_bytes_max, ..records(&[a, b]) }, soon()).await
 }
 
-/// Has all proposers append at the same time, and checks what each is told; gives the sizes of the batches in the log.
+/// Runs all proposers concurrently and checks their outcomes. Returns the sizes of the batches in the log.
 async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     let cluster = Cluster::three().await;
     cluster.produce(1, &["first"]).await;
@@ -51,7 +51,8 @@ async fn stored_sizes(merged_bytes_max: usize) -> Vec<usize> {
     batches.iter().map(|batch| batch.bytes().len()).collect()
 }
 
-/// The sizes in a log where some batches were merged. None are if the leader's lease is stale at that moment.
+/// Retries until some batches are merged, and returns the stored sizes. Nothing is merged if the leader's lease happens
+/// to have expired.
 async fn merged_sizes(merged_bytes_max: usize) -> Vec<usize> {
     let look =
         async || Some(stored_sizes(merged_bytes_max).await).filter(|it| it.len() < PROPOSERS);

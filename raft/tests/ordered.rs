@@ -1,4 +1,4 @@
-//! Proposals that keep an order, and what their witnesses hear.
+//! Tests of ordered proposals and the notifications that their observers receive.
 
 #![allow(
     clippy::unwrap_used,
@@ -19,7 +19,7 @@ use harness::{Cluster, records, soon, until};
 use raft::{NotAppended, Offset, Ordered, Outcome, ProposalObserver, Role, Term};
 use std::sync::{Arc, Mutex};
 
-/// What an observer was told, in order.
+/// A notification that an observer received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Told {
     Handed,
@@ -27,7 +27,7 @@ enum Told {
     Gone,
 }
 
-/// Notes what it is told, its own end too.
+/// An observer that records its notifications and its own drop.
 struct Notes(Arc<Mutex<Vec<Told>>>);
 
 impl ProposalObserver for Notes {
@@ -51,7 +51,7 @@ fn ordered(term: Term) -> (Ordered, Arc<Mutex<Vec<Told>>>) {
 }
 
 async fn all_of(told: &Mutex<Vec<Told>>) -> Vec<Told> {
-    until("the observer is let go", async || {
+    until("the observer is dropped", async || {
         let told = told.lock().unwrap().clone();
         (told.last() == Some(&Told::Gone)).then_some(told)
     })
@@ -94,12 +94,12 @@ async fn a_witness_outlives_a_proposer_that_gave_up() {
     let leader = cluster.group(cluster.leader(1).await, 1);
     let term = leader.leading(soon()).await.unwrap();
     let (order, told) = ordered(term);
-    // Far enough to be in the core's hands, then dropped.
+    // Poll once, so that the proposal can reach the core, then drop it.
     let proposing = leader.propose_ordered(records(&["kept"]), order, soon());
     let early = Box::pin(proposing).now_or_never();
     assert!(early.is_none(), "{early:?}");
     let told = all_of(&told).await;
-    // Dropped before the core had it, or appended without it: never something between.
+    // The proposal was either dropped before it reached the core or fully appended.
     cluster.settle(1).await;
     let values = cluster.values(leader_of(&cluster).await, 1).await;
     match told.as_slice() {

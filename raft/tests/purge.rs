@@ -1,4 +1,4 @@
-//! What is forgotten: trims, purges, markers, and replicas that were away meanwhile.
+//! Tests of trims, purges and snapshot markers, including replicas that were offline during a purge.
 
 #![allow(
     clippy::unwrap_used,
@@ -42,7 +42,7 @@ async fn trim(cluster: &Cluster, offset: u64) {
     assert!(matches!(outcome, Outcome::Appended(_)), "{outcome:?}");
 }
 
-/// The purge point of a replica, once it has one beyond `beyond`.
+/// Waits until a replica's log is purged past `beyond`, and returns the purge point.
 async fn purged(group: &Group, beyond: Option<Index>) -> Index {
     until("the log is purged", async || {
         let purged = group.log().state().purged.map(|marker| marker.position.index);
@@ -74,7 +74,7 @@ async fn a_follower_catches_up_through_the_marker(engine: EngineKind) {
     assert_eq!(cluster.values(away, 1).await, cluster.values(leader, 1).await);
     assert_eq!(cluster.values(away, 1).await.len(), 15);
     invariants::check(&cluster, 1);
-    // Its machine knows of the batches it never saw, from the checkpoint.
+    // The checkpoint includes the batches that this replica's state machine never saw.
     cluster.make_lead(away, 1).await;
     let Outcome::Appended(counted) = back.propose(command(COUNT_RECORDS), soon()).await else {
         panic!("not counted")
@@ -82,7 +82,7 @@ async fn a_follower_catches_up_through_the_marker(engine: EngineKind) {
     assert_eq!(counted.answer, b"65");
     drop(back);
 
-    // And all of it again from disk.
+    // Check that the same state is recovered from disk.
     cluster.kill_all().await;
     cluster.start_all().await;
     cluster.settle(1).await;
@@ -148,7 +148,7 @@ async fn commands_are_purged_by_themselves_and_live_on_in_the_machine() {
     cluster.kill_all().await;
     cluster.start_all().await;
     cluster.settle(1).await;
-    // Whoever leads, its machine has counted every command.
+    // The state machine of any leader must have counted every command.
     say(&cluster, 3).await;
     invariants::check(&cluster, 1);
 }

@@ -1,5 +1,4 @@
-//! Calls between nodes over loopback: they arrive, they are packed, and what became of each is told
-//! exactly.
+//! Tests of calls between nodes over loopback: delivery, frame packing, and exact reporting of each call's outcome.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -25,7 +24,7 @@ const TWO: NodeId = NodeId(2);
 async fn a_call_makes_the_round_trip_on_every_lane() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     for lane in Lane::ALL {
-        // Until it is connected, another lane stands in for it.
+        // Until the lane is connected, its calls use a fallback lane.
         one.has_lane(&two, lane).await;
         let body = vec![Bytes::from_static(b"in "), Bytes::new(), Bytes::from_static(b"pieces")];
         let reply = one.transport.call(TWO, lane, 7, GroupId::new(42), body, soon()).await.unwrap();
@@ -50,7 +49,7 @@ async fn calls_that_wait_together_leave_in_one_frame() {
     let (one, two) = Bench::pair(Answering::Echo).await;
     one.call(TWO, Lane::Control, "connected").await.unwrap();
     let before = one.transport.counters();
-    // One thread: every call is queued before the writer's turn comes.
+    // The runtime has one thread, so every call is queued before the writer runs.
     let calls = (0..CALLS).map(|_| one.call(TWO, Lane::Control, "heartbeat"));
     for reply in futures::future::join_all(calls).await {
         assert_eq!(reply.unwrap(), "heartbeat");
@@ -79,7 +78,7 @@ async fn a_stuffed_data_lane_leaves_the_control_lane_free() {
     one.knows(&two).await;
     let large = Bytes::from(vec![7; 8 << 20]);
     let stuffing: Vec<_> = (0..3).map(|_| one.calling(TWO, Lane::Data, large.clone())).collect();
-    await_that("the data lane is stuffed", || two.handler.running() == 1).await;
+    await_that("the data lane is saturated", || two.handler.running() == 1).await;
     assert_eq!(one.call(TWO, Lane::Control, "vote").await.unwrap(), "vote");
     two.handler.open();
     for call in stuffing {
@@ -114,7 +113,7 @@ async fn a_request_is_counted_as_memory_until_it_is_served() {
 async fn a_call_to_an_unknown_node_is_not_sent() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let error = one.call(TWO, Lane::Call, "who?").await.unwrap_err();
-    assert_eq!(error, not_sent("its address is unknown"));
+    assert_eq!(error, not_sent("the peer's address is unknown"));
     Bench::stop([one]).await;
 }
 
@@ -148,7 +147,7 @@ async fn a_call_whose_peer_dies_after_receipt_is_unanswered() {
     Bench::stop([two]).await;
     let error = call.await.unwrap().unwrap_err();
     assert!(is_unanswered(&error, ""), "{error}");
-    assert!(killed.elapsed() < PATIENCE / 2, "told only after {:?}", killed.elapsed());
+    assert!(killed.elapsed() < PATIENCE / 2, "failed only after {:?}", killed.elapsed());
     Bench::stop([one]).await;
 }
 
@@ -156,7 +155,7 @@ async fn a_call_whose_peer_dies_after_receipt_is_unanswered() {
 async fn a_full_queue_refuses_at_once() {
     let limits = Limits { queue_bytes_max: PerLane::from_fn(|_| 1000), ..Limits::default() };
     let one = Bench::start(ONE, limits, Answering::Echo).await;
-    // The kernel accepts, nobody greets: calls wait in the queue.
+    // The kernel accepts the connection but the handshake never completes, so calls stay queued.
     let mute = loopback().await;
     one.transport.set_peer(TWO, &mute.local_addr().unwrap().to_string());
     let deadline = Instant::now() + Duration::from_secs(1);
@@ -165,7 +164,7 @@ async fn a_full_queue_refuses_at_once() {
         futures::future::join_all(calls).await.into_iter().map(Result::unwrap_err).collect();
     assert!(is_not_sent(&errors[0], "deadline"), "{errors:?}");
     assert!(is_not_sent(&errors[1], "deadline"), "{errors:?}");
-    assert!(is_not_sent(&errors[2], "queue full: 844 bytes wait, 1000 may"), "{errors:?}");
+    assert!(is_not_sent(&errors[2], "queue full: 844 of 1000 bytes used"), "{errors:?}");
     Bench::stop([one]).await;
 }
 
@@ -207,7 +206,7 @@ async fn a_body_over_the_limit_is_not_sent() {
     let body = vec![piece.clone(), piece];
     let call = one.transport.call(TWO, Lane::Data, KIND, GroupId::ZERO, body, soon());
     let error = call.await.unwrap_err();
-    assert!(is_not_sent(&error, "67108866 bytes, at most 67108864"), "{error}");
+    assert!(is_not_sent(&error, "67108866 bytes, the limit is 67108864"), "{error}");
     Bench::stop([one, two]).await;
 }
 
@@ -215,7 +214,7 @@ async fn a_body_over_the_limit_is_not_sent() {
 async fn a_reply_over_the_limit_is_told_to_who_asked() {
     let (one, two) = Bench::pair(Answering::Zeroes(MESSAGE_BYTES_MAX + 1)).await;
     let error = one.call(TWO, Lane::Data, "all of it").await.unwrap_err();
-    assert!(is_unanswered(&error, "67108865 bytes, at most 67108864"), "{error}");
+    assert!(is_unanswered(&error, "67108865 bytes, the limit is 67108864"), "{error}");
     Bench::stop([one, two]).await;
 }
 
@@ -223,7 +222,7 @@ async fn a_reply_over_the_limit_is_told_to_who_asked() {
 async fn a_handlers_panic_is_told_to_who_asked() {
     let (one, two) = Bench::pair(Answering::Panic).await;
     let error = one.call(TWO, Lane::Call, "do it").await.unwrap_err();
-    assert!(is_unanswered(&error, "its handler panicked"), "{error}");
+    assert!(is_unanswered(&error, "the request handler panicked"), "{error}");
     Bench::stop([one, two]).await;
 }
 
@@ -236,7 +235,7 @@ async fn no_more_requests_are_served_at_once_than_allowed() {
     one.knows(&two).await;
     let calls: Vec<_> = (0..CALLS).map(|_| one.calling(TWO, Lane::Call, "queue up")).collect();
     await_that("all were written", || one.transport.counters().messages_sent == CALLS).await;
-    await_that("all places are taken", || two.handler.running() == 4).await;
+    await_that("all slots are in use", || two.handler.running() == 4).await;
     two.handler.open();
     for call in calls {
         assert_eq!(call.await.unwrap().unwrap(), "queue up");
@@ -254,13 +253,13 @@ async fn reads_whose_callers_are_gone_free_their_places_and_take_none_of_others(
     one.has_lane(&two, Lane::Read).await;
     for _ in 0..3 {
         let reads: Vec<_> = (0..20).map(|_| one.calling(TWO, Lane::Read, "wait")).collect();
-        await_that("all places are taken", || two.handler.running() == 4).await;
+        await_that("all slots are in use", || two.handler.running() == 4).await;
         let change = one.calling(TWO, Lane::Call, "change");
-        await_that("a change has its own", || two.handler.running() == 5).await;
+        await_that("a call gets its own slot", || two.handler.running() == 5).await;
         reads.iter().for_each(tokio::task::JoinHandle::abort);
         change.abort();
-        // What was called is done, what was read is given up.
-        await_that("the places are free", || two.handler.running() == 1).await;
+        // The request on the call lane runs to completion, while those on the read lane are cancelled.
+        await_that("the slots are free", || two.handler.running() == 1).await;
         two.handler.open();
         await_that("the change is done", || two.handler.running() == 0).await;
         assert_eq!(one.call(TWO, Lane::Read, "next").await.unwrap(), "next");
@@ -279,7 +278,7 @@ async fn no_more_bytes_are_served_at_once_than_allowed() {
     let body = Bytes::from(vec![1; 1000]);
     let calls: Vec<_> = (0..CALLS).map(|_| one.calling(TWO, Lane::Data, body.clone())).collect();
     await_that("all were written", || one.transport.counters().messages_sent == CALLS).await;
-    await_that("the room is taken", || two.handler.running() == 2).await;
+    await_that("the byte budget is used up", || two.handler.running() == 2).await;
     two.handler.open();
     for call in calls {
         call.await.unwrap().unwrap();
@@ -295,9 +294,9 @@ async fn shutdown_settles_every_call() {
     await_that("it has arrived", || two.handler.running() == 1).await;
     one.transport.shutdown().await;
     let error = call.await.unwrap().unwrap_err();
-    assert!(is_unanswered(&error, "shuts down"), "{error}");
+    assert!(is_unanswered(&error, "shutting down"), "{error}");
     let error = one.call(TWO, Lane::Call, "afterwards").await.unwrap_err();
-    assert!(is_not_sent(&error, "shuts down"), "{error}");
+    assert!(is_not_sent(&error, "shutting down"), "{error}");
     Bench::stop([two]).await;
 }
 

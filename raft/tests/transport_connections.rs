@@ -1,5 +1,4 @@
-//! Connections between nodes: who is let in, what is told of a peer that comes and goes, and what
-//! ends a connection.
+//! Tests of connections between nodes: admission, peer liveness events, and the conditions that close a connection.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -29,7 +28,7 @@ async fn next(events: &mut broadcast::Receiver<PeerEvent>) -> PeerEvent {
     timeout(PATIENCE, events.recv()).await.expect("an event comes").unwrap()
 }
 
-/// Waits until node 1 knows why node 2 cannot be reached.
+/// Waits until node 2 is unreachable from node 1 with an error that contains `part`.
 async fn refusal(one: &Bench, part: &str) {
     let told = || one.transport.reachable(TWO).is_err_and(|why| why.contains(part));
     await_that(part, told).await;
@@ -42,8 +41,8 @@ async fn a_node_of_another_cluster_is_refused() {
     let one = Bench::of_cluster(a, loopback().await, ONE, limits, Answering::Echo);
     let two = Bench::of_cluster(b, loopback().await, TWO, limits, Answering::Echo);
     one.transport.set_peer(TWO, &two.transport.local_address().to_string());
-    refusal(&one, "it belongs to another cluster").await;
-    assert_eq!(two.handler.hellos(), [], "the floor above is not asked");
+    refusal(&one, "the peer belongs to another cluster").await;
+    assert_eq!(two.handler.hellos(), [], "the upper layer is not consulted");
     let error = one.call(TWO, Lane::Call, "let me in").await.unwrap_err();
     assert!(matches!(error, CallError::NotSent { .. }), "{error}");
     Bench::stop([one, two]).await;
@@ -54,7 +53,7 @@ async fn a_greeting_for_another_node_is_refused() {
     let one = Bench::start(ONE, Limits::default(), Answering::Echo).await;
     let three = Bench::start(NodeId(3), Limits::default(), Answering::Echo).await;
     one.transport.set_peer(TWO, &three.transport.local_address().to_string());
-    refusal(&one, "another node than 2 is there").await;
+    refusal(&one, "the node at this address is not node 2").await;
     Bench::stop([one, three]).await;
 }
 
@@ -64,7 +63,7 @@ async fn the_handlers_refusal_stays_there_and_can_end() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
     two.handler.refuse(Some("node 1 is known with disk 4711"));
     one.transport.set_peer(TWO, &two.transport.local_address().to_string());
-    refusal(&one, "its log says why").await;
+    refusal(&one, "see its log for the reason").await;
     assert!(!one.transport.reachable(TWO).unwrap_err().contains("4711"));
     let said = two.handler.hellos().pop().unwrap();
     assert_eq!(said, Hello { run: said.run, ..hello(&one) });
@@ -74,7 +73,7 @@ async fn the_handlers_refusal_stays_there_and_can_end() {
     Bench::stop([one, two]).await;
 }
 
-/// Somebody has started a copy of its data directory.
+/// Simulates a second process started from a copy of a node's data directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_of_a_node_is_refused_while_the_first_one_lives() {
     let two = Bench::start(TWO, Limits::default(), Answering::Echo).await;
@@ -106,8 +105,8 @@ async fn who_lacks_the_secret_is_not_looked_at() {
     };
     let one = Bench::with(options, listener, Limits::default(), Answering::Echo);
     one.transport.set_peer(TWO, &two.transport.local_address().to_string());
-    refusal(&one, "another cluster secret").await;
-    assert_eq!(two.handler.hellos(), [], "nothing it says is read");
+    refusal(&one, "a different cluster secret").await;
+    assert_eq!(two.handler.hellos(), [], "an unauthenticated handshake is not parsed");
     Bench::stop([one, two]).await;
 }
 
@@ -119,7 +118,7 @@ async fn a_peer_is_found_at_any_of_its_addresses() {
     let nobody = loopback().await.local_addr().unwrap();
     one.transport.set_peer(TWO, &nobody.to_string());
     refusal(&one, &nobody.to_string()).await;
-    // Where another node is now, and where it is.
+    // Add one address that belongs to another node, and the correct one.
     one.transport.also_at(TWO, &three.transport.local_address().to_string());
     one.transport.also_at(TWO, &two.transport.local_address().to_string());
     await_that("it is found", || one.transport.reachable(TWO).is_ok()).await;
@@ -219,7 +218,7 @@ async fn a_hung_peer_is_given_up_after_the_idle_timeout() {
     let one = Bench::with(options, ours, limits, Answering::Echo);
     let listener = loopback().await;
     one.transport.set_peer(TWO, &listener.local_addr().unwrap().to_string());
-    // A peer of version 1 that accepts every lane it has, then says nothing more.
+    // Simulate a version 1 peer that accepts every lane it supports and then stops responding.
     let mut sockets = Vec::new();
     while sockets.len() < Lane::ALL.len() - 2 {
         let (mut socket, _) = listener.accept().await.unwrap();
@@ -234,7 +233,7 @@ async fn a_hung_peer_is_given_up_after_the_idle_timeout() {
     }
     let error = one.call(TWO, Lane::Data, "are you there?").await.unwrap_err();
     let CallError::Unanswered { why, .. } = &error else { panic!("{error}") };
-    assert_eq!(why, "it owes an answer and was silent for 200ms");
+    assert_eq!(why, "the peer sent nothing for 200ms with a request pending");
     Bench::stop([one]).await;
 }
 
@@ -245,14 +244,14 @@ async fn a_slow_handler_is_not_taken_for_a_hung_peer() {
     let one = Bench::start(ONE, limits, Answering::Echo).await;
     one.knows(&two).await;
     let call = one.calling(TWO, Lane::Call, "take your time");
-    // Twelve pulses are three idle timeouts.
-    await_that("pulses come", || two.transport.counters().frames_sent >= 12).await;
+    // Twelve heartbeats span three idle timeouts.
+    await_that("heartbeats are sent", || two.transport.counters().frames_sent >= 12).await;
     two.handler.open();
     assert_eq!(call.await.unwrap().unwrap(), "take your time");
     Bench::stop([one, two]).await;
 }
 
-/// How a node greets node 2.
+/// Returns the handshake message that `node` sends to node 2.
 fn hello(node: &Bench) -> Hello {
     Hello {
         from: node.node,
@@ -280,7 +279,7 @@ async fn a_node_notes_who_knows_it_with_another_disk() {
     Bench::stop([one, two]).await;
 }
 
-/// Connects to node 2 by hand, as a node.
+/// Connects to node 2 with a probe that identifies as `from`.
 async fn by_hand(two: &Bench, from: NodeId) -> Probe {
     let (to, to_disk, cluster) = (TWO, Uuid::nil(), Uuid::nil());
     let (disk, address) = (Uuid::from_u128(from.0.into()), String::new());
@@ -322,7 +321,7 @@ async fn a_breach_ends_the_connection_it_came_by_and_no_other() {
     let other = by_hand(&two, NodeId(3)).await;
     assert!(bad.call(1, GroupId::ZERO, Bytes::new()).await.is_err());
     closed(bad).await;
-    assert!(timeout(Duration::from_millis(50), other.ended()).await.is_err(), "it stands");
+    assert!(timeout(Duration::from_millis(50), other.ended()).await.is_err(), "it stays open");
     by_hand(&two, ONE).await;
     Bench::stop([two]).await;
 }
@@ -341,15 +340,15 @@ async fn a_newer_connection_of_a_lane_ends_the_older() {
 async fn a_silent_connection_is_ended_and_a_quiet_peers_is_not() {
     let limits = Limits { silence_max: Duration::from_secs(3), ..Limits::default() };
     let two = Bench::start(TWO, limits, Answering::Echo).await;
-    // It says that it lives thirty times as often as it must.
+    // Node 1 sends heartbeats thirty times as often as node 2 requires.
     let limits = Limits { silence_max: Duration::from_millis(400), ..Limits::default() };
     let one = Bench::start(ONE, limits, Answering::Echo).await;
     one.knows(&two).await;
     let mut events = one.transport.peer_events();
     closed(by_hand(&two, NodeId(3)).await).await;
-    // That took as long as silence is borne; and it goes on.
+    // The silence limit has now elapsed, and node 1's connection must stay open.
     let frames = one.transport.counters().frames_sent;
-    await_that("pulses", || one.transport.counters().frames_sent > frames + 32).await;
+    await_that("heartbeats are sent", || one.transport.counters().frames_sent > frames + 32).await;
     assert!(one.transport.reachable(TWO).is_ok());
     assert!(matches!(events.try_recv(), Err(broadcast::error::TryRecvError::Empty)));
     Bench::stop([one, two]).await;
@@ -366,18 +365,18 @@ async fn frames_that_begin_and_do_not_end_share_one_room_and_are_given_up() {
     let mut halves = Vec::new();
     for from in 10..20 {
         let mut probe = by_hand(&two, NodeId(from)).await;
-        // Says that 60 MiB follow.
+        // Declare a frame of 60 MiB.
         probe.write(&(60_u32 << 20).to_le_bytes()).await.unwrap();
         probe.write(&[0; 100]).await.unwrap();
         halves.push(probe);
     }
-    // A large frame of somebody else waits for the room, and gets it.
+    // A large frame from another peer waits for the memory budget and eventually gets it.
     let mut whole = by_hand(&two, ONE).await;
     let body = Bytes::from(vec![7; 90 << 10]);
     let answered = loop {
         match whole.call(1, GroupId::ZERO, body.clone()).await {
             Ok(answer) => break answer,
-            // It had to wait for longer than a frame may take.
+            // The wait exceeded the frame timeout, so reconnect and retry.
             Err(_) => whole = by_hand(&two, ONE).await,
         }
     };
@@ -404,7 +403,7 @@ async fn many_that_do_not_greet_leave_room_for_one_that_does() {
     }
     by_hand(&two, ONE).await;
     let ended = mute.remove(0).read(&mut [0]).await;
-    assert!(matches!(ended, Ok(0) | Err(_)), "the oldest went: {ended:?}");
+    assert!(matches!(ended, Ok(0) | Err(_)), "the oldest was evicted: {ended:?}");
     Bench::stop([two]).await;
 }
 

@@ -54,17 +54,18 @@ pub struct Options {
 }
 
 const USAGE: &str = "\
-Simulates clusters under faults. Without arguments, runs one seed twice.\n\n\
---seed N          run this seed\n\
---runs N          run N seeds starting at --seed; stop at the first failure and shrink it\n\
---minutes N       simulated minutes per run (default 5)\n\
---engine NAME     segment or sled (default: sled for one seed in four)\n\
---jobs N          number of seeds to run in parallel (default: one per core)\n\
---faults LIST     inject only these faults, named as in a shrunk run: 1.4,2.7\n\
---plant BUGS      check that each of these planted bugs is detected (needs the feature `sabotage`)\n\
---format FORMAT   text or json\n\
---trace           print every event\n\
---log LEVEL       node log level, written to standard error: error, warn, info, debug or trace";
+Simulates clusters under faults. Without arguments, runs one seed twice.
+
+  --seed N          run this seed
+  --runs N          run N seeds starting at --seed; stop at the first failure and shrink it
+  --minutes N       simulated minutes per run (default 5)
+  --engine NAME     segment or sled (default: sled for one seed in four)
+  --jobs N          number of seeds to run in parallel (default: one per core)
+  --faults LIST     inject only these faults, named as in a shrunk run: 1.4,2.7
+  --plant BUGS      check that each of these planted bugs is detected (needs the feature `sabotage`)
+  --format FORMAT   text or json
+  --trace           print every event
+  --log LEVEL       node log level, written to standard error: error, warn, info, debug or trace";
 
 /// Options of the standard test harness that take a value and are ignored here.
 const IGNORED_WITH_VALUE: &[&str] =

@@ -1,12 +1,12 @@
-//! How long to wait before the next dial.
+//! Back-off between connection attempts.
 
 use std::time::Duration;
 
-/// A connection that lived this long was a good one: what failed before it is forgotten.
+/// A connection that lasted this long counts as healthy and resets the back-off.
 pub(super) const GOOD_AFTER: Duration = Duration::from_secs(1);
 
-/// Capped exponential back-off. The first dial waits for nothing, the n-th for between half and all
-/// of `2 × min × 2^(n-2)`, at most `max`, so that many nodes do not dial one in step.
+/// Capped exponential back-off with jitter. The first attempt is immediate. The n-th waits between half and all of `2 ×
+/// min × 2^(n-2)`, capped at `max`, so that many nodes do not reconnect to a peer in lockstep.
 #[derive(Debug)]
 pub(super) struct Backoff {
     dials: u32,
@@ -15,12 +15,12 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// No dial yet; `min` and `max` bound the waits.
+    /// Creates a back-off whose delays are bounded by `min` and `max`.
     pub(super) fn new(min: Duration, max: Duration) -> Self {
         Self { dials: 0, min, max }
     }
 
-    /// Counts a dial and tells the wait before it; `jitter` lies in `0..1`.
+    /// Counts an attempt and returns the delay before it. `jitter` must be in `0..1`.
     pub(super) fn next(&mut self, jitter: f64) -> Duration {
         let doublings = self.dials;
         self.dials = self.dials.saturating_add(1);
@@ -33,7 +33,7 @@ impl Backoff {
         }
     }
 
-    /// The next dial waits for nothing.
+    /// Makes the next attempt immediate.
     pub(super) fn reset(&mut self) {
         self.dials = 0;
     }

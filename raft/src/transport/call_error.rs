@@ -1,11 +1,11 @@
-//! Why a call has no answer.
+//! Errors of calls to peers.
 
 use super::node_id::NodeId;
 
-/// Why a call has no answer.
+/// The reason why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It never left this node: the peer has certainly not seen it.
+    /// The request never left this node, so the peer has definitely not seen it.
     #[error("node {to}: not sent: {why}")]
     NotSent {
         /// The peer that the call was addressed to.
@@ -13,12 +13,12 @@ pub enum CallError {
         /// Why it was not sent.
         why: String,
     },
-    /// It may have been served.
-    #[error("node {to}: no answer: {why}")]
+    /// The request was sent, and the peer may have processed it.
+    #[error("node {to}: no response: {why}")]
     Unanswered {
         /// The peer that the call was addressed to.
         to: NodeId,
-        /// Why no answer came.
+        /// Why no response arrived.
         why: String,
     },
 }

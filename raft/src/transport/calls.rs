@@ -1,4 +1,4 @@
-//! The calls of one lane to one peer: those that wait for the socket and those that wait for a reply.
+//! The pending calls on one lane to one peer: those waiting to be written and those waiting for a reply.
 //!
 //! ```text
 //! enqueue ─▶ waiting ──take──▶ written ──answer──▶ the caller
@@ -7,10 +7,10 @@
 //!            NotSent          Unanswered      deadline, lost connection, shutdown
 //! ```
 //!
-//! A call is in exactly one of the two maps until it is settled, and every step happens under one
-//! lock: so `NotSent` is said only of a call whose bytes were never handed to a socket. The maps
-//! outlive connections; correlations are never used twice, so a late reply meets no other call.
-//! Invariant: waiting bytes ≤ the lane's bound, or there is one waiting call.
+//! Until it completes, a call is in exactly one of the two maps, and every transition happens under one lock. `NotSent`
+//! is therefore returned only for a call whose bytes were never passed to a socket. The maps outlive connections, and
+//! correlation ids are never reused, so a late reply cannot match another call. Invariant: the waiting bytes are within
+//! the lane's limit, or only one call is waiting.
 
 use super::call_error::CallError;
 use super::frame::{Class, MESSAGE_BYTES_MAX, MESSAGE_HEADER_BYTES, Message, Packer, body_bytes};
@@ -22,7 +22,7 @@ use storage::GroupId;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-/// What a call ends with.
+/// The result of a call.
 pub(super) type Answer = Result<Bytes, CallError>;
 
 /// A request that is to be sent.
@@ -38,8 +38,8 @@ pub(super) struct OutboundRequest {
 pub(super) struct Calls {
     to: NodeId,
     queue_bytes_max: usize,
-    /// Of the read lane: as many as the peer serves at once, so that nothing stands before the word that a
-    /// call was given up.
+    /// On the read lane, the limit on written calls. It equals the peer's concurrency limit, so that a cancellation is
+    /// never queued behind a blocked request.
     written_max: Option<usize>,
     state: Mutex<State>,
     filled: Notify,
@@ -52,20 +52,20 @@ struct State {
     waiting: BTreeMap<u64, Waiting>,
     waiting_bytes: usize,
     written: HashMap<u64, oneshot::Sender<Answer>>,
-    /// Calls that the peer may still serve though nobody waits for them; it is told with the next frame.
+    /// Cancelled calls that the peer may still be serving. The next frame notifies the peer.
     given_up: Vec<u64>,
-    /// When the peer began to owe us a byte.
+    /// The time since which the peer has sent nothing although a reply is outstanding.
     owed_since: Option<Instant>,
 }
 
-/// Whether it is worth to wait for the socket.
+/// Whether queued calls can expect a connection.
 #[derive(Debug)]
 enum Prospect {
-    /// A connection is up or being dialled.
+    /// A connection is established or being established.
     Open,
-    /// The last dial failed and the next one is not due: calls fail at once.
+    /// The last connection attempt failed and the next is not due yet, so calls fail immediately.
     Away(String),
-    /// Nothing will be sent any more.
+    /// The transport has shut down.
     Closed,
 }
 
@@ -82,7 +82,7 @@ impl Waiting {
     }
 }
 
-/// Where a call was when it was given up.
+/// The state of a call when it was withdrawn.
 #[derive(Debug, PartialEq, Eq)]
 enum Withdrawn {
     Waiting,
@@ -91,7 +91,7 @@ enum Withdrawn {
 }
 
 impl Calls {
-    /// No calls yet, and a dial that is about to start.
+    /// Creates an empty queue for a lane that is about to connect.
     pub(super) fn new(to: NodeId, queue_bytes_max: usize, written_max: Option<usize>) -> Self {
         let state = State {
             prospect: Prospect::Open,
@@ -105,7 +105,7 @@ impl Calls {
         Self { to, queue_bytes_max, written_max, state: Mutex::new(state), filled: Notify::new() }
     }
 
-    /// Puts a call into the queue, or says at once why it will not be sent.
+    /// Queues a call, or fails immediately if it cannot be sent.
     pub(super) fn enqueue(
         self: &Arc<Self>,
         ask: OutboundRequest,
@@ -113,7 +113,7 @@ impl Calls {
     ) -> Result<Ticket, CallError> {
         let body_bytes = body_bytes(&ask.body);
         if body_bytes > MESSAGE_BYTES_MAX {
-            let why = format!("body of {body_bytes} bytes, at most {MESSAGE_BYTES_MAX}");
+            let why = format!("body is {body_bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
             return Err(self.not_sent(why));
         }
         let (answer, receiver) = oneshot::channel();
@@ -122,13 +122,13 @@ impl Calls {
         match &state.prospect {
             Prospect::Open => {}
             Prospect::Away(why) => return Err(self.not_sent(why.clone())),
-            Prospect::Closed => return Err(self.not_sent("this node shuts down".into())),
+            Prospect::Closed => return Err(self.not_sent("this node is shutting down".into())),
         }
         let queued = state.waiting_bytes + waiting.bytes();
         if queued > self.queue_bytes_max && !state.waiting.is_empty() {
             let (held, max) = (state.waiting_bytes, self.queue_bytes_max);
             let why =
-                format!("queue full: {held} bytes wait, {max} may, this call has {body_bytes}");
+                format!("queue full: {held} of {max} bytes used, this call needs {body_bytes}");
             return Err(self.not_sent(why));
         }
         let correlation = state.next;
@@ -140,8 +140,8 @@ impl Calls {
         Ok(Ticket { calls: Arc::clone(self), correlation, answer: receiver })
     }
 
-    /// The next frame of what waits. From now on these calls count as written; what has expired is
-    /// dropped instead.
+    /// Waits for queued calls and packs them into the next frame, after which they count as written. Expired calls fail
+    /// instead.
     pub(super) async fn take_frame(&self) -> Packer {
         loop {
             let frame = self.pack(Instant::now());
@@ -149,7 +149,7 @@ impl Calls {
                 return frame;
             }
             self.filled.notified().await;
-            // Groups that are ready to run add their calls first, and share the frame.
+            // Yield so that other runnable groups can add their calls to the same frame.
             tokio::task::yield_now().await;
         }
     }
@@ -181,7 +181,7 @@ impl Calls {
         frame
     }
 
-    /// The peer answered. A call that was given up in the meantime is forgotten already.
+    /// Completes a call with the peer's reply. A reply to a cancelled call is ignored.
     pub(super) fn answer(&self, correlation: u64, answer: Result<Bytes, String>) {
         let mut state = self.lock();
         if let Some(sender) = state.written.remove(&correlation) {
@@ -191,33 +191,33 @@ impl Calls {
             self.filled.notify_one();
         }
         if state.written.is_empty() {
-            // The bytes that brought it counted as heard while it was still owed.
+            // `heard` restarted the timer when these bytes arrived, because the reply was still outstanding then.
             state.owed_since = None;
         }
     }
 
-    /// The peer sent something, so it lives.
+    /// Records that data arrived from the peer, which shows that it is alive.
     pub(super) fn heard(&self, now: Instant) {
         let mut state = self.lock();
         state.owed_since = if state.written.is_empty() { None } else { Some(now) };
     }
 
-    /// Since when the peer is silent though it has something to answer.
+    /// Returns the time since which the peer has been silent with a reply outstanding.
     pub(super) fn owed_since(&self) -> Option<Instant> {
         self.lock().owed_since
     }
 
-    /// The bytes of the calls that wait for the socket.
+    /// Returns the size of the calls waiting to be written.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.lock().waiting_bytes
     }
 
-    /// Whether nothing that was written is without an answer.
+    /// Returns whether every written call has received its reply.
     pub(super) fn are_answered(&self) -> bool {
         self.lock().written.is_empty()
     }
 
-    /// A dial is due: calls wait for it.
+    /// Lets new calls queue, because a connection attempt is about to start.
     pub(super) fn open(&self) {
         let mut state = self.lock();
         if !matches!(state.prospect, Prospect::Closed) {
@@ -225,7 +225,7 @@ impl Calls {
         }
     }
 
-    /// The connection is gone: what was written stays unanswered, what waits may wait for the next.
+    /// Fails all written calls as unanswered after the connection was lost. Queued calls wait for the next connection.
     pub(super) fn lost(&self, why: &str) {
         let mut state = self.lock();
         state.owed_since = None;
@@ -235,14 +235,14 @@ impl Calls {
         }
     }
 
-    /// There is no connection and none is due: what waits fails, and so will the next calls.
+    /// Fails queued and future calls, because there is no connection and no attempt is due.
     pub(super) fn away(&self, why: &str) {
         self.give_up(why, Prospect::Away(why.to_owned()));
     }
 
-    /// The node shuts down.
+    /// Fails all current and future calls, because the node is shutting down.
     pub(super) fn close(&self) {
-        let why = "this node shuts down";
+        let why = "this node is shutting down";
         self.lost(why);
         self.give_up(why, Prospect::Closed);
     }
@@ -255,7 +255,7 @@ impl Calls {
         state.prospect = prospect;
     }
 
-    /// Takes a call back, wherever it is.
+    /// Removes a call from whichever map contains it.
     fn withdraw(&self, correlation: u64) -> Withdrawn {
         let mut state = self.lock();
         if let Some(waiting) = state.waiting.remove(&correlation) {
@@ -275,10 +275,10 @@ impl Calls {
         }
     }
 
-    /// Under the lock, so that a call that is in neither map has its answer.
+    /// Delivers a call's result. It runs under the lock, so a call that is in neither map always has its result.
     #[expect(clippy::unused_self, reason = "it is called with the lock of self held")]
     fn settle(&self, sender: oneshot::Sender<Answer>, answer: Answer) {
-        // The caller may have gone: then nobody wants to know.
+        // The caller may have stopped waiting.
         drop(sender.send(answer));
     }
 
@@ -305,7 +305,7 @@ impl State {
     }
 }
 
-/// A call under way. Dropped, it leaves nothing behind.
+/// An in-flight call. Dropping it withdraws the call.
 #[derive(Debug)]
 pub(super) struct Ticket {
     calls: Arc<Calls>,
@@ -314,7 +314,7 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    /// Waits for the answer, at most until the deadline.
+    /// Waits for the reply until `deadline`.
     pub(super) async fn wait(mut self, deadline: Instant) -> Answer {
         if let Ok(Ok(answer)) = timeout_at(deadline, &mut self.answer).await {
             return answer;
@@ -323,7 +323,7 @@ impl Ticket {
             Withdrawn::Waiting => Err(self.calls.not_sent(EXPIRED.into())),
             Withdrawn::Written => Err(self.calls.unanswered("no reply by its deadline".into())),
             Withdrawn::Settled => {
-                self.answer.try_recv().expect("a call leaves both maps only with its answer")
+                self.answer.try_recv().expect("a call that is in neither map has its result")
             }
         }
     }
@@ -354,10 +354,10 @@ mod tests {
         let tickets = [asked(&calls), asked(&calls)];
         drop(calls.take_frame().await);
         assert!(calls.owed_since().is_some());
-        // The bytes of both answers come in one read, before either is known.
+        // Both replies arrive in one read, before either is decoded.
         calls.heard(Instant::now());
         calls.answer(tickets[0].correlation, Ok(Bytes::new()));
-        assert!(calls.owed_since().is_some(), "one answer is still owed");
+        assert!(calls.owed_since().is_some(), "one reply is still outstanding");
         calls.answer(tickets[1].correlation, Ok(Bytes::new()));
         assert_eq!(calls.owed_since(), None);
     }

@@ -1,25 +1,25 @@
-//! What went over the wires, for metrics and for the tests that watch packing.
+//! Peer traffic counters, for metrics and for tests of frame packing.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a transport has sent and received since its start, greetings not counted.
+/// The traffic that a transport has sent and received since startup, excluding handshakes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Frames written whole.
+    /// Frames written completely.
     pub frames_sent: u64,
-    /// Messages in these frames.
+    /// Messages in the sent frames.
     pub messages_sent: u64,
-    /// Bytes handed to sockets.
+    /// Bytes written to sockets.
     pub bytes_sent: u64,
-    /// Frames that arrived whole and sound.
+    /// Complete frames received with a valid checksum.
     pub frames_received: u64,
-    /// Messages in these frames that were taken out so far.
+    /// Messages decoded from the received frames so far.
     pub messages_received: u64,
     /// Bytes read from sockets.
     pub bytes_received: u64,
 }
 
-/// The counters while they count. Relaxed: each is a number of its own.
+/// The live counters. They are independent of each other, so relaxed ordering is sufficient.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     frames_sent: AtomicU64,

@@ -1,4 +1,4 @@
-//! The inbound connections, counted over all and by address, so that nobody takes all places.
+//! Total and per-address limits on inbound connections, so that no single host can exhaust them.
 
 use super::limits::Limits;
 use std::collections::{HashMap, VecDeque};
@@ -7,8 +7,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// Connections that have not greeted yet. There is always room for one more: the one that has taken longest
-/// goes, of the same address if that has its share. A greeting takes a node milliseconds.
+/// The connections that have not completed the handshake. A new connection is always admitted: at the limit, the oldest
+/// is evicted, or the oldest from the same address if that address is at its limit. A real node completes the handshake
+/// in milliseconds.
 #[derive(Debug)]
 pub(super) struct Greetings {
     all_max: usize,
@@ -22,12 +23,12 @@ struct Waiting {
     oldest_first: VecDeque<(u64, IpAddr, CancellationToken)>,
 }
 
-/// A place among the greetings; free again when it is dropped.
+/// A handshake slot, released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     of: Arc<Greetings>,
     number: u64,
-    /// Cancelled when the place is taken away.
+    /// Cancelled when the connection is evicted.
     pub(super) taken: CancellationToken,
 }
 
@@ -70,8 +71,8 @@ impl Drop for Place {
     }
 }
 
-/// Connections that have greeted, by what they are for: a newer one ends the older, which its dialler has
-/// given up.
+/// The established connections, keyed by purpose. A new connection closes the previous one with the same key, which the
+/// peer has abandoned.
 #[derive(Debug)]
 pub(super) struct Current<K> {
     all_max: usize,
@@ -88,7 +89,7 @@ impl<K: Copy + Eq + Hash> Current<K> {
         }
     }
 
-    /// Whether there is room for one more, or why not.
+    /// Checks that the limits allow another connection.
     pub(super) fn room(&self, key: K, from: IpAddr) -> Result<(), String> {
         let by_use = self.lock();
         if by_use.contains_key(&key) {
@@ -98,15 +99,15 @@ impl<K: Copy + Eq + Hash> Current<K> {
         if by_use.len() >= self.all_max || same >= self.per_address_max {
             let all = by_use.len();
             return Err(format!(
-                "{all} connections of peers are open, {same} of them from {from}; at most {} and {} \
-                 are taken",
+                "too many peer connections: {all} are open, {same} of them from {from}; the limits \
+                 are {} in total and {} per address",
                 self.all_max, self.per_address_max
             ));
         }
         Ok(())
     }
 
-    /// Ends the former connection; the token ends the new one.
+    /// Registers a connection and closes the previous one with the same key. Returns the token that closes the new one.
     pub(super) fn replace(&self, key: K, from: IpAddr) -> CancellationToken {
         let token = CancellationToken::new();
         if let Some((_, former)) = self.lock().insert(key, (from, token.clone())) {
@@ -115,7 +116,7 @@ impl<K: Copy + Eq + Hash> Current<K> {
         token
     }
 
-    /// A connection has ended; its place is free unless a newer one has it.
+    /// Releases the slot of a closed connection, unless a newer connection has replaced it.
     pub(super) fn ended(&self, key: K, token: &CancellationToken) {
         if !token.is_cancelled() {
             self.lock().remove(&key);
@@ -152,10 +153,10 @@ mod tests {
         let two = greetings.enter(address(2));
         let three = greetings.enter(address(2));
         let four = greetings.enter(address(2));
-        assert!(two.taken.is_cancelled(), "its address has its share");
+        assert!(two.taken.is_cancelled(), "its address reached the per-address limit");
         assert!(!one.taken.is_cancelled() && !three.taken.is_cancelled());
         let five = greetings.enter(address(3));
-        assert!(one.taken.is_cancelled(), "no address has too many, but all have");
+        assert!(one.taken.is_cancelled(), "the total limit was reached");
         drop(three);
         let six = greetings.enter(address(3));
         assert!([&four, &five, &six].iter().all(|place| !place.taken.is_cancelled()));
@@ -167,12 +168,12 @@ mod tests {
         let first = current.replace("a", address(1));
         current.replace("b", address(1));
         assert!(current.room("c", address(1)).unwrap_err().contains("2 of them from 10.0.0.1"));
-        assert_eq!(current.room("a", address(1)), Ok(()), "it replaces its own");
+        assert_eq!(current.room("a", address(1)), Ok(()), "a replacement needs no new slot");
         current.replace("c", address(2));
         assert!(current.room("d", address(3)).is_err());
         current.ended("a", &first);
         assert_eq!(current.room("d", address(3)), Ok(()));
-        assert_eq!(current.lock().len(), 2, "what has ended is forgotten");
+        assert_eq!(current.lock().len(), 2, "closed connections are removed");
     }
 
     #[test]

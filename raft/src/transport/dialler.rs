@@ -1,8 +1,8 @@
 //! Keeps one lane to one peer connected, writes its calls and reads their replies.
 //!
-//! The first dial and the one after a good connection broke are immediate and calls wait for them;
-//! when they fail, calls fail at once until a later dial succeeds. A greeting from the peer or a new
-//! address makes the next dial immediate again.
+//! The first connection attempt, and the first one after a healthy connection breaks, are immediate, and calls wait for
+//! them. If such an attempt fails, calls fail immediately until a later attempt succeeds. An inbound handshake from the
+//! peer or a new address triggers an immediate attempt.
 
 use super::backoff::{Backoff, GOOD_AFTER};
 use super::calls::Calls;
@@ -22,16 +22,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// An idle connection sends so many empty frames in the time after which a silent one is ended.
+/// The number of empty frames that an idle connection sends per `silence_max` period.
 const PULSES_PER_SILENCE: u32 = 4;
 
-/// Why a dial led to no connection.
+/// The reason why a connection attempt failed.
 enum DialError {
-    /// The peer's machine says that nobody listens there.
+    /// The peer's host refused the connection: no process listens on the port.
     NobodyListens(String),
-    /// The peer does not want us.
+    /// The peer rejected the handshake.
     Refused(String),
-    /// Anything else; it may be slow or cut off.
+    /// Any other failure; the peer may be slow or partitioned away.
     Failed(String),
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn run(local: Arc<Local>, peer: Arc<Peer>, lane: Lane) {
                     let end = tokio::select! {
                         end = converse(&local, calls, lane, socket) => end,
                         () = moved(&mut target, first.as_deref(), &address) => {
-                            io::Error::other("its address has changed")
+                            io::Error::other("the peer's address changed")
                         }
                     };
                     calls.lost(&end.to_string());
@@ -141,18 +141,18 @@ async fn dial(
             Verdict::Accepted => Ok(socket),
             Verdict::Refused(why) => Err(DialError::Refused(why)),
             Verdict::Older => {
-                let why = "it is of a version that does not prove the cluster's secret";
+                let why = "the peer runs an older version that cannot authenticate with the cluster secret";
                 Err(DialError::Failed(why.to_owned()))
             }
         }
     };
     match timeout(limit, dialling).await {
         Ok(result) => result,
-        Err(_elapsed) => Err(DialError::Failed(format!("no greeting within {limit:?}"))),
+        Err(_elapsed) => Err(DialError::Failed(format!("handshake timed out after {limit:?}"))),
     }
 }
 
-/// Connects as this node does.
+/// Connects using this node's network and TLS configuration.
 pub(super) async fn connect(
     local: &Local,
     node: NodeId,
@@ -161,7 +161,8 @@ pub(super) async fn connect(
     connect_by(&local.dialling, local.tls.as_ref(), node, address).await
 }
 
-/// Connects, with TLS if there is a certificate. While a cluster changes over, a peer may not know what that is.
+/// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to plaintext for peers that do
+/// not support it yet.
 pub(super) async fn connect_by(
     dialling: &Dialling,
     tls: Option<&Arc<dyn PeerTls>>,
@@ -178,7 +179,7 @@ pub(super) async fn connect_by(
     }
 }
 
-/// Uses a connection until it ends, and says why it did.
+/// Sends requests and reads replies until the connection fails, and returns the error.
 async fn converse(local: &Local, calls: &Calls, lane: Lane, socket: Secured<Socket>) -> io::Error {
     let idle = local.limits.idle_timeout;
     let pulse = local.limits.silence_max / PULSES_PER_SILENCE;
@@ -198,7 +199,7 @@ async fn converse(local: &Local, calls: &Calls, lane: Lane, socket: Secured<Sock
     }
 }
 
-/// Writes what there is, and now and then an empty frame, so that the peer knows that we are there.
+/// Writes queued requests, and an empty frame as a heartbeat whenever the connection has been idle for `pulse`.
 async fn write_requests(
     calls: &Calls,
     mut writer: FrameWriter,
@@ -230,16 +231,16 @@ async fn read_replies(
                     }
                     Class::Leaving => {
                         leaving = true;
-                        calls.away("it is shutting down");
+                        calls.away("the peer is shutting down");
                     }
                     Class::Request | Class::GivenUp => {
-                        return Err(wire::invalid("a request where replies belong"));
+                        return Err(wire::invalid("expected a reply, got a request"));
                     }
                 }
             }
         }
         if leaving && calls.are_answered() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it is shutting down"));
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer is shutting down"));
         }
         let check = calls.owed_since().unwrap_or_else(Instant::now) + idle;
         tokio::select! {
@@ -249,7 +250,7 @@ async fn read_replies(
             }
             () = sleep_until(check) => {
                 if calls.owed_since().is_some_and(|since| since.elapsed() >= idle) {
-                    let why = format!("it owes an answer and was silent for {idle:?}");
+                    let why = format!("the peer sent nothing for {idle:?} with a request pending");
                     return Err(io::Error::new(io::ErrorKind::TimedOut, why));
                 }
             }
@@ -257,7 +258,8 @@ async fn read_replies(
     }
 }
 
-/// Ends when the peer is said to be elsewhere than it was (`first`) when we dialled and reached it.
+/// Completes when the peer's primary address differs from both `first`, its value at connection time, and the connected
+/// address `reached`.
 async fn moved(target: &mut watch::Receiver<Target>, first: Option<&str>, reached: &str) {
     while target.changed().await.is_ok() {
         let target = target.borrow_and_update();

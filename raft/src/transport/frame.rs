@@ -1,47 +1,48 @@
-//! The frame: what one write carries, any number of messages under one checksum.
+//! The frame format. A frame is the unit of writing and carries any number of messages under one checksum.
 //!
 //! ```text
 //! frame    len u32 │ crc32c u32 │ message … message        len and crc cover the messages
 //! message  class u8 │ kind u8 │ group u64 │ correlation u64 │ len u32 │ body
 //! ```
 //!
-//! All numbers are little endian. An empty frame is a heartbeat: the peer lives, its handlers still work.
-//! Invariants: a body ≤ [`MESSAGE_BYTES_MAX`]; a length is checked before memory is taken for it, and
-//! a length that is only claimed takes at most [`CLAIM_BYTES_MAX`] more than what has arrived.
+//! All integers are little endian. An empty frame is a heartbeat: it shows that the peer is alive while its handlers
+//! are still working. Invariants: a body is at most [`MESSAGE_BYTES_MAX`]; a length is validated before memory is
+//! allocated for it; and a declared length reserves at most [`CLAIM_BYTES_MAX`] more than has actually arrived.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use storage::GroupId;
 
 /// The largest body of one message; a full replication batch is far smaller.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// What precedes a frame's messages.
+/// The size of the frame header.
 pub(super) const FRAME_HEADER_BYTES: usize = 8;
-/// What precedes a message's body.
+/// The size of the message header.
 pub(super) const MESSAGE_HEADER_BYTES: usize = 22;
 /// The largest frame: one message of the largest size.
 const FRAME_BYTES_MAX: usize = MESSAGE_HEADER_BYTES + MESSAGE_BYTES_MAX;
-/// Messages are packed into one frame up to here; enough to amortize a write, little enough that
-/// the first of them is not held up noticeably.
+/// The size up to which messages are packed into one frame: large enough to amortize a write, and small enough not to
+/// delay the first message noticeably.
 const PACK_BYTES_MAX: usize = 256 << 10;
 /// Pieces up to this size are copied next to their headers: cheaper than an `iovec` of their own.
 const COPY_BYTES_MAX: usize = 512;
-/// The least room offered to a read.
+/// The minimum buffer space offered to a read.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// Memory that is reserved on the word of a frame header; frames up to here are never moved.
+/// The maximum memory reserved based only on a frame header. Frames up to this size are never reallocated.
 const CLAIM_BYTES_MAX: usize = 1 << 20;
 
-/// What a message is to the call it belongs to.
+/// The role of a message within its call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// A request, which is answered.
+    /// A request that expects a reply.
     Request,
-    /// Answers the request of the same correlation.
+    /// The reply to the request with the same correlation id.
     Reply,
-    /// There will be no reply; the body is a text that says why.
+    /// The request failed and gets no reply. The body is the reason, as text.
     Failure,
-    /// Nobody waits for the reply to the request of the same correlation any more. Only on the read lane.
+    /// Cancels the request with the same correlation id. Used only on the read lane.
     GivenUp,
-    /// The acceptor shuts down: what it has it answers, what is new belongs elsewhere. Only on the call lane.
+    /// The acceptor is shutting down: it finishes pending requests, and new ones must go elsewhere. Used only on the
+    /// call lane.
     Leaving,
 }
 
@@ -63,7 +64,7 @@ impl Class {
     }
 }
 
-/// One message: to be sent with a body in pieces, received with a body in one.
+/// A message. Its body is a list of buffers when sending, and a single buffer when receiving.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Message<B> {
     pub(super) class: Class,
@@ -73,27 +74,27 @@ pub(super) struct Message<B> {
     pub(super) body: B,
 }
 
-/// The bytes of a body in pieces.
+/// Returns the total size of a body's buffers.
 pub(super) fn body_bytes(body: &[Bytes]) -> usize {
     body.iter().map(Bytes::len).sum()
 }
 
-/// Why received bytes are no frame. The connection that carried them is of no further use.
+/// The reason why received bytes are not a valid frame. The connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
-    #[error("frame of {0} bytes, at most {FRAME_BYTES_MAX}")]
+    #[error("frame is {0} bytes, the limit is {FRAME_BYTES_MAX}")]
     TooLarge(usize),
-    #[error("frame of {len} bytes: crc {actual:#010x}, its header says {expected:#010x}")]
+    #[error("frame of {len} bytes has CRC {actual:#010x}, expected {expected:#010x}")]
     Crc { len: usize, expected: u32, actual: u32 },
-    #[error("message header of {0} bytes, must be {MESSAGE_HEADER_BYTES}")]
+    #[error("message header is {0} bytes, expected {MESSAGE_HEADER_BYTES}")]
     Header(usize),
-    #[error("message class {0}")]
+    #[error("unknown message class {0}")]
     Class(u8),
-    #[error("message body of {claimed} bytes, the frame holds {held} more")]
+    #[error("message body declares {claimed} bytes, but only {held} remain in the frame")]
     Body { claimed: usize, held: usize },
 }
 
-/// A frame that is being packed; then the pieces of one vectored write.
+/// A builder that packs messages into a frame, as the buffers of one vectored write.
 #[derive(Debug, Default)]
 pub(super) struct Packer {
     pieces: Vec<Bytes>,
@@ -103,8 +104,7 @@ pub(super) struct Packer {
 }
 
 impl Packer {
-    /// Whether a message with a body of this size still belongs into this frame. The first always
-    /// does.
+    /// Returns whether a message with a body of this size fits into the frame. The first message always fits.
     pub(super) fn takes(&self, body_bytes: usize) -> bool {
         self.messages == 0 || self.bytes + MESSAGE_HEADER_BYTES + body_bytes <= PACK_BYTES_MAX
     }
@@ -112,10 +112,10 @@ impl Packer {
     /// Adds a message.
     ///
     /// # Panics
-    /// If its body exceeds [`MESSAGE_BYTES_MAX`], which the callers refuse before.
+    /// If the body exceeds [`MESSAGE_BYTES_MAX`]. Callers must reject such messages first.
     pub(super) fn push(&mut self, message: &Message<Vec<Bytes>>) {
         let body_bytes = body_bytes(&message.body);
-        assert!(body_bytes <= MESSAGE_BYTES_MAX, "a body of {body_bytes} bytes was let through");
+        assert!(body_bytes <= MESSAGE_BYTES_MAX, "a body of {body_bytes} bytes exceeds the limit");
         self.scratch.put_u8(message.class.code());
         self.scratch.put_u8(message.kind);
         self.scratch.put_u64_le(message.group.get());
@@ -133,12 +133,12 @@ impl Packer {
         self.messages += 1;
     }
 
-    /// How many messages were added.
+    /// Returns the number of messages added.
     pub(super) fn messages(&self) -> usize {
         self.messages
     }
 
-    /// The frame as pieces to be written one after the other.
+    /// Returns the frame as buffers to be written in order.
     pub(super) fn finish(mut self) -> Vec<Bytes> {
         self.cut_scratch();
         let crc = self.pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
@@ -156,7 +156,7 @@ impl Packer {
     }
 }
 
-/// A length that was checked against [`FRAME_BYTES_MAX`] or [`PACK_BYTES_MAX`].
+/// Converts a length that was already checked against [`FRAME_BYTES_MAX`] or [`PACK_BYTES_MAX`].
 fn narrow(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("a frame is far smaller than 4 GiB")
 }
@@ -168,8 +168,8 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    /// Where the next read puts its bytes: room for the rest of the frame that has begun, as far as
-    /// its claim is believed.
+    /// Returns the buffer for the next read, with capacity for the rest of the current frame as far as its declared
+    /// length is trusted.
     pub(super) fn room(&mut self) -> &mut BytesMut {
         let missing = match self.header() {
             Some((len, _)) => (FRAME_HEADER_BYTES + len).saturating_sub(self.buffer.len()),
@@ -180,7 +180,7 @@ impl Decoder {
         &mut self.buffer
     }
 
-    /// The next whole frame, or `None` until more bytes are there.
+    /// Returns the next complete frame, or `None` if more bytes are needed.
     pub(super) fn next_frame(&mut self) -> Result<Option<Messages>, FrameError> {
         let Some((len, expected)) = self.header() else { return Ok(None) };
         if len > FRAME_BYTES_MAX {
@@ -198,7 +198,8 @@ impl Decoder {
         Ok(Some(Messages { rest: frame }))
     }
 
-    /// The bytes that the frame says it has that has begun to arrive; none between two frames.
+    /// Returns the declared length of a partially received frame (0 if its header is incomplete), or `None` between
+    /// frames.
     pub(super) fn begun(&self) -> Option<usize> {
         match self.header() {
             Some((len, _)) => Some(len),
@@ -214,7 +215,7 @@ impl Decoder {
     }
 }
 
-/// The messages of one frame, taken out one by one: a frame of empty messages costs no list of them.
+/// A lazy iterator over the messages of one frame, so that a frame of many empty messages needs no allocation.
 #[derive(Debug)]
 pub(super) struct Messages {
     rest: Bytes,
@@ -275,7 +276,7 @@ mod tests {
         joined(&packer.finish())
     }
 
-    /// Feeds a decoder through reads of `step` bytes; also asserts what memory it takes.
+    /// Feeds a decoder in reads of `step` bytes and asserts that its memory use stays bounded.
     fn decode(bytes: &[u8], step: usize) -> Result<Vec<Message<Bytes>>, FrameError> {
         let mut decoder = Decoder::default();
         let mut messages = Vec::new();
@@ -284,7 +285,7 @@ mod tests {
             decoder.room().extend_from_slice(chunk);
             arrived += chunk.len();
             let bound = 2 * (arrived + CLAIM_BYTES_MAX + READ_BYTES_MIN);
-            assert!(decoder.buffer.capacity() <= bound, "{} taken", decoder.buffer.capacity());
+            assert!(decoder.buffer.capacity() <= bound, "{} allocated", decoder.buffer.capacity());
             while let Some(frame) = decoder.next_frame()? {
                 for message in frame {
                     messages.push(message?);
@@ -360,7 +361,7 @@ mod tests {
             bytes in proptest::collection::vec(any::<u8>(), 0..4096),
             step in 1_usize..600,
         ) {
-            // What is decoded was there: no message is invented.
+            // The decoder cannot yield more messages than the input has space for.
             if let Ok(messages) = decode(&bytes, step) {
                 prop_assert!(messages.len() * MESSAGE_HEADER_BYTES <= bytes.len());
             }
@@ -405,7 +406,7 @@ mod tests {
             let mut bytes = packed(std::slice::from_ref(&message));
             let at = at.index(bytes.len());
             bytes[at] ^= 1_u8 << bit;
-            // A longer claim waits for bytes that never come; everything else is an error.
+            // A larger declared length makes the decoder wait for more bytes; any other corruption is an error.
             let decoded = decode(&bytes, 4096);
             prop_assert!(decoded.is_err() || decoded == Ok(Vec::new()), "{decoded:?}");
         }

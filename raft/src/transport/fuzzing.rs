@@ -1,9 +1,9 @@
-//! Frames for the fuzzer.
+//! Frame decoding entry point for the fuzzer.
 
 use super::frame::{Decoder, Message, Packer};
 
-/// Reads the frames of a stream that arrives in pieces of so many bytes; gives each as it is packed again, and why reading
-/// ended, if it did not end with the stream.
+/// Decodes the frames of `stream` in reads of `step` bytes. Returns each frame re-encoded, and the error that stopped
+/// decoding, if any.
 pub fn frames(stream: &[u8], step: usize) -> (Vec<Vec<u8>>, Option<String>) {
     let (mut decoder, mut frames) = (Decoder::default(), Vec::new());
     for piece in stream.chunks(step) {

@@ -1,20 +1,19 @@
-//! The first exchange on a connection: who dials, whom it means, for which lane; and both prove that
-//! they have the cluster's secret.
+//! The connection handshake. It identifies the dialler, the target node and the lane, and both sides prove that they
+//! know the cluster secret.
 //!
 //! ```text
 //! dialler   "OTTL" │ version u16
 //! acceptor  2 u8 │ version u16 │ random 32
 //! dialler   lane u8 │ len u16 │ Hello (storage::codec) │ random 32 │ proof 32
-//! acceptor  verdict u8 │ proof 32                       nothing at all without a right proof
+//! acceptor  verdict u8 │ proof 32                       not sent if the dialler's proof is invalid
 //! ```
 //!
-//! The dialler says the newest version it speaks, the acceptor the one that both do; numbers are little
-//! endian. A proof covers both random numbers, the lane and the greeting, the acceptor's the verdict too: so
-//! it is of no use on another connection, and no stranger can refuse in a node's name. A refused dialler gets almost no
-//! explanation; the whole reason stays with the acceptor.
+//! The dialler sends the newest version that it supports, and the acceptor replies with the version that both support.
+//! Integers are little endian. Each proof covers both nonces, the lane and the `Hello`, and the acceptor's proof also
+//! covers the verdict. A proof therefore cannot be replayed on another connection, and an unauthenticated party cannot
+//! forge a rejection. A rejected dialler receives only a coarse reason; the acceptor logs the details.
 //!
-//! Version 1 had no proofs: lane, length and greeting followed the version at once, and the answer was
-//! `accepted u8 │ len u16 │ why`. It is spoken only while a cluster is upgraded.
+//! Version 1 had no proofs: the lane, length and `Hello` directly followed the version, and the response was `accepted u8 │ len u16 │ why`. It is used only during a cluster upgrade.
 
 use super::lane::Lane;
 use super::node_id::NodeId;
@@ -25,57 +24,57 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use uuid::Uuid;
 
 const MAGIC: [u8; 4] = *b"OTTL";
-/// Version of the greeting's rest and of the frames.
+/// The protocol version of the handshake and the frames.
 const VERSION: u16 = 2;
 /// The version without proofs.
 const UNPROVEN_VERSION: u16 = 1;
-/// In front of the acceptor's random number. Version 1 answers 0 or 1 here.
+/// The tag that precedes the acceptor's nonce. A version 1 acceptor sends 0 or 1 here.
 const CHALLENGE: u8 = 2;
 /// The largest encoded [`Hello`].
 const HELLO_BYTES_MAX: usize = 1024;
 /// The longest address in a [`Hello`]: a host name has at most 253 bytes.
 pub(super) const ADDRESS_BYTES_MAX: usize = 300;
-/// The longest refusal of version 1.
+/// The maximum length of a version 1 rejection reason.
 const REFUSAL_BYTES_MAX: usize = 4096;
-/// What keeps a dialler's proof apart from an acceptor's.
+/// The labels that distinguish a dialler's proof from an acceptor's.
 const DIALLER: &[u8] = b"ottla dialler";
 const ACCEPTOR: &[u8] = b"ottla acceptor";
 
-/// What the peer said of itself when it connected.
+/// The identity that a peer presents when it connects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The node that dials.
+    /// The node that opens the connection.
     pub from: NodeId,
-    /// Whom it means to reach.
+    /// The node that the dialler wants to reach.
     pub to: NodeId,
-    /// The disk it means to reach there, nil if it knows none: a node that lost its disk has lost its
-    /// votes and its log, so it must not be taken for the one that had them.
+    /// The disk id that the dialler expects the target to have, or nil if unknown. A node that lost its disk has lost
+    /// its votes and its log, so it must not be mistaken for its former self.
     pub to_disk: Uuid,
-    /// Its cluster, nil before it belongs to one.
+    /// The dialler's cluster id, or nil if it has not joined a cluster yet.
     pub cluster: Uuid,
-    /// The identity of its disk: made once per data directory.
+    /// The dialler's disk id, generated once per data directory.
     pub disk: Uuid,
-    /// Where it is reached itself.
+    /// The address at which the dialler accepts connections.
     pub address: String,
-    /// Names its process: a new one at each start. Nil from a node of version 1.
+    /// The dialler's process id, generated at each start. Nil for a version 1 node.
     pub run: Uuid,
-    /// Whether it proved the cluster's secret; only a node of version 1 can have come without.
+    /// Whether the dialler proved that it knows the cluster secret. Only a version 1 node can connect without doing so.
     #[serde(skip)]
     pub proved: bool,
 }
 
-/// Why a peer is refused, as far as it is told.
+/// The coarse rejection reason that is sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// For a reason that stands in the acceptor's log.
+    /// The reason is recorded only in the acceptor's log.
     Unwanted,
-    /// Another node is here than the one it means.
+    /// The acceptor is not the node that the dialler wants to reach.
     OtherNode,
-    /// This node is of another cluster.
+    /// The acceptor belongs to a different cluster.
     OtherCluster,
-    /// It has dialled itself.
+    /// The dialler connected to itself.
     Itself,
-    /// Another process runs as the same node.
+    /// Another process is running with the dialler's node id.
     RunsTwice,
 }
 
@@ -93,25 +92,25 @@ impl Refusal {
         }
     }
 
-    /// What the one that was refused makes of it.
+    /// Returns the error message for the rejected dialler.
     fn sentence(self, hello: &Hello) -> String {
         let Hello { from, to, .. } = hello;
         match self {
             Self::Unwanted => format!(
-                "it does not take node {from} with this disk: its log says why. A wiped or new disk \
-                 needs a node id that was never used"
+                "the peer does not accept node {from} with this disk; see its log for the reason. \
+                 A wiped or new disk needs a node id that was never used"
             ),
-            Self::OtherNode => format!("another node than {to} is there"),
-            Self::OtherCluster => "it belongs to another cluster".to_owned(),
-            Self::Itself => "this node itself listens there".to_owned(),
+            Self::OtherNode => format!("the node at this address is not node {to}"),
+            Self::OtherCluster => "the peer belongs to another cluster".to_owned(),
+            Self::Itself => "the address belongs to this node".to_owned(),
             Self::RunsTwice => format!(
-                "another process runs as node {from}, with a copy of this data directory: only one of them may"
+                "another process runs as node {from} with a copy of this data directory; only one of them may run"
             ),
         }
     }
 }
 
-/// A refusal with the reason that stays here.
+/// A rejection: the coarse reason for the peer, and the detailed reason for the local log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) told: Refusal,
@@ -119,20 +118,20 @@ pub(super) struct Refused {
 }
 
 impl Hello {
-    /// Whether `node` of `cluster` is the one that is meant, before anyone asks the floor above.
+    /// Checks that the handshake is addressed to this node, disk and cluster, before the upper layer is consulted.
     ///
-    /// | dialler            | acceptor    |                                        |
-    /// |--------------------|-------------|----------------------------------------|
-    /// | means another node |             | refused, unless it means whoever is here |
-    /// | cluster A          | cluster B   | refused                                |
-    /// | means another disk |             | refused: ours was wiped                |
-    /// | has the same id    |             | refused: two nodes with one id, or one that dials itself |
-    /// | cluster A or nil   | A or nil    | the floor above decides                |
+    /// | dialler              | acceptor  | result                                               |
+    /// |----------------------|-----------|------------------------------------------------------|
+    /// | expects another node |           | rejected, unless it accepts any node at this address |
+    /// | cluster A            | cluster B | rejected                                             |
+    /// | expects another disk |           | rejected: the acceptor's disk was wiped              |
+    /// | has the same node id |           | rejected: a duplicate id, or a connection to itself  |
+    /// | cluster A or nil     | A or nil  | the upper layer decides                              |
     pub(super) fn fits(&self, node: NodeId, disk: Uuid, cluster: Uuid) -> Result<(), Refused> {
         let Self { from, to, to_disk, .. } = self;
         let refuse = |told, why| Err(Refused { told, why });
         if *to != node && *to != NodeId::WHOEVER {
-            let why = format!("node {from} means to reach node {to}, but this is node {node}");
+            let why = format!("node {from} expected node {to}, but this is node {node}");
             return refuse(Refusal::OtherNode, why);
         }
         if !self.cluster.is_nil() && !cluster.is_nil() && self.cluster != cluster {
@@ -143,32 +142,32 @@ impl Hello {
         }
         if self.means_another_disk(disk) {
             let why = format!(
-                "node {from} knows node {node} with disk {to_disk}, but its disk now is {disk}"
+                "node {from} knows node {node} with disk {to_disk}, but its disk is now {disk}"
             );
             return refuse(Refusal::Unwanted, why);
         }
         if *from == node && self.disk == disk {
-            return refuse(Refusal::Itself, "this node has dialled itself".to_owned());
+            return refuse(Refusal::Itself, "this node connected to itself".to_owned());
         }
         if *from == node {
-            let why = format!("the dialling node says it is node {from}, but that is this node");
+            let why = format!("the peer claims to be node {from}, which is this node's id");
             return refuse(Refusal::Unwanted, why);
         }
         Ok(())
     }
 
-    /// Whether the dialler knows the node that it means, and with another disk than this one.
+    /// Returns whether the dialler expects a disk id other than `disk`.
     pub(super) fn means_another_disk(&self, disk: Uuid) -> bool {
         !self.to_disk.is_nil() && self.to_disk != disk
     }
 
-    /// What version 1 said: no address.
+    /// Returns the fields of a version 1 handshake, which has no address.
     fn unproven(&self) -> (NodeId, NodeId, Uuid, Uuid, Uuid) {
         (self.from, self.to, self.to_disk, self.cluster, self.disk)
     }
 }
 
-/// What both sides of a greeting have seen of it, and prove.
+/// The handshake transcript that both proofs cover.
 #[derive(Debug)]
 struct Exchange {
     asked: Proof,
@@ -183,7 +182,7 @@ impl Exchange {
     }
 }
 
-/// A greeting that came whole, from one that has the secret unless it is of version 1.
+/// A completely received handshake. The peer is authenticated unless it uses version 1.
 #[derive(Debug)]
 pub(super) struct Greeting {
     pub(super) lane: Lane,
@@ -191,18 +190,18 @@ pub(super) struct Greeting {
     exchange: Option<Exchange>,
 }
 
-/// What a dialler is answered.
+/// The acceptor's response to a handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The connection stands.
+    /// The connection is established.
     Accepted,
-    /// The peer does not want us, and why as far as it says.
+    /// The peer rejected the connection for the given coarse reason.
     Refused(String),
-    /// The peer knows only the version without proofs.
+    /// The peer supports only the version without proofs.
     Older,
 }
 
-/// The dialler's side.
+/// Performs the dialler's side of the handshake.
 pub(super) async fn greet(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     lane: Lane,
@@ -217,13 +216,13 @@ pub(super) async fn greet(
             return Ok(Verdict::Older);
         }
         _ => {
-            let why = "that is not a port for peers: its answer does not begin as one should";
+            let why = "the address is not a peer port: unexpected handshake response";
             return Err(invalid(why.to_owned()));
         }
     }
     let version = socket.read_u16_le().await?;
     if version != VERSION {
-        return Err(invalid(format!("it speaks version {version} to us, who offered {VERSION}")));
+        return Err(invalid(format!("the peer chose protocol version {version}, expected {VERSION}")));
     }
     let mut asked = [0; PROOF_BYTES];
     socket.read_exact(&mut asked).await?;
@@ -241,7 +240,7 @@ pub(super) async fn greet(
     let mut proof = [0; PROOF_BYTES];
     socket.read_exact(&mut proof).await?;
     if !secret.proves(&exchange.parts(ACCEPTOR, &[verdict]), &proof) {
-        return Err(invalid("it does not have the secret of this node's cluster".to_owned()));
+        return Err(invalid("the peer does not have this cluster's secret".to_owned()));
     }
     if verdict == 1 {
         return Ok(Verdict::Accepted);
@@ -249,7 +248,7 @@ pub(super) async fn greet(
     let refusal = Refusal::ALL.into_iter().find(|refusal| refusal.code() == verdict);
     let refusal = refusal.unwrap_or(Refusal::Unwanted);
     let sentence = refusal.sentence(hello);
-    // A list of nodes may name us too: that is no reason to give up.
+    // A list of nodes may include this node itself, so this is not treated as a rejection.
     if refusal == Refusal::Itself {
         Err(io::Error::other(sentence))
     } else {
@@ -257,16 +256,17 @@ pub(super) async fn greet(
     }
 }
 
-/// A peer that closes instead of answering did not take our proof.
+/// Returns the error for a peer that closed the connection instead of responding, which means that it rejected the
+/// proof.
 fn not_proved(error: &io::Error) -> io::Error {
     let why = format!(
-        "it ended the greeting ({error}): most likely it has another cluster secret; give all nodes \
-         the same --cluster-secret-file"
+        "the peer aborted the handshake ({error}), most likely because it has a different cluster \
+         secret; give all nodes the same --cluster-secret-file"
     );
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
-/// The dialler's side of version 1.
+/// Performs the dialler's side of a version 1 handshake.
 pub(super) async fn greet_unproven(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     lane: Lane,
@@ -287,8 +287,8 @@ pub(super) async fn greet_unproven(
     }
 }
 
-/// The acceptor's side up to its verdict. Before the proof was found right nothing that the dialler said is
-/// looked into; an error ends the connection without a word.
+/// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not parsed until its proof
+/// has been verified. On error, the connection is closed without a response.
 pub(super) async fn receive(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     secret: &ClusterSecret,
@@ -297,12 +297,12 @@ pub(super) async fn receive(
     let mut magic = [0; MAGIC.len()];
     socket.read_exact(&mut magic).await?;
     if magic != MAGIC {
-        return Err(invalid(format!("greeting begins with {magic:02x?}, not with {MAGIC:02x?}")));
+        return Err(invalid(format!("handshake begins with {magic:02x?}, expected {MAGIC:02x?}")));
     }
     let version = socket.read_u16_le().await?;
     if version <= UNPROVEN_VERSION {
         if !takes_unproven {
-            let why = "it is of a version that does not prove the cluster's secret";
+            let why = "the peer runs an older version that cannot authenticate with the cluster secret";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let lane = lane_of(socket.read_u8().await?)?;
@@ -326,18 +326,18 @@ pub(super) async fn receive(
     socket.read_exact(&mut proof).await?;
     let exchange = Exchange { asked, answered, lane, hello };
     if !secret.proves(&exchange.parts(DIALLER, &[]), &proof) {
-        let why = "it does not have the cluster's secret";
+        let why = "the peer does not have the cluster's secret";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     let hello: Hello = storage::codec::decode(&exchange.hello)?;
     if hello.address.len() > ADDRESS_BYTES_MAX {
-        return Err(invalid(format!("an address of {} bytes", hello.address.len())));
+        return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
     }
     let hello = Hello { proved: true, ..hello };
     Ok(Greeting { lane: lane_of(lane)?, hello, exchange: Some(exchange) })
 }
 
-/// The acceptor's verdict.
+/// Sends the acceptor's verdict.
 pub(super) async fn answer(
     socket: &mut (impl AsyncWrite + Unpin),
     greeting: &Greeting,
@@ -353,24 +353,24 @@ pub(super) async fn answer(
     say(socket, &[&[accepted][..], &len_u16(why.as_bytes()), why.as_bytes()].concat()).await
 }
 
-/// Sends all of it: with TLS some may stay behind otherwise.
+/// Writes and flushes `bytes`. Without the flush, TLS may leave some of them buffered.
 async fn say(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     socket.write_all(bytes).await?;
     socket.flush().await
 }
 
 fn lane_of(code: u8) -> io::Result<Lane> {
-    Lane::from_code(code).ok_or_else(|| invalid(format!("lane {code} is unknown here")))
+    Lane::from_code(code).ok_or_else(|| invalid(format!("unknown lane {code}")))
 }
 
 fn len_u16(bytes: &[u8]) -> [u8; 2] {
-    u16::try_from(bytes.len()).expect("greetings and refusals are small").to_le_bytes()
+    u16::try_from(bytes.len()).expect("handshake messages are small").to_le_bytes()
 }
 
 async fn read_sized(socket: &mut (impl AsyncRead + Unpin), max: usize) -> io::Result<Vec<u8>> {
     let len = usize::from(socket.read_u16_le().await?);
     if len > max {
-        return Err(invalid(format!("{len} bytes in a greeting, at most {max}")));
+        return Err(invalid(format!("handshake message is {len} bytes, the limit is {max}")));
     }
     let mut bytes = vec![0; len];
     socket.read_exact(&mut bytes).await?;

@@ -1,4 +1,5 @@
-//! Tests of greetings: which diallers are admitted, and what each side and unauthenticated peers learn.
+//! Tests of the handshake: which diallers are admitted, and what is disclosed to each side and to unauthenticated
+//! peers.
 
 use super::*;
 use proptest::prelude::*;
@@ -10,7 +11,7 @@ const A: Uuid = Uuid::from_u128(0xa);
 const B: Uuid = Uuid::from_u128(0xb);
 const NIL: Uuid = Uuid::nil();
 
-/// The disk of the node that is greeted.
+/// The disk id of the acceptor.
 const OURS: Uuid = Uuid::from_u128(2);
 
 fn hello(from: u64, to: u64, cluster: Uuid) -> Hello {
@@ -26,7 +27,8 @@ fn secret() -> ClusterSecret {
 #[test]
 fn each_greeting_is_judged() {
     use Refusal::{Itself, OtherCluster, OtherNode, Unwanted};
-    // Dialler's from, to and cluster; our cluster at node 2; what it is told and what our log says.
+    // Columns: the dialler's `Hello`, the cluster of the acceptor (node 2), and the expected rejection with its logged
+    // reason.
     let rows = [
         (hello(1, 2, A), A, None),
         (hello(1, 2, NIL), A, None),
@@ -35,9 +37,9 @@ fn each_greeting_is_judged() {
         (hello(1, 0, A), A, None),
         (Hello { to_disk: OURS, ..hello(1, 2, A) }, A, None),
         (Hello { to_disk: A, ..hello(1, 2, A) }, A, Some((Unwanted, "knows node 2 with disk"))),
-        (hello(1, 3, A), A, Some((OtherNode, "means to reach node 3, but this is node 2"))),
-        (hello(2, 2, A), A, Some((Unwanted, "says it is node 2, but that is this node"))),
-        (Hello { disk: OURS, ..hello(2, 0, A) }, A, Some((Itself, "dialled itself"))),
+        (hello(1, 3, A), A, Some((OtherNode, "expected node 3, but this is node 2"))),
+        (hello(2, 2, A), A, Some((Unwanted, "claims to be node 2, which is this node's id"))),
+        (Hello { disk: OURS, ..hello(2, 0, A) }, A, Some((Itself, "connected to itself"))),
         (hello(1, 2, A), B, Some((OtherCluster, "node 1 belongs to cluster 00000000-0000"))),
     ];
     for (hello, ours, refusal) in rows {
@@ -51,7 +53,7 @@ fn each_greeting_is_judged() {
     }
 }
 
-/// Both sides of one greeting.
+/// Runs both sides of one handshake.
 async fn exchanged(
     dialler: &ClusterSecret,
     refusal: Option<Refusal>,
@@ -68,7 +70,7 @@ async fn exchanged(
 #[tokio::test]
 async fn a_port_for_something_else_is_told_from_an_older_peer() {
     for (answer, expected) in [
-        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], Err("that is not a port for peers")),
+        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], Err("the address is not a peer port")),
         (b"\x00\x02\x00no", Ok(Verdict::Older)),
     ] {
         let (mut near, mut far) = tokio::io::duplex(64);
@@ -90,8 +92,8 @@ async fn a_greeting_and_its_verdict_arrive() {
     assert_eq!(greeting.lane, Lane::Data);
     assert_eq!(greeting.hello, Hello { proved: true, ..hello(1, 2, A) });
     for (refusal, part) in [
-        (Refusal::Unwanted, "its log says why"),
-        (Refusal::OtherNode, "another node than 2"),
+        (Refusal::Unwanted, "see its log for the reason"),
+        (Refusal::OtherNode, "is not node 2"),
         (Refusal::OtherCluster, "another cluster"),
     ] {
         let (verdict, _) = exchanged(&secret(), Some(refusal)).await;
@@ -155,7 +157,7 @@ async fn a_peer_of_the_version_without_proofs_is_known_by_its_answer() {
     assert_eq!(verdict.unwrap(), Verdict::Older);
 }
 
-/// A dialler that says these bytes and then no more.
+/// A dialler that sends these bytes and then closes the connection.
 struct Saying<'a>(&'a [u8]);
 
 impl AsyncRead for Saying<'_> {
@@ -183,7 +185,7 @@ impl AsyncWrite for Saying<'_> {
 fn received(bytes: &[u8], takes_unproven: bool) -> io::Result<Greeting> {
     let (mut dialler, secret) = (Saying(bytes), secret());
     let received = receive(&mut dialler, &secret, takes_unproven);
-    futures::FutureExt::now_or_never(received).expect("it waits for nothing")
+    futures::FutureExt::now_or_never(received).expect("the mock never blocks")
 }
 
 #[test]
@@ -191,7 +193,7 @@ fn a_stranger_is_an_error() {
     let error = received(b"GET / HTTP/1.1\r\n", true).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     let error = received(b"OTTL\x02\x00\x01\xff\xff", false).unwrap_err();
-    assert_eq!(error.to_string(), "65535 bytes in a greeting, at most 1024");
+    assert_eq!(error.to_string(), "handshake message is 65535 bytes, the limit is 1024");
     let error = received(b"OTT", true).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
 }
@@ -203,7 +205,7 @@ proptest! {
         mut bytes in proptest::collection::vec(any::<u8>(), 0..300),
         sized in any::<bool>(),
     ) {
-        // A length that fits, so that the proof is reached.
+        // Use a valid length so that the proof check is reached.
         if sized && bytes.len() > 70 {
             let hello = u16::try_from(bytes.len() - 67).unwrap();
             bytes[1..3].copy_from_slice(&hello.to_le_bytes());

@@ -1,4 +1,4 @@
-//! What the floor above does with requests of peers.
+//! The interface through which the upper layer handles peer requests.
 
 use super::greeting::Hello;
 use super::lane::Lane;
@@ -12,43 +12,43 @@ use uuid::Uuid;
 /// A request from a peer.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Who sent it.
+    /// The node that sent the request.
     pub from: NodeId,
-    /// The disk that it is on.
+    /// The disk id of the sender.
     pub disk: Uuid,
-    /// The lane it came by.
+    /// The lane on which the request arrived.
     pub lane: Lane,
-    /// What it is: the floor that speaks on this lane knows.
+    /// The request type, defined by the layer that uses this lane.
     pub kind: u8,
-    /// The group it is for.
+    /// The group to which the request is addressed.
     pub group: GroupId,
-    /// The body, a slice of the connection's read buffer: who keeps a few bytes of it for long
-    /// copies them, or keeps the whole frame.
+    /// The body, a slice of the connection's read buffer. Copy any part that is kept for long, because a slice keeps
+    /// the whole frame in memory.
     pub body: Bytes,
 }
 
-/// What no sound peer sends: it ends the connection that it came by.
+/// A protocol violation that no correct peer would commit. It closes the connection on which the request arrived.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Breach(pub String);
 
-/// The pieces of a reply, which are written without joining them.
+/// The buffers of a reply, which are written without being concatenated.
 pub type Answer = Result<Vec<Bytes>, Breach>;
 
-/// Serves what peers ask. Each request runs as a task of its own: two requests of one connection may
-/// overtake each other. The task runs to its end even if the connection is lost, but is dropped when
-/// the transport shuts down; on the read lane also when nobody waits for its reply any more.
+/// A handler for peer requests. Each request runs in its own task, so requests on one connection may complete out of
+/// order. The task runs to completion even if the connection is lost. It is dropped when the transport shuts down or,
+/// on the read lane, when the caller stops waiting.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether the peer may talk to us; the text says why not and stays here.
+    /// Decides whether the peer may connect. The rejection reason is logged locally and is not sent to the peer.
     fn admit(&self, hello: &Hello) -> Result<(), String>;
-    /// Answers one request.
+    /// Handles one request.
     fn handle(self: Arc<Self>, request: Request) -> BoxFuture<'static, Answer>;
-    /// Whether a node that the group's log does not name here may be a member of it all the same: by a
-    /// change that this replica has slept through, or before the log has begun.
+    /// Returns whether `node` may be a member of the group although the local log does not list it, because this
+    /// replica missed a membership change or its log is still empty.
     fn may_replicate(&self, _group: GroupId, _node: NodeId) -> bool {
         true
     }
-    /// What a group is called in log lines.
+    /// Returns the name of a group for log messages.
     fn name_of(&self, group: GroupId) -> String {
         format!("group {group}")
     }

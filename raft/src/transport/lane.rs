@@ -1,18 +1,19 @@
-//! Lanes: connections of one pair of nodes that never wait for each other.
+//! Lanes: separate connections between a pair of nodes, one per traffic class, so that the classes never block each
+//! other.
 
-/// Which connection a request takes; a slow one never holds up another lane.
+/// The traffic class of a request, which selects its connection. A slow request never delays another lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Votes, heartbeats, leadership transfer: small and urgent.
     Control,
-    /// `AppendEntries` with payload, markers.
+    /// `AppendEntries` with payload, and snapshot markers.
     Data,
-    /// `AppendEntries` for replicas that are behind: live records do not wait for what fills a new disk.
+    /// `AppendEntries` for lagging replicas, so that live records do not queue behind catch-up traffic.
     CatchUp,
-    /// Calls of the floors above: forwarded produce, changes, status.
+    /// Calls of the upper layers: forwarded produce requests, changes and status queries.
     Call,
-    /// Calls of the floors above that only read and may wait for long. They take no place that a change
-    /// needs, and one whose caller is gone is given up on the other node too.
+    /// Read-only calls of the upper layers, which may wait for a long time. They do not use the request slots that
+    /// writes need, and cancelling one also cancels it on the remote node.
     Read,
 }
 
@@ -20,7 +21,7 @@ impl Lane {
     /// The list of all lanes.
     pub const ALL: [Self; 5] = [Self::Control, Self::Data, Self::CatchUp, Self::Call, Self::Read];
 
-    /// The lane's byte in the greeting.
+    /// Returns the byte that identifies the lane in the handshake.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Control => 1,
@@ -31,7 +32,7 @@ impl Lane {
         }
     }
 
-    /// The lane that takes its place with a peer of a version that lacks it.
+    /// Returns the fallback lane for peers whose version lacks this lane.
     pub(super) fn stand_in(self) -> Option<Self> {
         match self {
             Self::Control | Self::Data | Self::Call => None,
@@ -40,7 +41,7 @@ impl Lane {
         }
     }
 
-    /// The lane of a byte in a greeting.
+    /// Returns the lane that a handshake byte identifies.
     pub(super) fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|lane| lane.code() == code)
     }
@@ -49,20 +50,20 @@ impl Lane {
 /// One value for each lane.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PerLane<T> {
-    /// Of [`Lane::Control`].
+    /// The value for [`Lane::Control`].
     pub control: T,
-    /// Of [`Lane::Data`].
+    /// The value for [`Lane::Data`].
     pub data: T,
-    /// Of [`Lane::CatchUp`].
+    /// The value for [`Lane::CatchUp`].
     pub catch_up: T,
-    /// Of [`Lane::Call`].
+    /// The value for [`Lane::Call`].
     pub call: T,
-    /// Of [`Lane::Read`].
+    /// The value for [`Lane::Read`].
     pub read: T,
 }
 
 impl<T> PerLane<T> {
-    /// Makes the value of each lane.
+    /// Creates the values by calling `make` for each lane.
     pub fn from_fn(mut make: impl FnMut(Lane) -> T) -> Self {
         Self {
             control: make(Lane::Control),
@@ -73,7 +74,7 @@ impl<T> PerLane<T> {
         }
     }
 
-    /// The value of this lane.
+    /// Returns the value for `lane`.
     pub fn of(&self, lane: Lane) -> &T {
         match lane {
             Lane::Control => &self.control,
@@ -84,7 +85,7 @@ impl<T> PerLane<T> {
         }
     }
 
-    /// The value of this lane, to be changed.
+    /// Returns a mutable reference to the value for `lane`.
     pub fn of_mut(&mut self, lane: Lane) -> &mut T {
         match lane {
             Lane::Control => &mut self.control,

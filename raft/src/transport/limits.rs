@@ -3,95 +3,97 @@
 use super::lane::PerLane;
 use std::time::Duration;
 
-/// From the first SYN to the acceptor's answer, and from an accept to the greeting's last byte.
-/// Longer than a lost SYN's first retransmission (1 s).
+/// The handshake timeout, measured from the first SYN to the acceptor's response, or from the accept to the end of the
+/// handshake. It is longer than the first retransmission of a lost SYN (1 s).
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this silence, with a request outstanding, the peer counts as hung. The peer's heartbeat comes
-/// four times as often, so a slow handler is not taken for a hung process.
+/// The time without data, while a request is outstanding, after which the peer counts as hung. The peer sends four
+/// heartbeats in this period, so a slow handler is not mistaken for a hung process.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// After this silence an inbound connection is ended. Its dialler sends an empty frame four times as often.
+/// The time without data after which an inbound connection is closed. The dialler sends four empty frames in this
+/// period.
 pub const SILENCE_MAX: Duration = Duration::from_mins(1);
-/// A dialler of the control lane that has nothing to send sends an empty frame after that time, so that its peers see within
-/// tenths of a second that its process no longer runs. A node that leads many groups has heartbeats to send more often.
+/// The heartbeat interval of an idle control lane. The empty frames let peers detect a stopped process within tenths of
+/// a second. A node that leads many groups sends Raft heartbeats more often than this anyway.
 pub const SIGN_OF_LIFE: Duration = Duration::from_millis(200);
 /// How long a frame may take from its first byte to its last.
 pub const FRAME_TIME_MAX: Duration = Duration::from_mins(1);
-/// Inbound connections that have not greeted yet: beyond it the one that has taken longest is ended.
+/// The maximum number of inbound connections in the handshake phase. Beyond it, the oldest is closed.
 pub const GREETINGS_MAX: usize = 256;
-/// The same for one address.
+/// The maximum number of inbound connections in the handshake phase from one IP address.
 pub const GREETINGS_PER_ADDRESS_MAX: usize = 128;
-/// Inbound connections that have greeted: up to ten a peer.
+/// The maximum number of established inbound connections. Each peer uses up to ten.
 pub const CONNECTIONS_MAX: usize = 1024;
-/// The same for one address: a cluster of thirty nodes on one machine.
+/// The maximum number of established inbound connections from one IP address: enough for thirty nodes on one machine.
 pub const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
-/// The shortest wait after a failed dial.
+/// The minimum delay after a failed connection attempt.
 pub const REDIAL_WAIT_MIN: Duration = Duration::from_millis(50);
-/// The longest: a peer that returns without dialling us is found within a second.
+/// The maximum delay after a failed connection attempt. A peer that returns without connecting to this node is found
+/// within a second.
 pub const REDIAL_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Requests that wait for the socket, per connection: some hundred groups' votes and heartbeats.
+/// The send queue limit of a control connection: the votes and heartbeats of several hundred groups.
 pub const CONTROL_QUEUE_BYTES_MAX: usize = 1 << 20;
-/// Requests that wait for the socket, per connection: a fraction of a second of a disk's bandwidth.
+/// The send queue limit of a data connection: a fraction of a second of disk bandwidth.
 pub const DATA_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Requests that wait for the socket, per connection: a few full `AppendEntries`.
+/// The send queue limit of a catch-up connection: a few full `AppendEntries` requests.
 pub const CATCH_UP_QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Requests that wait for the socket, per connection: as for data, since produces are forwarded.
+/// The send queue limit of a call connection. It matches the data lane, because produce requests are forwarded on it.
 pub const CALL_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Requests that wait for the socket, per connection: some thousand questions.
+/// The send queue limit of a read connection: several thousand requests.
 pub const READ_QUEUE_BYTES_MAX: usize = 4 << 20;
-/// Requests of one connection that are being served at once: two for each of 500 groups.
+/// The maximum number of requests served concurrently per connection: two for each of 500 groups.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
-/// Bodies being served at once, over all connections of the control lane.
+/// The maximum size of the request bodies being served across all control lane connections.
 pub const CONTROL_REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Bodies being served at once, over all connections of the data lane.
+/// The maximum size of the request bodies being served across all data lane connections.
 pub const DATA_REQUEST_BYTES_MAX: usize = 64 << 20;
-/// Bodies being served at once, over all connections of the catch-up lane.
+/// The maximum size of the request bodies being served across all catch-up lane connections.
 pub const CATCH_UP_REQUEST_BYTES_MAX: usize = 16 << 20;
-/// Bodies being served at once, over all connections of the call lane.
+/// The maximum size of the request bodies being served across all call lane connections.
 pub const CALL_REQUEST_BYTES_MAX: usize = 64 << 20;
-/// Bodies being served at once, over all connections of the read lane.
+/// The maximum size of the request bodies being served across all read lane connections.
 pub const READ_REQUEST_BYTES_MAX: usize = 16 << 20;
-/// Frames that are larger than [`SMALL_FRAME_BYTES`] and have begun to arrive, over all inbound connections
-/// of a lane: two of the largest.
+/// The memory budget for partially received frames larger than [`SMALL_FRAME_BYTES`], across all inbound connections of
+/// a lane: two frames of the maximum size.
 pub const FRAME_BYTES_MAX: usize = 128 << 20;
-/// A frame up to here needs no room of its own.
+/// The largest frame that is exempt from the frame memory budget.
 pub const SMALL_FRAME_BYTES: usize = 64 << 10;
-/// Replies of one connection that wait for the socket: a handful of full fetch pages.
+/// The reply queue limit of one connection: a handful of full fetch responses.
 pub const REPLY_QUEUE_BYTES_MAX: usize = 16 << 20;
 
-/// The bounds of one transport. A bound in bytes yields to a single message that is larger.
+/// The limits of one transport. A single message larger than a byte limit is still admitted on its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// How long connecting and greeting may take.
+    /// The timeout for connecting and completing the handshake.
     pub handshake_timeout: Duration,
-    /// How long a peer that owes an answer may be silent, and a write may make no progress.
+    /// How long a peer may be silent with a reply outstanding, and how long a write may stall.
     pub idle_timeout: Duration,
     /// How long an inbound connection may be silent.
     pub silence_max: Duration,
-    /// How long the control lane may be without a frame to a peer.
+    /// The heartbeat interval of an idle control lane.
     pub sign_of_life: Duration,
     /// How long a frame may take from its first byte to its last.
     pub frame_time_max: Duration,
-    /// Inbound connections that have not greeted yet.
+    /// The maximum number of inbound connections in the handshake phase.
     pub greetings_max: usize,
-    /// The same for one address.
+    /// The maximum number of inbound connections in the handshake phase from one IP address.
     pub greetings_per_address_max: usize,
-    /// Inbound connections that have greeted.
+    /// The maximum number of established inbound connections.
     pub connections_max: usize,
-    /// The same for one address.
+    /// The maximum number of established inbound connections from one IP address.
     pub connections_per_address_max: usize,
-    /// The shortest wait after a failed dial.
+    /// The minimum delay after a failed connection attempt.
     pub redial_wait_min: Duration,
-    /// The longest; the wait doubles up to here.
+    /// The maximum delay after a failed connection attempt. The delay doubles up to this value.
     pub redial_wait_max: Duration,
-    /// Requests that wait for the socket, per connection.
+    /// The send queue limit per connection, in bytes.
     pub queue_bytes_max: PerLane<usize>,
-    /// Requests of one connection that are being served at once.
+    /// The maximum number of requests served concurrently per connection.
     pub requests_in_flight_max: usize,
-    /// Bodies being served at once, over all connections of a lane.
+    /// The maximum size of the request bodies being served across all connections of a lane.
     pub request_bytes_max: PerLane<usize>,
-    /// Frames that have begun to arrive, over all inbound connections of a lane.
+    /// The memory budget for partially received frames across all inbound connections of a lane.
     pub frame_bytes_max: usize,
-    /// Replies of one connection that wait for the socket.
+    /// The reply queue limit per connection, in bytes.
     pub reply_bytes_max: usize,
 }
 

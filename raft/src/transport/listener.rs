@@ -1,4 +1,4 @@
-//! Accepts connections, answers their greetings and hands them to be served.
+//! Accepts peer connections, performs the handshake, and starts serving them.
 
 use super::crowd::{Current, Greetings, Place};
 use super::greeting::{self, Greeting, Hello, Refusal, Refused};
@@ -18,15 +18,15 @@ use std::time::Duration;
 use storage::planted;
 use tokio::time::{Instant, sleep, timeout};
 
-/// After a failed accept (no file descriptors left, for example) it is tried again.
+/// The delay before retrying a failed accept, for example after running out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// A refusal is told in the log once in this time, ...
+/// The period within which the same rejection is logged as a warning only once.
 const TELL_AGAIN_AFTER: Duration = Duration::from_mins(1);
-/// ... and so many different ones.
+/// The maximum number of distinct rejections logged as warnings per period.
 const TOLD_MAX: usize = 16;
 
-/// What a connection is for: who dials, whom it means, which lane. A node that joins dials one node by
-/// its id and as whoever is there, and the two do not end each other's.
+/// The key of a connection: source node, target node and lane. A joining node connects to the same peer both by id and
+/// with the wildcard id, and those connections must not replace each other.
 type Use = (NodeId, NodeId, Lane);
 
 /// The accepting side of a transport.
@@ -39,7 +39,7 @@ pub(super) struct Listener {
     told: Mutex<Told>,
 }
 
-/// Refusals that were told in the log lately.
+/// The rejections that were logged recently.
 struct Told {
     since: Instant,
     whys: BTreeSet<String>,
@@ -52,7 +52,7 @@ impl Listener {
         Self { local, peers, handler, greetings, current, told }
     }
 
-    /// Accepts until the node leaves.
+    /// Accepts connections until the node starts to shut down.
     pub(super) async fn run(self: Arc<Self>, endpoint: Endpoint) {
         loop {
             let accepted = tokio::select! {
@@ -62,7 +62,7 @@ impl Listener {
             match accepted {
                 Ok((socket, from)) => {
                     let listener = Arc::clone(&self);
-                    // Here, in the order in which they came.
+                    // Take the slot before spawning, so that slots are ordered by arrival.
                     let place = self.greetings.enter(from.ip());
                     self.local.tasks.spawn("inbound connection", async move {
                         if let Some((socket, greeting)) = listener.accept(socket, from, place).await
@@ -79,7 +79,7 @@ impl Listener {
         }
     }
 
-    /// Goes through the greeting; `None` if it led nowhere.
+    /// Performs the handshake. Returns `None` if it failed or the peer was rejected.
     async fn accept(
         &self,
         socket: Socket,
@@ -89,13 +89,13 @@ impl Listener {
         let greeting = timeout(self.local.limits.handshake_timeout, self.greet(socket, from));
         match place.taken.run_until_cancelled(greeting).await {
             Some(Ok(Ok(Ok(greeted)))) => return Some(greeted),
-            Some(Ok(Ok(Err(why)))) => self.tell(&format!("refused a connection: {why}")),
+            Some(Ok(Ok(Err(why)))) => self.tell(&format!("rejected a connection: {why}")),
             Some(Ok(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
-                self.tell(&format!("refused a connection from {}: {error}", from.ip()));
+                self.tell(&format!("rejected a connection from {}: {error}", from.ip()));
             }
-            Some(Ok(Err(error))) => tracing::debug!(%from, "greeting failed: {error}"),
-            Some(Err(_elapsed)) => tracing::debug!(%from, "no greeting in time"),
-            None => tracing::debug!(%from, "no greeting, and others came meanwhile"),
+            Some(Ok(Err(error))) => tracing::debug!(%from, "handshake failed: {error}"),
+            Some(Err(_elapsed)) => tracing::debug!(%from, "handshake timed out"),
+            None => tracing::debug!(%from, "handshake evicted by newer connections"),
         }
         None
     }
@@ -136,8 +136,8 @@ impl Listener {
         admitted.map_err(|why| Refused { told: Refusal::Unwanted, why })
     }
 
-    /// Refuses a process that runs beside another one of the same node: one of them has a copy of the other's data directory,
-    /// and what one acknowledges the other does not have.
+    /// Rejects a second live process with the same node id. One of the two runs on a copy of the other's data
+    /// directory, so entries acknowledged by one would be missing from the other.
     async fn runs_once(&self, hello: &Hello) -> Result<(), Refused> {
         let Some(peer) = self.peers.get(hello.from) else { return Ok(()) };
         if hello.run.is_nil() || !peer.runs_besides(hello.run, self.local.limits.sign_of_life).await
@@ -146,13 +146,13 @@ impl Listener {
         }
         let (node, address) = (hello.from, &hello.address);
         let why = format!(
-            "node {node} runs already, and another process says at {address} that it is node {node}: it has a copy of the \
-             data directory. Stop it, or give it an empty directory and an id of its own"
+            "node {node} is already running, and another process at {address} claims to be node {node} with a copy of \
+             its data directory. Stop that process, or give it an empty directory and its own node id"
         );
         Err(Refused { told: Refusal::RunsTwice, why })
     }
 
-    /// Says in the log why somebody was refused: he is not told, and comes again and again.
+    /// Logs why a peer was rejected. Repeats are logged at debug level, because the peer keeps retrying.
     fn tell(&self, why: &str) {
         let is_news = {
             let mut told = self.told.lock().expect("nothing panics under this lock");
@@ -198,12 +198,12 @@ impl Listener {
     }
 }
 
-/// A node speaks for the id that its certificate has, and for no other.
+/// Checks that the node id in the handshake matches the one in the peer's certificate.
 fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Refused> {
     match certified {
         Some(node) if node != hello.from && !planted!(PeerUnchecked) => {
             let from = hello.from;
-            let why = format!("node {node}, by its certificate, says that it is node {from}");
+            let why = format!("a peer with the certificate of node {node} claims to be node {from}");
             Err(Refused { told: Refusal::Unwanted, why })
         }
         Some(_) | None => Ok(()),
@@ -211,7 +211,7 @@ fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Ref
 }
 
 impl Hello {
-    /// Whether the address that it says can be one to dial.
+    /// Returns the advertised address if the peer is authenticated and the address includes a port.
     pub(super) fn reached_at(&self) -> Option<&str> {
         (self.proved && self.address.contains(':')).then_some(self.address.as_str())
     }

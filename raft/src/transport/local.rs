@@ -1,4 +1,4 @@
-//! What every task of one transport shares.
+//! The state shared by all tasks of one transport.
 
 use super::TransportOptions;
 use super::counters::Traffic;
@@ -17,26 +17,26 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// A peer came or went, as far as its connections tell.
+/// A change in a peer's liveness, as observed through its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerEvent {
-    /// We are connected to it, for the first time or after it was down.
+    /// This node connected to the peer, for the first time or after it was down.
     Up(NodeId),
-    /// Its process is gone: an established connection closed and its port refuses a new one. A peer
-    /// that is slow, stopped or cut off is not reported.
+    /// The peer's process has exited: an established connection closed and its port refuses new ones. A peer that is
+    /// slow, suspended or partitioned away is not reported.
     Down(NodeId),
 }
 
-/// Events that a slow listener may fall behind; more than a cluster has nodes.
+/// The number of events by which a slow subscriber may lag; more than the number of nodes in a cluster.
 const EVENTS_MAX: usize = 256;
 
-/// Who we are, what bounds us, what we count and whom we tell.
+/// This node's identity, limits, counters and event channel.
 pub(super) struct Local {
     pub(super) node: NodeId,
     pub(super) disk: Uuid,
-    /// The first peer that meant this node with another disk, and the same in words.
+    /// The first peer that expected this node to have a different disk id, with a description of the mismatch.
     pub(super) known_with_another_disk: OnceLock<(NodeId, String)>,
-    /// Names this process.
+    /// The unique id of this process.
     run: Uuid,
     cluster: Mutex<Uuid>,
     address: String,
@@ -50,13 +50,13 @@ pub(super) struct Local {
     pub(super) tasks: Tasks,
     /// Cancelled when this node is about to shut down.
     pub(super) leaving: CancellationToken,
-    /// The connections whose calls are answered before that.
+    /// The call lane connections whose requests are completed before shutdown.
     pub(super) callers: TaskTracker,
-    /// Bytes of request bodies that may still be taken in.
+    /// The remaining budget for request bodies being served, in bytes.
     pub(super) request_bytes: PerLane<Arc<Semaphore>>,
-    /// Bytes of frames that may still begin to arrive.
+    /// The remaining budget for partially received frames, in bytes.
     pub(super) frame_bytes: PerLane<Arc<Semaphore>>,
-    /// Of each inbound connection, bytes of replies that may still wait for its socket.
+    /// The remaining reply queue budget of each inbound connection, in bytes.
     reply_bytes: Mutex<Vec<Weak<Semaphore>>>,
 }
 
@@ -88,7 +88,7 @@ impl Local {
         }
     }
 
-    /// Room for the replies of one more inbound connection.
+    /// Creates the reply queue budget for a new inbound connection.
     pub(super) fn reply_room(&self) -> Arc<Semaphore> {
         let room = Arc::new(Semaphore::new(self.limits.reply_bytes_max));
         let mut all = self.reply_bytes.lock().expect("nothing panics under this lock");
@@ -97,7 +97,7 @@ impl Local {
         room
     }
 
-    /// The room for replies of every inbound connection.
+    /// Returns the reply queue budgets of all inbound connections.
     pub(super) fn reply_rooms(&self) -> Vec<Arc<Semaphore>> {
         let all = self.reply_bytes.lock().expect("nothing panics under this lock");
         all.iter().filter_map(Weak::upgrade).collect()
@@ -111,7 +111,7 @@ impl Local {
         *self.cluster.lock().expect("nothing panics under this lock") = cluster;
     }
 
-    /// Whether peers are talked to that do not prove the cluster's secret.
+    /// Returns whether peers that cannot authenticate with the cluster secret are accepted.
     pub(super) fn takes_unproven(&self) -> bool {
         self.takes_unproven.load(Ordering::Relaxed)
     }
@@ -120,7 +120,7 @@ impl Local {
         self.takes_unproven.store(false, Ordering::Relaxed);
     }
 
-    /// How we greet a peer now.
+    /// Builds the handshake message for a peer.
     pub(super) fn hello(&self, to: NodeId, to_disk: Uuid) -> Hello {
         Hello {
             from: self.node,

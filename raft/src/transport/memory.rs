@@ -1,10 +1,10 @@
-//! The memory that requests and replies take while they wait for a socket or for their handler.
+//! Accounting of the memory used by requests and replies that wait for a socket or a handler.
 //!
 //! | part | holds |
 //! |---|---|
 //! | `peer_calls` | requests to peers that are not sent yet |
-//! | `peer_frames` | frames of peers that have begun to arrive, but for small ones |
-//! | `peer_requests` | requests of peers that are being served |
+//! | `peer_frames` | partially received frames from peers, except small ones |
+//! | `peer_requests` | requests from peers that are being served |
 //! | `peer_replies` | replies to peers that are not sent yet |
 
 use super::Transport;
@@ -14,7 +14,7 @@ use storage::MemoryPart;
 use tokio::sync::Semaphore;
 
 impl Transport {
-    /// The memory that waits here, by where it waits.
+    /// Returns the transport's memory use, broken down by queue.
     pub fn memory(&self) -> [MemoryPart; 4] {
         let limits = &self.local.limits;
         let (peers, calls) = self.peers.waiting();
@@ -39,7 +39,7 @@ fn total(of: &PerLane<usize>) -> usize {
     Lane::ALL.iter().map(|lane| of.of(*lane)).sum()
 }
 
-/// What is taken of so many bytes in all.
+/// Returns the bytes in use out of the total budget `of`.
 fn taken(of: usize, rooms: &PerLane<Arc<Semaphore>>) -> usize {
     of - left(Lane::ALL.iter().map(|lane| rooms.of(*lane)))
 }

@@ -1,31 +1,31 @@
-//! Framed TCP between nodes that prove each other the cluster's secret. Each node dials each peer once per lane; a dialled connection carries the
-//! dialler's requests and the peer's replies. A frame packs every message that waits, so the
-//! heartbeats of hundreds of groups leave in one write.
+//! Framed TCP between nodes that authenticate each other with the cluster secret. Each node opens one connection per
+//! lane to each peer. That connection carries the dialler's requests and the peer's replies. A frame packs all queued
+//! messages, so the heartbeats of hundreds of groups are sent in one write.
 //!
 //! ```text
-//! Transport::call ─▶ Calls ─▶ dialler ══ greeting, frames ══▶ listener ─▶ serving ─▶ Handler
+//! Transport::call ─▶ Calls ─▶ dialler ══ handshake, frames ═▶ listener ─▶ serving ─▶ Handler
 //!                      ▲         │                                          │
 //!                      ╰─ reply ─┴═════════════════ frames ═════════════════╯
 //! ```
 //!
-//! | file        | noun                                                                |
+//! | file        | contents                                                            |
 //! |-------------|---------------------------------------------------------------------|
-//! | `frame`     | the bytes of messages, packed and taken apart                       |
-//! | `network`   | what is listened on and dialled by: TCP, or a simulation            |
-//! | `tls`       | a socket that may be encrypted; whose certificate is at its end     |
-//! | `greeting`  | the first exchange on a connection; `secret` is what it proves      |
-//! | `wire`      | a socket in frames                                                  |
-//! | `calls`     | what waits for the socket or for a reply; decides what a call was   |
-//! | `dialler`   | keeps a lane connected and uses it                                  |
-//! | `listener`  | accepts and admits; `crowd` counts                                  |
+//! | `frame`     | encoding and decoding of frames and messages                        |
+//! | `network`   | listening and connecting, over TCP or a simulated network           |
+//! | `tls`       | optionally encrypted sockets and peer certificate checks            |
+//! | `greeting`  | the handshake; `secret` computes its proofs                         |
+//! | `wire`      | reading and writing frames on a socket                              |
+//! | `calls`     | calls waiting to be written or for a reply, and their results       |
+//! | `dialler`   | keeps a lane connected and sends its calls                          |
+//! | `listener`  | accepts and admits connections; `crowd` enforces their limits       |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
-//! | `probe`     | a connection that is dialled by hand                                |
-//! | `peer`      | a peer's address, lanes and `presence`                              |
-//! | `local`     | what all tasks share: identity, `limits`, `counters`, `tasks`       |
-//! | `memory`    | the bytes that wait, by where they wait                             |
+//! | `probe`     | a manually driven connection                                        |
+//! | `peer`      | a peer's addresses, lanes and `presence`                            |
+//! | `local`     | state shared by all tasks: identity, `limits`, `counters`, `tasks`  |
+//! | `memory`    | memory accounting per queue                                         |
 //!
-//! Invariants: every queue is bounded (`limits`); `CallError::NotSent` means that no byte of the
-//! request was handed to a socket; nothing of ours waits for a peer without a deadline.
+//! Invariants: every queue is bounded (`limits`); `CallError::NotSent` means that no byte of the request was passed to
+//! a socket; every wait for a peer has a deadline.
 
 mod backoff;
 mod call_error;
@@ -83,27 +83,26 @@ use tokio::sync::broadcast;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// Who we are to peers.
+/// The identity and credentials that this node presents to peers.
 #[derive(Debug, Clone)]
 pub struct TransportOptions {
     /// The id of this node.
     pub node: NodeId,
-    /// The identity of our data directory.
+    /// The identity of this node's data directory.
     pub disk: Uuid,
-    /// Our cluster, nil before we belong to one.
+    /// The cluster id, or nil if this node has not joined a cluster yet.
     pub cluster: Uuid,
-    /// Where peers reach us; they learn it when we greet them.
+    /// The address at which peers reach this node, advertised in the handshake.
     pub address: String,
-    /// What we prove to have, and ask of peers.
+    /// The shared secret with which this node and its peers authenticate each other.
     pub secret: ClusterSecret,
-    /// Whether known peers of a version that proves nothing are talked to all the same, for as long as a
-    /// cluster is upgraded.
+    /// Whether to accept known peers of an older version that cannot authenticate, during a cluster upgrade.
     pub takes_unproven: bool,
-    /// What we show peers and ask of them, if connections between nodes are encrypted.
+    /// The TLS configuration for peer connections, if they are encrypted.
     pub tls: Option<Arc<dyn PeerTls>>,
 }
 
-/// All connections of a node; clones are the same transport.
+/// All peer connections of a node. Clones refer to the same transport.
 #[derive(Clone)]
 pub struct Transport {
     local: Arc<Local>,
@@ -128,22 +127,23 @@ impl Transport {
         Ok(Self { local, peers, address })
     }
 
-    /// Tells where a peer is reached (`host:port`) and dials it there first; where it was before comes
-    /// after. This node itself is no peer and is ignored.
+    /// Sets the primary address (`host:port`) of a peer. Its previous addresses become fallbacks. This node's own id is
+    /// ignored.
     pub fn set_peer(&self, node: NodeId, address: &str) {
         if node != self.local.node {
             self.dial(node, address, None);
         }
     }
 
-    /// The same for a peer whose disk is known: from now on only a node with that disk is talked to.
+    /// Sets the primary address and disk id of a peer. From then on, only a node with that disk id is accepted as this
+    /// peer.
     pub fn set_peer_with_disk(&self, node: NodeId, address: &str, disk: Uuid) {
         if node != self.local.node {
             self.dial(node, address, Some(disk));
         }
     }
 
-    /// Sets where a peer is dialled first; a new one is dialled on every lane.
+    /// Sets the primary address of a peer and, if the peer is new, starts connecting on every lane.
     fn dial(&self, node: NodeId, address: &str, disk: Option<Uuid>) {
         let Some(peer) = self.peers.set(&self.local, node, address, disk) else { return };
         for lane in Lane::ALL {
@@ -152,29 +152,29 @@ impl Transport {
         }
     }
 
-    /// Tells where a known peer may be reached as well, should it not be where it was.
+    /// Adds a fallback address for a known peer.
     pub fn also_at(&self, node: NodeId, address: &str) {
         if let Some(peer) = self.peers.get(node) {
             peer.also_at(address);
         }
     }
 
-    /// The peers that cannot be reached now, with where each was tried and what came of it.
+    /// Returns the currently unreachable peers, with the addresses tried and the errors.
     pub fn unreachable(&self) -> Vec<(NodeId, String)> {
         self.peers.unreachable()
     }
 
-    /// Whether there are peers, and each has proved the cluster's secret since the start.
+    /// Returns whether this node has peers and all of them have authenticated with the cluster secret since startup.
     pub fn all_proved(&self) -> bool {
         self.peers.all_proved()
     }
 
-    /// From now on nobody is talked to who does not prove the cluster's secret.
+    /// Requires all peers to authenticate with the cluster secret from now on.
     pub fn require_proof(&self) {
         self.local.require_proof();
     }
 
-    /// Asks whoever listens there whether it takes this node; the inner error is its refusal in words.
+    /// Checks whether the node at `address` accepts this node. The inner error is its reason for rejecting it.
     pub async fn probe(&self, address: &str) -> io::Result<Result<(), String>> {
         let hello = self.local.hello(NodeId::WHOEVER, Uuid::nil());
         let connecting = dialler::connect(&self.local, NodeId::WHOEVER, address);
@@ -183,57 +183,57 @@ impl Transport {
         Ok(greeted.map(drop))
     }
 
-    /// From now on we say this cluster in our greeting.
+    /// Sets the cluster id sent in future handshakes.
     pub fn set_cluster(&self, cluster: Uuid) {
         self.local.set_cluster(cluster);
     }
 
-    /// Our own listening address.
+    /// Returns the address on which this node listens.
     pub fn local_address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Whether a connection to the peer is up, and what went wrong last if none is.
+    /// Returns `Ok` if the peer is connected, and the last connection error otherwise.
     pub fn reachable(&self, node: NodeId) -> Result<(), String> {
         match self.peers.get(node) {
             Some(peer) => peer.reachable(),
-            None => Err("its address is unknown".into()),
+            None => Err("the peer's address is unknown".into()),
         }
     }
 
-    /// Whether this lane to the peer is connected.
+    /// Returns whether this lane to the peer is connected.
     pub fn is_connected(&self, node: NodeId, lane: Lane) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.is_connected(lane))
     }
 
-    /// When the peer was heard last. While its process runs, something comes every [`Limits::sign_of_life`].
+    /// Returns when data last arrived from the peer. A running peer sends something every [`Limits::sign_of_life`].
     pub fn last_heard(&self, node: NodeId) -> Option<Instant> {
         self.peers.get(node)?.heard()
     }
 
-    /// The peer's words, if it refused our greeting when it was last dialled.
+    /// Returns the peer's reason if it rejected the last handshake.
     pub fn refused_by(&self, node: NodeId) -> Option<String> {
         self.peers.get(node)?.refusal()
     }
 
-    /// Which peer has dialled this node and expected another disk, if one that proved the secret has.
+    /// Returns the first authenticated peer that expected this node to have a different disk id, if any.
     pub fn known_with_another_disk(&self) -> Option<&(NodeId, String)> {
         self.local.known_with_another_disk.get()
     }
 
-    /// Tells of peers that come and go from now on. `Down` means that the process is gone, well
-    /// before an election timeout; silence means nothing.
+    /// Subscribes to peer liveness events. `Down` reports an exited process well before an election timeout. A peer
+    /// that merely stops responding produces no event.
     pub fn peer_events(&self) -> broadcast::Receiver<PeerEvent> {
         self.local.events.subscribe()
     }
 
-    /// What was sent and received since the start.
+    /// Returns the traffic counters since startup.
     pub fn counters(&self) -> Counters {
         self.local.traffic.snapshot()
     }
 
-    /// Sends a request and waits for its reply until `deadline`. Dropped, it is forgotten; the peer
-    /// may serve it all the same, but gives it up on the read lane.
+    /// Sends a request and waits for its reply until `deadline`. Dropping the future abandons the call. The peer may
+    /// still process the request, except on the read lane, where it is cancelled.
     #[expect(clippy::too_many_arguments, reason = "each is one part of the request")]
     pub async fn call(
         &self,
@@ -245,7 +245,7 @@ impl Transport {
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
         let Some(peer) = self.peers.get(to) else {
-            return Err(CallError::NotSent { to, why: "its address is unknown".into() });
+            return Err(CallError::NotSent { to, why: "the peer's address is unknown".into() });
         };
         let lane = lane.stand_in().filter(|_| !peer.is_connected(lane)).unwrap_or(lane);
         let ticket =
@@ -253,17 +253,17 @@ impl Transport {
         ticket.wait(deadline).await
     }
 
-    /// Takes no new connections and calls, and waits until those that came are answered, or `patience` is over.
+    /// Stops accepting connections and calls, and waits up to `patience` for in-flight calls to complete.
     pub async fn leave(&self, patience: Duration) {
         self.local.leaving.cancel();
         self.local.callers.close();
         if timeout(patience, self.local.callers.wait()).await.is_err() {
             let left = self.local.callers.len();
-            tracing::warn!("{left} nodes have calls here that are not answered after {patience:?}");
+            tracing::warn!("calls from {left} nodes are still in flight after {patience:?}");
         }
     }
 
-    /// Closes every connection, settles every call and joins every task.
+    /// Closes every connection, fails every pending call and joins every task.
     pub async fn shutdown(&self) {
         self.local.tasks.stop().await;
         self.peers.close();

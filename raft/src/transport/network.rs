@@ -1,5 +1,5 @@
-//! What a node listens on and dials by: TCP, or a network that a simulation makes up. The interfaces to clients listen the
-//! same way.
+//! The network on which a node listens and connects: TCP or a simulated network. The client-facing listeners use the
+//! same abstraction.
 
 use futures::future::BoxFuture;
 use std::fmt;
@@ -12,31 +12,31 @@ use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-/// TCP asks a silent peer's kernel for a sign of life after this time …
+/// The idle time after which TCP sends the first keepalive probe.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(5);
-/// … and then at this interval.
+/// The interval between TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// One end of a connection in a simulated network. Its buffer stands for `MSG_PEEK`.
+/// One end of a connection in a simulated network. Its read buffer replaces `MSG_PEEK`.
 pub trait Stream: AsyncBufRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncBufRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
 /// A simulated network, as one of its nodes sees it.
 pub trait Network: fmt::Debug + Send + Sync + 'static {
-    /// Where this node listens.
+    /// Returns the address on which this node listens.
     fn local_addr(&self) -> SocketAddr;
-    /// Connects to whoever listens at an address. `ConnectionRefused` says that its machine is there, and no process.
+    /// Connects to `address`. `ConnectionRefused` means that the machine is up but no process is listening.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>>;
-    /// Waits for the next connection, and says where it comes from. Dropped while it waits, it has taken none.
+    /// Waits for the next connection and returns it with its source address. This is cancellation-safe.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>>;
 }
 
-/// Where a node takes connections.
+/// The endpoint on which a node accepts connections.
 pub enum Endpoint {
-    /// A port of this machine.
+    /// A TCP listener on this machine.
     Tcp(TcpListener),
-    /// A place in a simulated network; peers are dialled through it too.
+    /// An endpoint in a simulated network, also used for outbound connections.
     Simulated(Arc<dyn Network>),
 }
 
@@ -47,7 +47,7 @@ impl From<TcpListener> for Endpoint {
 }
 
 impl Endpoint {
-    /// The address that it listens at.
+    /// Returns the address on which the endpoint listens.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(listener) => listener.local_addr(),
@@ -55,7 +55,7 @@ impl Endpoint {
         }
     }
 
-    /// How peers are dialled from here.
+    /// Returns the connector for this endpoint's network.
     pub(super) fn dialling(&self) -> Dialling {
         match self {
             Self::Tcp(_) => Dialling::Tcp,
@@ -63,7 +63,7 @@ impl Endpoint {
         }
     }
 
-    /// Waits for the next connection, and says where it comes from. Dropped while it waits, it has taken none.
+    /// Waits for the next connection and returns it with its source address. This is cancellation-safe.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             Self::Tcp(listener) => {
@@ -76,7 +76,7 @@ impl Endpoint {
     }
 }
 
-/// How peers are dialled.
+/// The network used for outbound connections.
 pub(super) enum Dialling {
     Tcp,
     Simulated(Arc<dyn Network>),
@@ -93,16 +93,16 @@ impl Dialling {
     }
 }
 
-/// A connection before anything is known of it.
+/// A raw connection, before TLS and the handshake.
 pub enum Socket {
-    /// One of this machine's.
+    /// A TCP connection.
     Tcp(TcpStream),
-    /// One of a simulated network.
+    /// A connection in a simulated network.
     Simulated(Box<dyn Stream>),
 }
 
 impl Socket {
-    /// What is written leaves at once, however little it is.
+    /// Enables `TCP_NODELAY`, so that small writes are sent immediately.
     pub fn send_at_once(&self) -> io::Result<()> {
         match self {
             Self::Tcp(socket) => socket.set_nodelay(true),
@@ -110,7 +110,7 @@ impl Socket {
         }
     }
 
-    /// With TCP frames leave at once, and a peer whose machine vanished is noticed even on a quiet connection.
+    /// Enables `TCP_NODELAY` and keepalive, so that a vanished peer machine is detected even on an idle connection.
     pub(super) fn tune(&self) -> io::Result<()> {
         self.send_at_once()?;
         let Self::Tcp(socket) = self else { return Ok(()) };

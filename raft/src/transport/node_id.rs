@@ -1,9 +1,9 @@
-//! The name of a node.
+//! The identifier of a node.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Names a node of the cluster, from 1.
+/// The id of a node in the cluster, starting at 1.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -11,9 +11,9 @@ use std::fmt;
 pub struct NodeId(pub u64);
 
 impl NodeId {
-    /// Whoever listens at an address: to greet a node whose id is not known yet. No node has it.
+    /// The wildcard id for connecting to a node whose id is not known yet. No node has this id.
     pub const WHOEVER: Self = Self(0);
-    /// The highest id that a node can have: replicas are named by it in 32 bits.
+    /// The highest valid node id, since replica ids store it in 32 bits.
     pub const MAX: Self = Self(0xffff_ffff);
 }
 

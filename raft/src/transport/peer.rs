@@ -1,4 +1,4 @@
-//! Another node as this one sees it: where it is dialled, what waits for it, whether it is there.
+//! The local state for each peer: its addresses, pending calls and liveness.
 
 use super::calls::Calls;
 use super::greeting::Hello;
@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// The most addresses that a peer is dialled at.
+/// The maximum number of addresses kept per peer.
 const ADDRESSES_MAX: usize = 4;
-/// A process whose signs of life are missing for so many turns counts as gone, though its connections stand.
+/// The number of missed heartbeats after which a process counts as dead, even if its connections are still open.
 const SIGNS_MISSING: u32 = 5;
 
 /// All peers by id.
@@ -31,7 +31,7 @@ impl Peers {
         self.by_id.read().expect("nothing panics under this lock").get(&node).map(Arc::clone)
     }
 
-    /// Sets the address that is dialled first; gives a peer that is new.
+    /// Sets the primary address of a peer. Returns the peer if it is new.
     pub(super) fn set(
         &self,
         local: &Arc<Local>,
@@ -52,27 +52,27 @@ impl Peers {
         Some(peer)
     }
 
-    /// The peers that cannot be reached now, with where each was tried and what came of it.
+    /// Returns the currently unreachable peers, with the addresses tried and the errors.
     pub(super) fn unreachable(&self) -> Vec<(NodeId, String)> {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
         let failure = |peer: &Arc<Peer>| Some((peer.node, peer.reachable().err()?));
         by_id.values().filter_map(failure).collect()
     }
 
-    /// Whether there are peers, and each has proved the cluster's secret since the start.
+    /// Returns whether there are peers and all of them have authenticated with the cluster secret since startup.
     pub(super) fn all_proved(&self) -> bool {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
         !by_id.is_empty() && by_id.values().all(|peer| peer.proved.load(Ordering::Relaxed))
     }
 
-    /// How many there are, and the bytes of the calls that wait for their sockets.
+    /// Returns the number of peers and the total size of their unsent calls.
     pub(super) fn waiting(&self) -> (usize, usize) {
         let by_id = self.by_id.read().expect("nothing panics under this lock");
         let calls = by_id.values().flat_map(|peer| Lane::ALL.map(|lane| peer.calls.of(lane)));
         (by_id.len(), calls.map(|calls| calls.waiting_bytes()).sum())
     }
 
-    /// Settles every call: nothing will be sent any more.
+    /// Fails all current and future calls.
     pub(super) fn close(&self) {
         for peer in self.by_id.read().expect("nothing panics under this lock").values() {
             for lane in Lane::ALL {
@@ -82,18 +82,18 @@ impl Peers {
     }
 }
 
-/// Where to dial a peer; each change is a reason to do so at once.
+/// The addresses and identity of a peer. Any change triggers an immediate connection attempt.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
-    /// Each is tried in its turn, the first one first.
+    /// The addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
-    /// The disk it is known with, nil if none.
+    /// The peer's expected disk id, or nil if unknown.
     disk: Uuid,
     greetings: u64,
 }
 
 impl Target {
-    /// Puts an address in front; whether that is news.
+    /// Makes `address` the primary address. Returns whether anything changed.
     fn lead_with(&mut self, address: &str) -> bool {
         if self.addresses.first().is_some_and(|first| first == address) {
             return false;
@@ -104,7 +104,7 @@ impl Target {
         true
     }
 
-    /// Adds an address behind the first; whether that is news.
+    /// Inserts `address` after the primary address. Returns whether it is new.
     fn also(&mut self, address: &str) -> bool {
         if self.addresses.iter().any(|known| known == address) {
             return false;
@@ -121,21 +121,21 @@ pub(super) struct Peer {
     pub(super) calls: PerLane<Arc<Calls>>,
     target: watch::Sender<Target>,
     presence: Mutex<Presence>,
-    /// It has shown that it has the cluster's secret.
+    /// Whether the peer has authenticated with the cluster secret.
     proved: AtomicBool,
     heard: Mutex<Option<Instant>>,
-    /// The process that has connected to us last.
+    /// The peer process that connected to this node most recently.
     process: watch::Sender<Process>,
 }
 
-/// A process of a peer, as its connections to this node tell.
+/// A peer process and the number of its inbound connections.
 #[derive(Debug, Clone, Copy, Default)]
 struct Process {
     run: Uuid,
     connections: usize,
 }
 
-/// A connection from a peer's process, for as long as it stands.
+/// A guard that counts an inbound connection from a peer process until it is dropped.
 pub(super) struct Connected {
     peer: Arc<Peer>,
     run: Uuid,
@@ -174,17 +174,18 @@ impl Peer {
         }
     }
 
-    /// Where to dial it, and when that changes.
+    /// Subscribes to the peer's addresses.
     pub(super) fn target(&self) -> watch::Receiver<Target> {
         self.target.subscribe()
     }
 
-    /// The disk it is known with, nil if none.
+    /// Returns the peer's expected disk id, or nil if unknown.
     pub(super) fn disk(&self) -> Uuid {
         self.target.borrow().disk
     }
 
-    /// It has greeted us, so it can surely be dialled, and where it says if that is elsewhere.
+    /// Records an inbound handshake. The peer is evidently up, so this triggers a connection attempt and adds its
+    /// advertised address.
     pub(super) fn greeted(&self, hello: &Hello) {
         if hello.proved {
             self.has_proved();
@@ -201,17 +202,17 @@ impl Peer {
         self.proved.store(true, Ordering::Relaxed);
     }
 
-    /// Something came on its control lane.
+    /// Records that data arrived on the peer's control lane.
     pub(super) fn hear(&self) {
         *self.heard.lock().expect("nothing panics under this lock") = Some(Instant::now());
     }
 
-    /// When something came on its control lane last.
+    /// Returns when data last arrived on the peer's control lane.
     pub(super) fn heard(&self) -> Option<Instant> {
         *self.heard.lock().expect("nothing panics under this lock")
     }
 
-    /// One of its processes has connected to us.
+    /// Registers an inbound connection from the peer process `run`.
     pub(super) fn connected_by(self: &Arc<Self>, run: Uuid) -> Connected {
         self.process.send_modify(|process| {
             let before = if process.run == run { process.connections } else { 0 };
@@ -220,8 +221,8 @@ impl Peer {
         Connected { peer: Arc::clone(self), run }
     }
 
-    /// Whether another process than this one is connected to us as the peer, and lives: it is heard while we wait. One that
-    /// has ended lets go of its connections, and one whose machine is off is not heard any more.
+    /// Returns whether a live process other than `run` is connected as this peer. A process counts as live if it sends
+    /// data during the wait. One that has exited closes its connections, and one whose machine is off sends nothing.
     pub(super) async fn runs_besides(&self, run: Uuid, sign_of_life: Duration) -> bool {
         let (asked, mut process) = (Instant::now(), self.process.subscribe());
         while asked.elapsed() < sign_of_life * SIGNS_MISSING {
@@ -240,7 +241,7 @@ impl Peer {
         false
     }
 
-    /// It may also be reached here.
+    /// Adds a fallback address.
     pub(super) fn also_at(&self, address: &str) {
         self.target.send_if_modified(|target| target.also(address));
     }
@@ -257,7 +258,7 @@ impl Peer {
         self.presence().refusal().map(str::to_owned)
     }
 
-    /// What log lines call the peer.
+    /// Returns the peer's name for log messages.
     fn name(&self) -> String {
         match self.node {
             NodeId::WHOEVER => "the node to join".to_owned(),
@@ -270,7 +271,7 @@ impl Peer {
         match self.presence().connected(lane) {
             Arrival::Peer => {
                 tracing::info!(peer = %node, "connected to {}", self.name());
-                // No one may be listening.
+                // There may be no subscribers.
                 drop(local.events.send(PeerEvent::Up(node)));
             }
             Arrival::Contact => tracing::info!(peer = %node, "connected to {} again", self.name()),
@@ -295,16 +296,16 @@ impl Peer {
 
     pub(super) fn refused(&self, lane: Lane, why: &str) {
         if self.presence().refused(lane, why) {
-            tracing::warn!(peer = %self.node, "{} refuses us: {why}", self.name());
+            tracing::warn!(peer = %self.node, "{} rejected this node: {why}", self.name());
         } else {
-            tracing::debug!(peer = %self.node, ?lane, "refused again");
+            tracing::debug!(peer = %self.node, ?lane, "rejected again");
         }
     }
 
     pub(super) fn gone(&self, local: &Local) {
         if self.presence().gone() {
-            tracing::debug!(peer = %self.node, "its process is gone");
-            // No one may be listening.
+            tracing::debug!(peer = %self.node, "the peer's process has exited");
+            // There may be no subscribers.
             drop(local.events.send(PeerEvent::Down(self.node)));
         }
     }

@@ -1,15 +1,16 @@
 //! The liveness of a peer, as far as its connections show it.
 //!
 //! ```text
-//! Unseen ──connected──▶ Here ──its port refuses us──▶ Gone ──connected──▶ Here
+//! Unseen ──connected──▶ Here ──connection refused──▶ Gone ──connected──▶ Here
 //! ```
 //!
-//! A peer that is merely slow, or cut off by the network, stays `Here`: that is for the election
-//! timeout to find out. `Gone` is certain: its machine answers that nobody listens any more.
+//! A peer that is only slow or partitioned away stays `Here`; the election timeout handles that case. `Gone` is
+//! definite: the peer's host reports that no process listens on the port.
 
 use super::lane::{Lane, PerLane};
 
-/// What connections and dials have told of a peer. Pure: the caller logs and announces.
+/// The liveness state of a peer, derived from connection events. It has no side effects; the caller logs and publishes
+/// changes.
 #[derive(Debug, Default)]
 pub(super) struct Presence {
     standing: Standing,
@@ -20,7 +21,7 @@ pub(super) struct Presence {
 /// The state of one lane.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Link {
-    /// Never connected, the first dial is under way.
+    /// The first connection attempt is in progress.
     #[default]
     Dialling,
     /// Connected, as far as we know.
@@ -37,19 +38,19 @@ enum Standing {
     Gone,
 }
 
-/// What a new connection means.
+/// The significance of a new connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// The peer was unseen or gone: worth an event and a log line.
+    /// The peer was unseen or gone. The caller publishes an event and logs it.
     Peer,
-    /// The peer was cut off: worth a log line.
+    /// All lanes to the peer had been disconnected. The caller logs it.
     Contact,
-    /// One more lane to a peer that is connected.
+    /// Another lane to the peer was already connected.
     Lane,
 }
 
 impl Presence {
-    /// A lane is connected.
+    /// Records that a lane connected.
     pub(super) fn connected(&mut self, lane: Lane) -> Arrival {
         let cut_off = !self.any_connected();
         *self.links.of_mut(lane) = Link::Connected;
@@ -61,13 +62,13 @@ impl Presence {
         }
     }
 
-    /// A lane's connection broke, or a dial failed; true if no lane is left.
+    /// Records a broken connection or failed attempt. Returns whether all lanes are now disconnected.
     pub(super) fn broken(&mut self, lane: Lane, why: &str) -> bool {
         *self.links.of_mut(lane) = Link::Broken(why.to_owned());
         !self.any_connected()
     }
 
-    /// The peer refused our greeting; true if it did not say so before.
+    /// Records a rejected handshake. Returns whether the reason differs from the previous one.
     pub(super) fn refused(&mut self, lane: Lane, why: &str) -> bool {
         self.broken(lane, why);
         let news = self.warned.as_deref() != Some(why);
@@ -75,7 +76,8 @@ impl Presence {
         news
     }
 
-    /// A connection broke and its redial finds nobody listening; true if that is news.
+    /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer was `Here` until
+    /// now.
     pub(super) fn gone(&mut self) -> bool {
         let news = self.standing == Standing::Here;
         if news {
@@ -84,8 +86,8 @@ impl Presence {
         news
     }
 
-    /// Whether the control lane is connected, and what went wrong last if not: it carries the
-    /// heartbeats, so it is the first to notice.
+    /// Returns `Ok` if the control lane is connected, and its last error otherwise. That lane carries the heartbeats,
+    /// so it detects failures first.
     pub(super) fn reachable(&self) -> Result<(), String> {
         match &self.links.control {
             Link::Connected => Ok(()),
@@ -94,12 +96,12 @@ impl Presence {
         }
     }
 
-    /// Whether this lane is connected.
+    /// Returns whether this lane is connected.
     pub(super) fn is_connected(&self, lane: Lane) -> bool {
         *self.links.of(lane) == Link::Connected
     }
 
-    /// The words of a peer that refused us and did not let us in since.
+    /// Returns the peer's rejection reason, unless it has accepted a connection since.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.warned.as_deref()
     }
@@ -153,7 +155,7 @@ mod tests {
     #[test]
     fn a_peer_goes_once_and_returns_once() {
         let mut presence = Presence::default();
-        assert!(!presence.gone(), "never seen, so it cannot go");
+        assert!(!presence.gone(), "a peer that was never seen cannot be gone");
         presence.connected(Control);
         presence.broken(Control, "reset");
         assert!(presence.gone());
@@ -170,6 +172,6 @@ mod tests {
         assert_eq!(presence.refusal(), Some("other disk"));
         presence.connected(Control);
         assert_eq!(presence.refusal(), None);
-        assert!(presence.refused(Control, "other disk"), "after a connection it is news again");
+        assert!(presence.refused(Control, "other disk"), "a connection clears the last reason");
     }
 }

@@ -1,5 +1,5 @@
-//! A connection that is dialled by hand: to learn who is at an address, and for tools and tests that say to
-//! a node what no transport would.
+//! A manually driven peer connection. It is used to identify the node at an address, and by tools and tests that send
+//! messages a transport would never send.
 
 use super::dialler::connect_by;
 use super::frame::{Class, Decoder, Message, Packer};
@@ -18,7 +18,7 @@ use storage::GroupId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The connection. Requests and their replies follow each other.
+/// A peer connection that sends one request at a time.
 #[derive(Debug)]
 pub struct Probe {
     socket: Secured<Socket>,
@@ -27,7 +27,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Connects and greets; the inner error is the refusal in words.
+    /// Connects and performs the handshake. The inner error is the peer's rejection reason.
     pub async fn greet(
         address: &str,
         lane: Lane,
@@ -37,7 +37,7 @@ impl Probe {
         Self::greet_by(None, address, lane, hello, secret).await
     }
 
-    /// The same, with TLS if there is a certificate.
+    /// Connects and performs the handshake, using TLS if `tls` is set.
     pub async fn greet_by(
         tls: Option<&Arc<dyn PeerTls>>,
         address: &str,
@@ -49,7 +49,7 @@ impl Probe {
         Self::greet_over(connecting, lane, hello, secret).await
     }
 
-    /// The same from a place in a simulated network.
+    /// Connects and performs the handshake over a simulated network.
     pub async fn greet_from(
         network: Arc<dyn Network>,
         tls: Option<&Arc<dyn PeerTls>>,
@@ -61,7 +61,7 @@ impl Probe {
         Self::greet_over(connect_by(&dialling, tls, hello.to, address), lane, hello, secret).await
     }
 
-    /// The same on a connection that is being made.
+    /// Performs the handshake on the connection that `connecting` establishes.
     pub(super) async fn greet_over(
         connecting: impl Future<Output = io::Result<Secured<Socket>>>,
         lane: Lane,
@@ -74,10 +74,10 @@ impl Probe {
             Ok(match greeting::greet(&mut socket, lane, hello, &secret).await? {
                 Verdict::Accepted => Ok(Self { socket, decoder: Decoder::default(), next: 0 }),
                 Verdict::Refused(why) => Err(why),
-                Verdict::Older => Err("it is of an older version".to_owned()),
+                Verdict::Older => Err("the peer runs an older version".to_owned()),
             })
         };
-        let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "no greeting in time");
+        let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
         timeout(HANDSHAKE_TIMEOUT, greeting).await.map_err(silent)?
     }
 
@@ -106,12 +106,12 @@ impl Probe {
         }
     }
 
-    /// The body of a request that is a value.
+    /// Encodes `value` as a request body.
     pub fn body(value: &impl Serialize) -> Bytes {
         storage::codec::encode(value).into()
     }
 
-    /// Sends these bytes as they are.
+    /// Sends raw bytes without framing.
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.socket.write_all(bytes).await?;
         self.socket.flush().await

@@ -1,4 +1,5 @@
-//! A socket under TLS that reads ahead. rustls asks for 4 KiB at a time, which is 16 system calls for a batch of 64 KiB.
+//! A read-ahead buffer for the socket beneath TLS. rustls reads 4 KiB at a time, which would take 16 system calls for a
+//! 64 KiB batch.
 
 use bytes::{Buf, BytesMut};
 use std::io::{self, IoSlice};
@@ -7,14 +8,14 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
-/// The most that is read ahead.
+/// The maximum number of bytes read ahead.
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// A socket that has a buffer only while much arrives, so that idle connections cost no more memory.
+/// A socket that allocates a read buffer only under load, so that idle connections use no extra memory.
 #[derive(Debug)]
 pub struct ReadAhead<S> {
     socket: S,
-    /// There from a read that got all that it asked for, until the socket has nothing more.
+    /// Allocated after a read that filled the caller's buffer, and freed when the socket has no more data.
     ahead: Option<BytesMut>,
 }
 

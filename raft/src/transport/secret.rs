@@ -1,14 +1,14 @@
-//! The secret that the nodes of a cluster share, and proofs of having it. It is never sent.
+//! The secret shared by the nodes of a cluster, and proofs of knowing it. The secret itself is never sent.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use std::fmt;
 use std::sync::Arc;
 
-/// The bytes of a proof, and of the random numbers that it covers.
+/// The size of a proof, and of each nonce that it covers.
 pub(super) const PROOF_BYTES: usize = 32;
 
-/// Shows that its maker has the secret and means this exchange.
+/// A MAC that proves knowledge of the secret and is bound to one handshake.
 pub(super) type Proof = [u8; PROOF_BYTES];
 
 /// The secret of a cluster; clones share it.
@@ -16,23 +16,23 @@ pub(super) type Proof = [u8; PROOF_BYTES];
 pub struct ClusterSecret(Arc<[u8]>);
 
 impl ClusterSecret {
-    /// The secret with these bytes; whoever can guess them is a node of the cluster.
+    /// Creates a secret from `bytes`. Anyone who can guess them can act as a node of the cluster.
     pub fn new(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
-    /// HMAC-SHA-256 over the parts, one after the other.
+    /// Computes the HMAC-SHA-256 of the concatenated `parts`.
     pub(super) fn prove(&self, parts: &[&[u8]]) -> Proof {
         self.mac(parts).finalize().into_bytes().into()
     }
 
-    /// Whether somebody who has the secret made this proof; takes the same time for every wrong one.
+    /// Verifies in constant time that `proof` was computed over `parts` with this secret.
     pub(super) fn proves(&self, parts: &[&[u8]], proof: &Proof) -> bool {
         self.mac(parts).verify_slice(proof).is_ok()
     }
 
     fn mac(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
-        let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("any length is a key");
+        let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC accepts any key");
         for part in parts {
             mac.update(part);
         }

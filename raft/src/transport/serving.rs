@@ -5,15 +5,14 @@
 //!              ╰── waits for a permit: requests in flight, bytes in flight
 //! ```
 //!
-//! On the read lane a request ends when its dialler says that nobody waits for it any more, and its places
-//! are free again.
+//! On the read lane, a request is aborted and its permits are released when the dialler cancels it.
 //!
-//! When permits run out the reader stops reading, the socket fills, and the dialler's queue refuses.
-//! A request holds its place until its reply is written, and its bytes until its handler is done:
-//! a peer that reads no replies blocks itself, not the lane.
+//! When permits run out, the reader stops reading, the socket buffer fills, and the dialler's queue rejects new calls.
+//! A request holds its slot until its reply is written, but holds its byte budget only until its handler finishes. A
+//! peer that does not read its replies therefore blocks only itself, not the whole lane.
 //!
-//! While requests are unanswered the writer sends an empty frame after every quarter of the idle
-//! timeout without another, so that the dialler can tell a slow handler from a hung process.
+//! While requests are pending, the writer sends an empty frame whenever it has been idle for a quarter of the idle
+//! timeout, so that the dialler can distinguish a slow handler from a hung process.
 
 use super::frame::{Class, MESSAGE_BYTES_MAX, Message, Packer, body_bytes};
 use super::greeting::Greeting;
@@ -39,10 +38,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// A heartbeat is sent so many times in an idle timeout.
+/// The number of heartbeats sent per idle timeout.
 const PULSES_PER_IDLE_TIMEOUT: u32 = 4;
 
-/// Serves until the connection ends, and says why it did.
+/// Serves requests until the connection ends, and returns the cause.
 pub(super) async fn run(
     local: &Arc<Local>,
     peers: &Arc<Peers>,
@@ -56,7 +55,7 @@ pub(super) async fn run(
     let reader = FrameReader::new(read, Arc::clone(&local.traffic));
     let reader = reader.bounded(local.frame_bytes.of(lane), limits, !hello.proved);
     let writer = FrameWriter::new(write, limits.idle_timeout, Arc::clone(&local.traffic));
-    // A reply holds its request's permit, so the channel never has more.
+    // Each reply holds its request's permit, so this capacity is never exceeded.
     let (replies, queue) = mpsc::channel(limits.requests_in_flight_max);
     let unanswered = Arc::new(AtomicUsize::new(0));
     let (breaches, mut first_breach) = mpsc::channel(1);
@@ -74,7 +73,7 @@ pub(super) async fn run(
         unanswered: Arc::clone(&unanswered),
         replies,
     };
-    // A peer of version 1 would not understand it.
+    // A version 1 peer would not understand the `Leaving` message.
     let says_leaving = lane == Lane::Call && hello.proved;
     let ended = tokio::select! {
         ended = intake.read_requests(reader) => ended,
@@ -87,20 +86,20 @@ pub(super) async fn run(
     }
 }
 
-/// A reply that waits for the socket.
+/// A reply waiting to be written.
 struct Reply {
     message: Message<Vec<Bytes>>,
     _place: Place,
     _bytes: OwnedSemaphorePermit,
 }
 
-/// A request's place among those in flight.
+/// The slot of an in-flight request.
 struct Place {
     _permit: OwnedSemaphorePermit,
     _unanswered: Unanswered,
 }
 
-/// Counts a request from its arrival until its reply is written or never will be.
+/// A guard that counts a request as pending until its reply is written or abandoned.
 struct Unanswered(Arc<AtomicUsize>);
 
 impl Unanswered {
@@ -116,11 +115,11 @@ impl Drop for Unanswered {
     }
 }
 
-/// The requests of the read lane that somebody waits for.
+/// The cancellation tokens of the in-flight read lane requests.
 #[derive(Debug, Clone, Default)]
 struct WaitedFor(Arc<Mutex<HashMap<u64, CancellationToken>>>);
 
-/// One of them; forgotten when it is dropped.
+/// The registration of one cancellable request, removed on drop.
 struct Wanted {
     all: WaitedFor,
     correlation: u64,
@@ -160,7 +159,7 @@ struct Intake {
     disk: Uuid,
     lane: Lane,
     waited_for: WaitedFor,
-    /// What no sound peer sends: it ends the connection.
+    /// Reports a protocol violation, which closes the connection.
     breaches: mpsc::Sender<String>,
     in_flight: Arc<Semaphore>,
     reply_bytes: Arc<Semaphore>,
@@ -181,7 +180,7 @@ impl Intake {
                             self.waited_for.give_up(message.correlation);
                         }
                         Class::GivenUp | Class::Reply | Class::Failure | Class::Leaving => {
-                            return Err(wire::invalid("a reply where requests belong"));
+                            return Err(wire::invalid("expected a request, got a reply"));
                         }
                     }
                 }
@@ -195,7 +194,7 @@ impl Intake {
         }
     }
 
-    /// Starts a request's task as soon as there is a place and room for its body.
+    /// Spawns a request's task once a slot and the byte budget for its body are available.
     async fn start(&self, message: Message<Bytes>) {
         let unanswered = Unanswered::new(&self.unanswered);
         let place = Place { _permit: take(&self.in_flight, 1, 1).await, _unanswered: unanswered };
@@ -214,7 +213,7 @@ impl Intake {
         let replies = self.replies.clone();
         self.local.tasks.spawn("request", async move {
             let serving = async { handler.handle(request).await };
-            // The panic was reported by its hook; here it only must not leave the caller waiting.
+            // The panic hook has already reported a panic. Catch it only so that the caller gets a response.
             let serving = AssertUnwindSafe(serving).catch_unwind();
             let served = match &wanted {
                 Some(wanted) => match wanted.given_up.run_until_cancelled(serving).await {
@@ -227,28 +226,28 @@ impl Intake {
             let (class, body) = match served {
                 Ok(Ok(body)) => checked(body, || namer.name_of(group)),
                 Ok(Err(breach)) => {
-                    // One is enough; and if the connection has ended, so has this.
+                    // The send fails only if a violation is already queued or the connection has already closed.
                     drop(breaches.try_send(breach.0));
                     return;
                 }
-                Err(_panic) => (Class::Failure, vec!["its handler panicked".into()]),
+                Err(_panic) => (Class::Failure, vec!["the request handler panicked".into()]),
             };
             let message = Message { class, kind, group, correlation, body };
             let bytes = take(&reply_bytes, body_bytes(&message.body), reply_bytes_max).await;
-            // If the connection is gone, so is who asked.
+            // If the connection has closed, the caller is no longer waiting.
             drop(replies.send(Reply { message, _place: place, _bytes: bytes }).await);
         });
     }
 }
 
-/// The reply, or in its place the text that it is too large; `name` is that of its group.
+/// Returns the reply, or a failure message if it exceeds the size limit. `name` provides the group name for the log.
 fn checked(body: Vec<Bytes>, name: impl FnOnce() -> String) -> (Class, Vec<Bytes>) {
     let bytes = body_bytes(&body);
     if bytes <= MESSAGE_BYTES_MAX {
         return (Class::Reply, body);
     }
-    let why = format!("its reply has {bytes} bytes, at most {MESSAGE_BYTES_MAX}");
-    tracing::warn!("an answer for {} is not sent: {why}", name());
+    let why = format!("reply is {bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
+    tracing::warn!("cannot send a response for {}: {why}", name());
     (Class::Failure, vec![why.into()])
 }
 
@@ -267,11 +266,11 @@ async fn write_replies(
         } else {
             tokio::select! {
                 reply = queue.recv() => {
-                    // One flush ends the requests of many groups: their replies share the frame.
+                    // One disk flush completes the requests of many groups. Yield so that their replies share a frame.
                     if unanswered.load(Ordering::Relaxed) > queue.len() + 1 {
                         tokio::task::yield_now().await;
                     }
-                    reply.expect("the reader beside us holds a sender")
+                    reply.expect("the connection's reader holds a sender")
                 }
                 () = local.leaving.cancelled(), if says_leaving => {
                     says_leaving = false;

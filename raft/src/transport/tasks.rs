@@ -14,19 +14,19 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// Runs `task` until it ends or the transport stops, when it is dropped at its next await.
+    /// Spawns `task`. When the transport stops, the task is dropped at its next await point.
     pub(super) fn spawn(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        // Boxed at once: each future around it would hold a copy, and there is a task for each request.
+        // Box it first: each wrapping future would otherwise hold a copy, and there is one task per request.
         let task: BoxFuture<'static, ()> = Box::pin(task);
         let task = self.stop.clone().run_until_cancelled_owned(task);
         self.tracker.spawn(task.instrument(tracing::debug_span!("transport", task = name)));
     }
 
-    /// Stops every task and waits for its end.
+    /// Stops every task and waits for it to exit.
     pub(super) async fn stop(&self) {
         self.stop.cancel();
         self.tracker.close();

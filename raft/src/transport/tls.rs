@@ -16,24 +16,26 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// What the certificates of all nodes are called beside their own names: who is meant is looked at afterwards.
+/// The name that every node certificate carries in addition to its own. The node id is checked after the TLS handshake.
 pub const NODE_NAME: &str = "node.ottla.internal";
-/// The first byte of a connection with TLS: that of a handshake (RFC 8446, section 5.1).
+/// The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
-/// What a client encrypts ahead. With the 64 KiB of rustls a large batch takes several writes, and wakes the server for each.
+/// The client's TLS send buffer limit. With the 64 KiB default of rustls, a large batch takes several writes, each of
+/// which wakes the server.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
-/// What a node shows its peers, and asks of them. It may change at any time: new connections have what is new.
+/// The TLS configuration for peer connections. It may change at any time; new connections use the latest one.
 pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
-    /// For connections that come.
+    /// Returns the acceptor for inbound connections.
     fn acceptor(&self) -> TlsAcceptor;
-    /// For connections to others.
+    /// Returns the connector for outbound connections.
     fn connector(&self) -> TlsConnector;
-    /// The node whose certificate this is; the error says why it is that of no node of this cluster.
+    /// Returns the node that `certificate` identifies, or the reason why it does not belong to a node of this cluster.
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, String>;
-    /// Whether peers without TLS are talked to as well, for as long as a cluster changes over.
+    /// Returns whether plaintext peers are also accepted, while the cluster migrates to TLS.
     fn takes_plain(&self) -> bool;
-    /// Waits until a certificate that a peer has shown counts no more, and says why. By default it counts for ever.
+    /// Waits until a peer's certificate chain is no longer valid, and returns the reason. The default implementation
+    /// never completes.
     fn until_invalid(&self, _chain: Vec<CertificateDer<'static>>) -> BoxFuture<'_, String> {
         Box::pin(pending())
     }
@@ -42,19 +44,19 @@ pub trait PeerTls: fmt::Debug + Send + Sync + 'static {
 /// A connection, with or without TLS.
 #[derive(Debug)]
 pub enum Secured<S> {
-    /// Anybody between the two sides can read it.
+    /// An unencrypted connection.
     Plain(S),
-    /// Nobody between them can.
+    /// A connection encrypted with TLS.
     Tls(Box<TlsStream<ReadAhead<S>>>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
-    /// Makes the handshake of a server.
+    /// Performs the server side of the TLS handshake.
     pub async fn accept(acceptor: TlsAcceptor, socket: S) -> io::Result<Self> {
         Ok(Self::Tls(Box::new(acceptor.accept(ReadAhead::new(socket)).await?.into())))
     }
 
-    /// Makes the handshake of a client.
+    /// Performs the client side of the TLS handshake.
     pub async fn connect(
         connector: TlsConnector,
         name: ServerName<'static>,
@@ -65,12 +67,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
         Ok(Self::Tls(Box::new(stream.into())))
     }
 
-    /// The certificate that the other side has shown.
+    /// Returns the certificate that the other side presented.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.chain().first()
     }
 
-    /// That certificate, and those of its issuers that came with it.
+    /// Returns the certificate chain that the other side presented, leaf first.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         match self {
             Self::Plain(_) => &[],
@@ -78,13 +80,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
         }
     }
 
-    /// Whether nobody between the two sides can read it.
+    /// Returns whether the connection is encrypted.
     pub fn is_private(&self) -> bool {
         matches!(self, Self::Tls(_))
     }
 }
 
-/// Whether the other side begins with TLS; waits for its first byte.
+/// Waits for the first byte and returns whether it starts a TLS handshake.
 pub async fn begins_with_tls(socket: &mut Socket) -> io::Result<bool> {
     let mut first = [0];
     Ok(match socket {
@@ -93,12 +95,13 @@ pub async fn begins_with_tls(socket: &mut Socket) -> io::Result<bool> {
     })
 }
 
-/// What both sides prove on a connection: with TLS their certificates have done it.
+/// Returns the secret for the handshake proofs. With TLS it is empty, because the certificates have authenticated both
+/// sides.
 pub(super) fn to_prove(socket: &Secured<Socket>, secret: &ClusterSecret) -> ClusterSecret {
     if socket.is_private() { ClusterSecret::new(&[]) } else { secret.clone() }
 }
 
-/// Accepts a peer; gives the node whose certificate it has shown, if it had to.
+/// Accepts a peer connection. With TLS, also returns the node that the peer's certificate identifies.
 pub(super) async fn accept(
     mut socket: Socket,
     tls: Option<&Arc<dyn PeerTls>>,
@@ -108,7 +111,7 @@ pub(super) async fn accept(
         if tls.takes_plain() {
             return Ok((Secured::Plain(socket), None));
         }
-        let why = "it does not use TLS, which this node requires of its peers";
+        let why = "the peer does not use TLS, which this node requires";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     let stream = Secured::accept(tls.acceptor(), socket).await.map_err(refused)?;
@@ -116,23 +119,23 @@ pub(super) async fn accept(
     Ok((stream, Some(node)))
 }
 
-/// Connects to a peer that is dialled as `node`.
+/// Establishes TLS with a peer and checks that its certificate identifies `node`.
 pub(super) async fn connect(
     socket: Socket,
     tls: &Arc<dyn PeerTls>,
     node: NodeId,
 ) -> io::Result<Secured<Socket>> {
-    let name = ServerName::try_from(NODE_NAME).expect("it is a name");
+    let name = ServerName::try_from(NODE_NAME).expect("NODE_NAME is a valid DNS name");
     let stream = Secured::connect(tls.connector(), name, socket).await.map_err(refused)?;
     let there = shown(tls, &stream)?;
     if node != NodeId::WHOEVER && there != node {
-        let why = format!("the certificate there is that of node {there}, not of node {node}");
+        let why = format!("the peer's certificate is for node {there}, expected node {node}");
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     Ok(stream)
 }
 
-/// Waits until a connection has to end because of the certificate of its other side.
+/// Waits until the peer's certificate is no longer valid, and returns the error with which to close the connection.
 pub(super) fn until_invalid<'a>(
     tls: Option<&'a Arc<dyn PeerTls>>,
     socket: &Secured<Socket>,
@@ -145,12 +148,13 @@ pub(super) fn until_invalid<'a>(
 }
 
 fn shown(tls: &Arc<dyn PeerTls>, stream: &Secured<Socket>) -> io::Result<NodeId> {
-    let certificate = stream.certificate().ok_or_else(|| "it shows no certificate".to_owned());
+    let certificate = stream.certificate().ok_or_else(|| "the peer sent no certificate".to_owned());
     let node = certificate.and_then(|certificate| tls.node_of(certificate));
     node.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
-/// A handshake that failed over what one side thinks of the other is worth telling; one that was cut off is not.
+/// Maps a TLS validation failure to `PermissionDenied` so that it is logged as a warning. Interrupted handshakes are
+/// left unchanged.
 fn refused(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::InvalidData {
         return io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {error}"));
@@ -167,7 +171,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, to),
             Self::Tls(stream) => match Pin::new(stream).poll_read(cx, to) {
-                // Who goes without a last word has gone all the same: what it sends says how long it is.
+                // Treat a close without `close_notify` as a normal end of stream: messages carry their length, so
+                // truncation is still detected.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Poll::Ready(Ok(()))
                 }

@@ -1,4 +1,4 @@
-//! A connection's two halves, in frames instead of bytes.
+//! Frame-level reading and writing on the two halves of a connection.
 
 use super::counters::Traffic;
 use super::frame::{Decoder, Messages, Packer};
@@ -12,13 +12,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Of a peer that never says that it lives unless it has a request.
+/// The silence limit for peers that send no heartbeats on idle connections.
 const FOREVER: Duration = Duration::from_hours(24);
 
 /// The two halves of a connection.
 type Halves = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
 
-/// Takes a connection apart.
+/// Splits a connection into its read and write halves.
 pub(super) fn split(socket: Secured<Socket>) -> Halves {
     match socket {
         Secured::Plain(Socket::Tcp(socket)) => {
@@ -40,14 +40,14 @@ pub(super) struct FrameReader {
     bounds: Option<Bounds>,
 }
 
-/// What strangers to each other share: room for frames that arrive, and patience.
+/// The limits of an inbound connection: the shared memory budget for partial frames, and read timeouts.
 struct Bounds {
     room: Arc<Semaphore>,
     room_max: usize,
     held: Option<OwnedSemaphorePermit>,
     silence_max: Duration,
     frame_time_max: Duration,
-    /// When the frame began of which there is a part.
+    /// The time at which the current partial frame began to arrive.
     since: Option<Instant>,
 }
 
@@ -56,8 +56,8 @@ impl FrameReader {
         Self { socket, decoder: Decoder::default(), traffic, bounds: None }
     }
 
-    /// From now on a frame that is large waits for room before it is read, a slow one or a long silence ends
-    /// the connection.
+    /// Applies the limits for inbound connections. A large frame waits for the memory budget before it is read, and a
+    /// slow frame or a long silence closes the connection.
     pub(super) fn bounded(self, room: &Arc<Semaphore>, limits: &Limits, is_silent: bool) -> Self {
         let bounds = Bounds {
             room: Arc::clone(room),
@@ -70,7 +70,7 @@ impl FrameReader {
         Self { bounds: Some(bounds), ..self }
     }
 
-    /// The next frame among the bytes that were read.
+    /// Returns the next complete frame from the bytes already read.
     pub(super) fn next_frame(&mut self) -> io::Result<Option<Messages>> {
         let frame = self.decoder.next_frame().map_err(invalid)?;
         if frame.is_some() {
@@ -82,7 +82,7 @@ impl FrameReader {
         Ok(frame)
     }
 
-    /// Reads once; the end of the stream is an error. Safe to drop while it waits.
+    /// Reads from the socket once. The end of the stream is an error. This is cancellation-safe.
     pub(super) async fn fill(&mut self) -> io::Result<()> {
         let claimed = self.decoder.begun();
         let patience = self.bounds.as_mut().map(|bounds| bounds.patience(claimed));
@@ -99,7 +99,7 @@ impl FrameReader {
             None => reading.await?,
         };
         if bytes == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed it"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
         }
         self.traffic.received_bytes(bytes);
         Ok(())
@@ -107,15 +107,15 @@ impl FrameReader {
 }
 
 impl Bounds {
-    /// Until when the next bytes are waited for, and what is wrong if none have come.
+    /// Returns the deadline for the next read and the error message for missing it.
     fn patience(&mut self, claimed: Option<usize>) -> (Instant, &'static str) {
         let now = Instant::now();
         match claimed {
             Some(_) => {
                 let since = *self.since.get_or_insert(now);
-                (since + self.frame_time_max, "a frame began and does not end")
+                (since + self.frame_time_max, "timed out reading the rest of a frame")
             }
-            None => (now + self.silence_max, "it was silent for too long"),
+            None => (now + self.silence_max, "the peer sent nothing for too long"),
         }
     }
 
@@ -127,7 +127,7 @@ impl Bounds {
     }
 }
 
-/// Takes as many permits as asked for, or all there can be.
+/// Acquires `count` permits, capped at `max`.
 pub(super) async fn take(
     permits: &Arc<Semaphore>,
     count: usize,
@@ -137,7 +137,7 @@ pub(super) async fn take(
     Arc::clone(permits).acquire_many_owned(count).await.expect("these semaphores are never closed")
 }
 
-/// A frame or message that breaks the protocol.
+/// Returns the error for a frame or message that violates the protocol.
 pub(super) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
@@ -150,7 +150,8 @@ pub(super) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// A write without progress for `stall_timeout` is an error: the peer has stopped reading.
+    /// Creates a writer. A write that makes no progress for `stall_timeout` fails, because the peer has stopped
+    /// reading.
     pub(super) fn new(
         socket: Box<dyn AsyncWrite + Send + Unpin>,
         stall_timeout: Duration,
@@ -159,7 +160,7 @@ impl FrameWriter {
         Self { socket, stall_timeout, traffic }
     }
 
-    /// Writes a whole frame. Once it was dropped half-way, the connection is of no further use.
+    /// Writes a whole frame. If the future is dropped partway, the connection must be closed.
     pub(super) async fn write(&mut self, frame: Packer) -> io::Result<()> {
         let messages = frame.messages();
         let pieces = frame.finish();
@@ -175,7 +176,7 @@ impl FrameWriter {
             self.traffic.sent_bytes(written);
             IoSlice::advance_slices(&mut rest, written);
         }
-        // With TLS the last of it may still be here.
+        // With TLS, the end of the frame may still be buffered.
         let flushing = timeout(self.stall_timeout, self.socket.flush());
         flushing.await.map_err(|_elapsed| self.stalled())??;
         self.traffic.sent_frame(messages);

@@ -1,5 +1,5 @@
-//! A cluster in this process: real stores in temporary directories, real TCP on loopback. Each node has
-//! a runtime of its own, so that it can die like a process: all its tasks and sockets at once.
+//! An in-process cluster with real stores in temporary directories and real TCP on loopback. Each node has its own
+//! runtime, so it can be killed like a process, dropping all its tasks and sockets at once.
 
 mod proxy;
 
@@ -27,18 +27,18 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// What the nodes prove to each other.
+/// The cluster secret of the test nodes.
 pub const SECRET: &[u8] = b"the secret of the tests";
 
-/// Nothing here takes longer, even on a machine that is busy with other things.
+/// The timeout for every step, generous enough for a heavily loaded machine.
 pub const PATIENCE: Duration = Duration::from_mins(5);
 
-/// A deadline for one step.
+/// Returns the deadline for one step.
 pub fn soon() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// Waits for a condition that is looked at again whenever something may have changed.
+/// Polls `look` until it returns a value, and panics on timeout.
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = soon();
     loop {
@@ -50,14 +50,14 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
     }
 }
 
-/// A machine that remembers its commands and counts the records it hears of.
+/// A state machine that stores its commands and counts the records it observes.
 #[derive(Debug, Default)]
 pub struct Words {
     words: Vec<Vec<u8>>,
     records: u64,
 }
 
-/// A command that is answered with the records that the leader's machine has heard of.
+/// A command that returns the number of records observed by the leader's state machine.
 pub const COUNT_RECORDS: &str = "how many records?";
 
 impl Machine for Words {
@@ -71,7 +71,7 @@ impl Machine for Words {
         Ok(answer.to_string().into_bytes())
     }
     fn data(&mut self, _at: Position, base_offset: Offset, batch_header: &[u8]) {
-        assert_eq!(base_offset.get(), self.records, "it hears of each batch once, in order");
+        assert_eq!(base_offset.get(), self.records, "each batch is observed once, in order");
         assert_eq!(batch_header.len(), HEADER_BYTES);
         self.records += u64::from(summary(batch_header).unwrap().0);
     }
@@ -118,12 +118,12 @@ struct Member {
 pub struct Cluster {
     members: BTreeMap<NodeId, Member>,
     groups: BTreeMap<GroupId, GroupSpec>,
-    /// Replicas that came to a group later.
+    /// Replicas that were added to a group after it was created.
     newcomers: BTreeMap<(NodeId, GroupId), GroupSpec>,
     recorders: JoinSet<()>,
-    /// In front of a node (second) for a peer that dials it (first); none: they dial it directly.
+    /// The proxy for each (source, destination) pair. Without one, nodes connect directly.
     proxies: BTreeMap<(NodeId, NodeId), Proxy>,
-    /// A disk of its own for a node; none: the real one.
+    /// Per-node disk overrides. Nodes without one use the real disk.
     pub disks: BTreeMap<NodeId, Arc<dyn Disk>>,
     pub history: History,
     pub engine: EngineKind,
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// A cluster of three with one group, started.
+    /// Starts a three-node cluster with one group.
     pub async fn three() -> Self {
         let mut cluster = Self::new(3);
         cluster.start_all().await;
@@ -159,7 +159,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same, on wires that can be cut.
+    /// Starts a three-node cluster with one group, connected through proxies that can be cut.
     pub async fn three_on_wires() -> Self {
         let mut cluster = Self::new(3);
         cluster.wire().await;
@@ -176,7 +176,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts a node off from all others, or joins it again.
+    /// Disconnects a node from all others, or reconnects it.
     pub fn isolate(&self, node: NodeId, cut: bool) {
         for ((from, to), proxy) in &self.proxies {
             if *from == node || *to == node {
@@ -199,8 +199,8 @@ impl Cluster {
     pub async fn start(&mut self, id: NodeId) {
         let options = self.store_options(id);
         let member = self.members.get_mut(&id).unwrap();
-        assert!(member.running.is_none(), "node {id} runs");
-        // A killed node's tasks let go of the directory when their runtime has dropped them.
+        assert!(member.running.is_none(), "node {id} is already running");
+        // A killed node releases the directory lock only after its runtime has dropped its tasks.
         let store = until("the data directory is free", async || {
             let options = options.clone();
             match tokio::task::spawn_blocking(move || Store::open(options)).await.unwrap() {
@@ -254,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// The store of a node that does not run.
+    /// Opens the store of a stopped node.
     pub fn store(&self, id: NodeId) -> Store {
         Store::open(self.store_options(id)).unwrap()
     }
@@ -264,7 +264,7 @@ impl Cluster {
             for Running { node, runtime, .. } in
                 self.members.values().filter_map(|member| member.running.as_ref())
             {
-                // What it begins to do by that dies with it.
+                // Enter the node's runtime, so that the tasks spawned here die with the node.
                 let _of_its_process = runtime.as_ref().unwrap().enter();
                 if node.id() == *id || member.address.is_empty() {
                     continue;
@@ -286,7 +286,7 @@ impl Cluster {
         self.record(id, &group);
     }
 
-    /// Opens a group that is not opened at a start by itself.
+    /// Opens a group that is not opened automatically at startup.
     pub async fn try_open(&self, id: NodeId, group: u64) -> io::Result<Group> {
         let spec = GroupSpec {
             id: GroupId::new(group),
@@ -303,12 +303,12 @@ impl Cluster {
         runtime.spawn(async move { node.open(spec, Box::<Words>::default()).await }).await.unwrap()
     }
 
-    /// From now on a group is not opened at a start.
+    /// Excludes a group from being opened at startup.
     pub fn leave_closed(&mut self, group: u64) {
         self.groups.remove(&GroupId::new(group));
     }
 
-    /// Where a node keeps its data.
+    /// Returns a node's data directory.
     pub fn dir(&self, id: NodeId) -> &Path {
         self.members[&id].dir.path()
     }
@@ -384,7 +384,7 @@ impl Cluster {
         }
     }
 
-    /// Has the members of a group changed, by whoever leads it, until they are these.
+    /// Drives membership changes on the current leader until the group has the membership `wanted`.
     pub async fn reach(&self, group: u64, wanted: &Membership) {
         until("the group has its new members", async || {
             let leader = self.group(self.leader(group).await, group);
@@ -393,7 +393,7 @@ impl Cluster {
         .await;
     }
 
-    /// Gives a node a new replica of a group, which waits for its leader.
+    /// Opens a new replica of a group on `node`. The replica waits for the leader to add it.
     pub async fn open_newcomer(&mut self, node: NodeId, group: u64, incarnation: u32) {
         let known = self.groups[&GroupId::new(group)].clone();
         let spec = GroupSpec { incarnation, voters: Vec::new(), ..known };
@@ -401,7 +401,7 @@ impl Cluster {
         self.open_on(node, spec).await;
     }
 
-    /// Has the replica of a node that does not run go on alone, from the node's next start on.
+    /// Makes the replica on a stopped node take over as the only member when the node next starts.
     pub fn survive(&mut self, node: NodeId, group: u64) {
         let known = self.groups[&GroupId::new(group)].clone();
         let spec = GroupSpec { incarnation: 1, takes_over: true, voters: Vec::new(), ..known };
@@ -413,7 +413,7 @@ impl Cluster {
         running.map(|(id, _)| *id).collect()
     }
 
-    /// Where its peers reach a node.
+    /// Returns a node's peer address.
     pub fn address(&self, id: NodeId) -> &str {
         &self.members[&id].address
     }
@@ -426,19 +426,19 @@ impl Cluster {
         self.node(id).group(GroupId::new(group)).unwrap()
     }
 
-    /// Every running replica of a group.
+    /// Returns every running replica of a group.
     pub fn replicas(&self, group: u64) -> Vec<Group> {
         self.running().into_iter().map(|node| self.group(node, group)).collect()
     }
 
-    /// Stops a node in order.
+    /// Stops a node gracefully.
     pub async fn stop(&mut self, id: NodeId) {
         let running = self.members.get_mut(&id).unwrap().running.take().unwrap();
         running.node.shutdown().await;
         close(running).await;
     }
 
-    /// Ends a node like a process that is killed: no word to anyone.
+    /// Stops a node abruptly, like a killed process, without notifying its peers.
     pub async fn kill(&mut self, id: NodeId) {
         let running = self.members.get_mut(&id).unwrap().running.take().unwrap();
         tokio::task::spawn_blocking(move || drop(running)).await.unwrap();
@@ -460,7 +460,7 @@ impl Cluster {
         }
     }
 
-    /// The node that serves as leader of a group among `among`.
+    /// Waits until one of the nodes in `among` is the group's serving leader, and returns it.
     pub async fn leader_among(&self, group: u64, among: &[NodeId]) -> NodeId {
         until(&format!("a leader of group {group}"), async || {
             among
@@ -478,22 +478,22 @@ impl Cluster {
         self.leader_among(group, &self.running()).await
     }
 
-    /// Makes a node lead a group. A transfer is a request, not a promise: a candidate on a busy machine may
-    /// lose its election, and then another leads, which is asked in its turn.
+    /// Makes `node` the leader of a group. A transfer can fail, because a candidate on a busy machine may lose its
+    /// election, so it is retried with each new leader.
     pub async fn make_lead(&self, node: NodeId, group: u64) {
         until(&format!("node {node} leads group {group}"), async || {
             let leader = self.leader(group).await;
             if leader == node {
                 return Some(());
             }
-            // Refused while that node is not in sync.
+            // The transfer is rejected while the target is not in sync.
             drop(self.group(leader, group).transfer_leader(node).await);
             None
         })
         .await;
     }
 
-    /// Proposes records at whoever leads until one takes them.
+    /// Proposes records to the current leader, retrying until they are appended.
     pub async fn produce(&self, group: u64, values: &[&str]) -> Offset {
         let deadline = soon();
         loop {
@@ -518,7 +518,7 @@ impl Cluster {
         .await;
     }
 
-    /// Everything a replica has committed, as record values.
+    /// Returns the values of all records that a replica has committed.
     pub async fn values(&self, id: NodeId, group: u64) -> Vec<String> {
         values(&self.group(id, group)).await
     }
@@ -538,7 +538,7 @@ async fn close(running: Running) {
     tokio::task::spawn_blocking(move || store.close()).await.unwrap().unwrap();
 }
 
-/// A proposal of one batch.
+/// Builds a proposal for one batch.
 pub fn records(values: &[&str]) -> Proposal {
     let records: Vec<Record> = values
         .iter()
@@ -551,12 +551,12 @@ pub fn records(values: &[&str]) -> Proposal {
     Proposal { payload, acks: Acks::Quorum, expected_end: None, merged_bytes_max: 0 }
 }
 
-/// A proposal with this text as its command.
+/// Builds a proposal with `text` as its command.
 pub fn command(text: &str) -> Proposal {
     Proposal::command(text.as_bytes().to_vec())
 }
 
-/// Everything a replica has committed, as record values.
+/// Returns the values of all records that a replica has committed.
 pub async fn values(group: &Group) -> Vec<String> {
     let mut next = group.watermark().log_start;
     let mut values = Vec::new();

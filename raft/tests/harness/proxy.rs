@@ -1,11 +1,11 @@
-//! A wire that can be cut: a proxy in front of a node, one for each peer that dials it.
+//! A TCP proxy that simulates a network partition. There is one for each source and destination node.
 
 use std::sync::{Arc, Mutex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Forwards connections until it is cut; cut, it breaks those it has and takes no new ones.
+/// Forwards connections. While it is cut, it closes existing connections and drops new ones.
 pub struct Proxy {
     pub address: String,
     target: Arc<Mutex<String>>,

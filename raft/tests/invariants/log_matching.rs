@@ -4,7 +4,7 @@
 use raft::{EntryKind, Group, Index};
 use storage::{Log, StoredEntry};
 
-/// Entries of a log from `first` to `last`, payloads included.
+/// Reads the entries from `first` through `last`, including payloads.
 pub fn entries(log: &Log, first: Index, last: Index) -> Vec<StoredEntry> {
     let mut entries = Vec::new();
     let mut next = first;
@@ -16,16 +16,16 @@ pub fn entries(log: &Log, first: Index, last: Index) -> Vec<StoredEntry> {
     entries
 }
 
-/// What of a payload its producer made: a batch's first bytes are the log's own, and stamped late.
+/// Returns the part of a payload that the producer wrote. The log stamps the first bytes of a batch later.
 fn unstamped(entry: &StoredEntry) -> &[u8] {
     let stamp = if entry.header.kind == EntryKind::Data { STAMP_BYTES } else { 0 };
     &entry.payload[stamp..]
 }
 
-/// Base offset, length and leader epoch.
+/// The size of the stamped prefix: base offset, length and leader epoch.
 const STAMP_BYTES: usize = 16;
 
-/// The first index a log has.
+/// Returns the first index in a log.
 pub fn first(log: &Log) -> Index {
     log.state().purged.map_or(Index::ZERO, |marker| marker.first_kept())
 }

@@ -1,5 +1,5 @@
-//! Raft's safety properties, one file each. A test records a `History` while it does its worst, and
-//! checks it at the end.
+//! Raft's safety properties, one per file. A test records a `History` while it injects faults, and checks it at the
+//! end.
 
 pub mod acknowledged;
 pub mod dense_offsets;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 /// A watermark of a replica in one of its runs.
 type Seen = (GroupId, NodeId, u64, Watermark);
 
-/// What was seen while a test ran; clones are the same history.
+/// The roles and watermarks observed during a test. Clones share the same history.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     runs: Arc<AtomicU64>,
@@ -25,7 +25,7 @@ pub struct History {
 }
 
 impl History {
-    /// A name for one run of one replica: between two runs a watermark may go back.
+    /// Returns a new id for one run of one replica. A watermark may decrease between runs.
     pub fn new_run(&self) -> u64 {
         self.runs.fetch_add(1, Ordering::Relaxed)
     }
@@ -38,7 +38,7 @@ impl History {
         self.watermarks.lock().unwrap().push((group, node, run, watermark));
     }
 
-    /// Forgets watermarks that were checked: a long run has too many.
+    /// Discards the watermarks that were already checked, to bound memory in long runs.
     pub fn forget_watermarks(&self) {
         self.watermarks.lock().unwrap().clear();
     }
@@ -52,7 +52,7 @@ impl History {
     }
 }
 
-/// Checks everything that holds of any history and of the logs as they are now.
+/// Checks all invariants on the recorded history and the current logs.
 pub fn check(cluster: &Cluster, group: u64) {
     election_safety::check(&cluster.history);
     watermark_order::check(&cluster.history);

@@ -1,4 +1,5 @@
-//! Clients: they propose, read from any replica, ask for a linearizable end, and trim what all have read.
+//! Simulated clients. They propose, read from any replica, query the linearizable end offset, and trim records that
+//! have been read.
 
 use crate::ledger::{self, Ledger};
 use raft::{Group, GroupId, Node, NodeId, NotAppended, Offset, Outcome, Proposal};
@@ -13,23 +14,23 @@ use tokio_util::sync::CancellationToken;
 
 /// The longest value that is proposed.
 const VALUE_BYTES_MAX: usize = 1500;
-/// Values of one batch.
+/// The maximum number of values per batch.
 const BATCH_MAX: usize = 3;
-/// Records that a trim leaves at least.
+/// The minimum number of records that a trim keeps.
 const KEPT_MIN: u64 = 20;
 
-/// What all clients share.
+/// The state shared by all clients.
 pub struct Service {
-    /// The processes that run, with what says that they are dead.
+    /// The running processes, each with the token that is cancelled when it dies.
     pub nodes: Mutex<BTreeMap<NodeId, (Node, CancellationToken)>>,
     pub ledgers: BTreeMap<GroupId, Mutex<Ledger>>,
-    /// Whether logs are trimmed: a new replica gets one that is not piece by piece.
+    /// Whether logs are trimmed. An untrimmed log is sent to a new replica in pieces.
     pub trims: bool,
     pub counts: Mutex<Counts>,
     pub trace: Arc<Trace>,
 }
 
-/// What came of everything that was asked.
+/// Counts of client operations by outcome.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {
     pub appended: u64,
@@ -41,7 +42,7 @@ pub struct Counts {
 }
 
 impl Service {
-    /// A node that runs: this one if it can be, or any.
+    /// Returns the node `wanted` if it is running, and otherwise a random running node.
     fn node(
         &self,
         wanted: Option<NodeId>,
@@ -69,7 +70,7 @@ pub struct Client {
     name: String,
     service: Arc<Service>,
     chance: StdRng,
-    /// Who led each group when it was asked last.
+    /// The last known leader of each group.
     leaders: BTreeMap<GroupId, NodeId>,
     number: u64,
 }
@@ -80,14 +81,14 @@ impl Client {
         Self { name, service, chance, leaders: BTreeMap::new(), number: 0 }
     }
 
-    /// Works until it is told to end.
+    /// Sends random requests until `ending` is cancelled.
     pub async fn run(mut self, pause_ms_max: u64, ending: CancellationToken) {
         let groups: Vec<GroupId> = self.service.ledgers.keys().copied().collect();
         while !ending.is_cancelled() {
             let pause = Duration::from_millis(self.chance.random_range(0..pause_ms_max));
             ending.run_until_cancelled(sleep(pause)).await;
             let id = groups[self.chance.random_range(0..groups.len())];
-            // Now and then somebody who is known not to lead is asked.
+            // Occasionally ignore the known leader and pick a random node.
             let is_lost = self.chance.random_range(0..10) == 0;
             let wanted = self.leaders.get(&id).copied().filter(|_| !is_lost);
             let Some((node, death)) = self.service.node(wanted, &mut self.chance) else { continue };
@@ -125,7 +126,7 @@ impl Client {
             _ => self.chance.random_range(200..3000),
         };
         let deadline = Instant::now() + Duration::from_millis(patience);
-        // Now and then only where the log ended a moment ago.
+        // Occasionally make the append conditional on the last acknowledged end offset.
         let expected_end = (self.chance.random_range(0..10) == 0)
             .then(|| Offset::new(self.service.ledger(group.id(), |ledger| ledger.acknowledged())));
         let records = crate::harness::records(&values);
@@ -146,7 +147,7 @@ impl Client {
         match &outcome {
             Outcome::Appended(appended) => {
                 let is_there = expected_end.is_none_or(|end| end == appended.base_offset);
-                assert!(is_there, "{appended:?}, though {expected_end:?} was asked for");
+                assert!(is_there, "{appended:?}, but the expected offset was {expected_end:?}");
                 self.leaders.insert(group.id(), at);
             }
             Outcome::NotAppended(NotAppended::NotLeader { leader: Some(leader) }) => {
@@ -159,7 +160,7 @@ impl Client {
         self.service.ledger(group.id(), |ledger| ledger.say(names, &outcome));
     }
 
-    /// Asks for the end of the log: what was acknowledged before is below it.
+    /// Performs a linearizable read of the end offset and checks that it covers all earlier acknowledgements.
     async fn linearize(&mut self, group: &Group, death: &CancellationToken) {
         let acknowledged = self.service.ledger(group.id(), |ledger| ledger.acknowledged());
         let deadline = Instant::now() + Duration::from_secs(1);
@@ -174,7 +175,7 @@ impl Client {
         }
     }
 
-    /// Has the machine count one more command: it has counted all those before, whoever leads.
+    /// Proposes a counting command and checks that the count includes all earlier commands, regardless of the leader.
     async fn command(&mut self, group: &Group, death: &CancellationToken) {
         let before = self.service.ledger(group.id(), |ledger| ledger.commands);
         let deadline = Instant::now() + Duration::from_secs(1);
@@ -190,7 +191,7 @@ impl Client {
         }
     }
 
-    /// Reads a page from any replica, mostly where nobody has read yet.
+    /// Reads a page from any replica, usually starting at the first unread offset.
     async fn read(&mut self, group: &Group, death: &CancellationToken) {
         let complete = self.service.ledger(group.id(), |ledger| ledger.complete());
         let back =
@@ -207,7 +208,7 @@ impl Client {
         }
     }
 
-    /// Trims, but only what was read: all else could not be checked.
+    /// Trims only records that have been read, because unread ones could no longer be checked.
     async fn trim(&mut self, group: &Group, death: &CancellationToken) {
         let complete = self.service.ledger(group.id(), |ledger| ledger.complete());
         let Some(most) = complete.checked_sub(KEPT_MIN) else { return };

@@ -1,4 +1,4 @@
-//! The cluster under faults: who runs, what is broken and until when, and whether all comes together again.
+//! The simulated cluster: runs its nodes, injects and repairs faults, and checks that the replicas converge.
 
 use crate::clients::{Client, Service};
 use crate::faults::{Fault, State};
@@ -19,13 +19,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How long the cluster may take to serve again, with every replica up to date, once nothing is broken any more.
+/// The time allowed after all faults are repaired for the cluster to serve again with every replica up to date.
 const PATIENCE: Duration = Duration::from_mins(5);
-/// How long one step of a move is waited for: others may have to be looked after.
+/// The timeout for one reassignment step, kept short so that other maintenance is not delayed.
 const MOVE_STEP: Duration = Duration::from_millis(500);
 /// Long enough for groups to become quiescent, and for any election to be over.
 const REST: Duration = Duration::from_secs(15);
-/// Clients at a time.
+/// The number of concurrent clients.
 const CLIENTS: usize = 5;
 
 /// The simulated cluster under test.
@@ -36,12 +36,12 @@ pub struct Cluster {
     service: Arc<Service>,
     chance: StdRng,
     schedule: Schedule,
-    /// The purge point of each replica when somebody looked after it last.
+    /// The purge point of each replica at the last maintenance pass.
     purged: BTreeMap<(NodeId, GroupId), Option<Index>>,
     pub coverage: Coverage,
 }
 
-/// Groups by the numbers from 1 on, each with so many voters, and each to be led by another node.
+/// Creates `count` groups, numbered from 1, with `voters` voters each and preferred leaders rotating over the nodes.
 pub fn groups(nodes: &[NodeId], count: u64, voters: usize) -> Vec<Placement> {
     let placed = |id: u64| {
         let first = usize::try_from(id).unwrap() % nodes.len();
@@ -74,14 +74,15 @@ impl Cluster {
         }
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     pub async fn start_all(&mut self) {
         for id in self.around.nodes.clone() {
             self.start(id).await;
         }
     }
 
-    /// Has clients work and faults happen for so long, mends everything, waits until all replicas agree, and checks them.
+    /// Runs clients and injects faults for `time`, then repairs all faults, waits for the replicas to converge, and
+    /// checks them.
     pub async fn round(&mut self, number: u64, time: Duration) {
         self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
         // In some rounds clients are so rare that groups become quiescent between them.
@@ -94,7 +95,7 @@ impl Cluster {
         }
         self.trouble(Instant::now() + time).await;
         self.mend().await;
-        // Some of what is said now is said by a cluster that has just been mended.
+        // Keep the clients running briefly, to exercise a cluster that has just been repaired.
         sleep(Duration::from_secs(2)).await;
         ending.cancel();
         while let Some(ended) = clients.join_next().await {
@@ -104,8 +105,8 @@ impl Cluster {
         self.check().await;
     }
 
-    /// Leaves a whole cluster alone until its groups are quiescent. Then a link between two nodes is cut, over which no group
-    /// may change its leader: a majority still hears each.
+    /// Leaves a healthy cluster idle until its groups are quiescent, then cuts the link between two nodes. No group may
+    /// change its leader, because each leader still reaches a quorum.
     pub async fn rest(&mut self) {
         sleep(REST).await;
         let roles = |cluster: &Self| -> Vec<_> {
@@ -115,7 +116,7 @@ impl Cluster {
         let before = roles(self);
         assert!(
             before.iter().all(|(.., quiet, has_quorum)| *quiet && *has_quorum),
-            "at rest: {before:?}"
+            "groups of an idle cluster must be quiescent with a quorum: {before:?}"
         );
         let pair = self.around.nodes.iter().copied().sample(&mut self.chance, 2);
         for is_cut in [true, false] {
@@ -123,7 +124,7 @@ impl Cluster {
             self.around.wires.cut(pair[1], pair[0], is_cut);
             sleep(REST).await;
         }
-        assert_eq!(roles(self), before, "the link between {pair:?} was cut at rest");
+        assert_eq!(roles(self), before, "the link between {pair:?} was cut while idle");
     }
 
     async fn trouble(&mut self, until: Instant) {
@@ -139,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// Has something mended after a time within these milliseconds.
+    /// Schedules `repair` after a random delay from the range `within`, in milliseconds.
     fn schedule(&mut self, repair: Repair, within: Range<u64>) {
         self.schedule.mend_within(within, repair, &mut self.chance);
     }
@@ -175,7 +176,7 @@ impl Cluster {
         }
     }
 
-    /// Breaks a link or a disk, which is mended later.
+    /// Injects a network or disk fault and schedules its repair.
     fn break_down(&mut self, node: NodeId, breakage: Breakage) {
         let others: Vec<NodeId> =
             self.around.nodes.iter().copied().filter(|other| *other != node).collect();
@@ -189,12 +190,12 @@ impl Cluster {
         let group = self.groups[self.chance.random_range(0..self.groups.len())].id();
         let Some(leader) = self.leader(group) else { return };
         self.around.tasks.spawn(async move {
-            // Refused if that node is not in sync: then nothing happens this time.
+            // The transfer is rejected if the target is not in sync, which is fine.
             drop(leader.transfer_leader(to).await);
         });
     }
 
-    /// Has the replicas of some group go to other nodes, be they one, three or five, also while they are on their way.
+    /// Reassigns a random group to one, three or five random nodes, even if it is already being reassigned.
     fn begin_move(&mut self) {
         let mut nodes = self.around.nodes.clone();
         nodes.shuffle(&mut self.chance);
@@ -204,7 +205,7 @@ impl Cluster {
         self.groups[at].begin_move(&nodes);
         self.around
             .trace
-            .note(format_args!("group {} is to be on {nodes:?}", self.groups[at].id()));
+            .note(format_args!("group {} is reassigned to {nodes:?}", self.groups[at].id()));
     }
 
     /// Takes the next step of every move.
@@ -222,7 +223,7 @@ impl Cluster {
                     let least = self.groups[at].voters_min;
                     assert!(
                         voters.len() >= least,
-                        "group {id}: {voters:?} are left on the way from one place to another; {least} have to be"
+                        "group {id}: only {voters:?} vote during a reassignment; at least {least} are required"
                     );
                 }
                 Ok(_) | Err(_) => {}
@@ -230,7 +231,8 @@ impl Cluster {
         }
     }
 
-    /// Has a node have the replicas that it is to have. One that does not hear most of the others does not know of them.
+    /// Opens and removes a node's replicas to match the placement. A node that cannot reach a majority of the nodes
+    /// does not learn of placement changes.
     async fn follow_moves(&mut self, node: NodeId) {
         let hears = |other: &&NodeId| {
             let wires = &self.around.wires;
@@ -250,14 +252,14 @@ impl Cluster {
                     Change::Remove if process.node.remove(self.groups[at].id()).await.is_ok() => {
                         self.groups[at].note(node, None);
                     }
-                    // Its disk fails.
+                    // The removal failed because of a disk fault.
                     Change::Remove => break,
                 }
             }
         }
     }
 
-    /// Ends a process, at once or in the middle of what its disk does next.
+    /// Kills a process, either immediately or partway through its next disk operations.
     async fn strike(&mut self, node: NodeId, end: End) {
         let member = &self.members[&node];
         if member.process.is_some() {
@@ -283,7 +285,7 @@ impl Cluster {
         let stopped = self.members.get_mut(&node).unwrap().stop(&self.around).await;
         if let Err(error) = stopped {
             // Its disk may have failed.
-            self.around.trace.note(format_args!("{node} stopped badly: {error}"));
+            self.around.trace.note(format_args!("{node} did not stop cleanly: {error}"));
         }
         self.service.nodes.lock().unwrap().remove(&node);
         self.schedule(Repair::Start(node), 0..3000);
@@ -295,7 +297,7 @@ impl Cluster {
             return;
         }
         if let Err(error) = member.start(&self.around) {
-            self.around.trace.note(format_args!("{node} does not start: {error}"));
+            self.around.trace.note(format_args!("{node} failed to start: {error}"));
             self.schedule(Repair::Start(node), 500..1000);
             return;
         }
@@ -310,7 +312,7 @@ impl Cluster {
 
     async fn open(&self, node: NodeId, spec: GroupSpec) {
         if let Err(error) = self.members[&node].open(spec, &self.around).await {
-            self.around.trace.note(format_args!("{node} does not open a group: {error}"));
+            self.around.trace.note(format_args!("{node} failed to open a group: {error}"));
         }
     }
 
@@ -323,19 +325,19 @@ impl Cluster {
         }
     }
 
-    /// Ends every fault.
+    /// Repairs every fault.
     async fn mend(&mut self) {
         for repair in self.schedule.all_repairs() {
             self.repair(repair).await;
         }
     }
 
-    /// Does what the floors above do in a broker: a group that stopped over a shortage is opened again, and a node whose
-    /// disk failed is started again.
+    /// Performs the maintenance that a broker's upper layers would: reopens groups that stopped because of a resource
+    /// shortage, and restarts nodes whose disk failed.
     async fn care(&mut self) {
         for node in self.around.nodes.clone() {
             let Some(process) = &self.members[&node].process else { continue };
-            // Without an answer the last one holds.
+            // If the disk space check fails, the previous result stays in effect.
             drop(process.life.store.survey());
             let broken = process.node.broken();
             let is_shortage = |id: &GroupId| {
@@ -367,13 +369,13 @@ impl Cluster {
         self.members[&node].process.as_ref().map_or_else(Vec::new, |process| process.node.groups())
     }
 
-    /// The replicas of a group that are open.
+    /// Returns the open replicas of a group.
     fn replicas(&self, group: GroupId) -> Vec<Group> {
         let nodes = self.members.values().filter_map(|member| member.process.as_ref());
         nodes.filter_map(|process| process.node.group(group)).collect()
     }
 
-    /// The replica that serves as leader.
+    /// Returns the replica that serves as leader.
     fn leader(&self, group: GroupId) -> Option<Group> {
         let leads = |group: &Group| matches!(group.role(), Role::Leading { .. });
         self.replicas(group).into_iter().filter(leads).max_by_key(|group| group.role().term())
@@ -406,7 +408,7 @@ impl Cluster {
         if states.is_empty() { vec![State::Calm] } else { states }
     }
 
-    /// Waits until every replica runs and has everything.
+    /// Waits until every replica is running and fully caught up.
     async fn settle(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -416,18 +418,18 @@ impl Cluster {
             let Some(why) = self.unsettled().await else { return };
             assert!(
                 Instant::now() < deadline,
-                "nothing is broken any more, and for {PATIENCE:?} {why}"
+                "not converged {PATIENCE:?} after all faults were repaired: {why}"
             );
             sleep(Duration::from_millis(500)).await;
         }
     }
 
-    /// Why not everything is as it should be.
+    /// Returns the reason why the cluster has not converged, if any.
     async fn unsettled(&self) -> Option<String> {
         for group in &self.groups {
             let id = group.id();
             if !group.is_settled() {
-                return Some(format!("group {id} moves"));
+                return Some(format!("group {id} is being reassigned"));
             }
             let Some(leader) = self.leader(id) else {
                 return Some(format!("group {id} has no leader"));
@@ -441,7 +443,7 @@ impl Cluster {
             if voters != group.nodes() || replicas.len() < voters.len() {
                 let count = replicas.len();
                 return Some(format!(
-                    "{voters:?} vote on group {id}, which is open on {count} nodes"
+                    "group {id} has voters {voters:?} and is open on {count} nodes"
                 ));
             }
             for replica in replicas {
@@ -474,7 +476,7 @@ impl Cluster {
                 assert_eq!(
                     end,
                     ledger.complete(),
-                    "group {id}: records were served, or are missing, beyond the end"
+                    "group {id}: the high watermark differs from the end of the records that were read"
                 );
                 dense_offsets::check(replica);
             }

@@ -1,33 +1,33 @@
-//! What was said of one group's records: what became of each proposal, and what was read at each offset.
+//! The client-observed history of one group: the outcome of each proposal, and the value read at each offset.
 
 use crate::invariants::acknowledged;
 use raft::{Group, Offset, Outcome, Watermark};
 use std::io;
 
-/// What one read asks for.
+/// The size limit of one read.
 const READ_BYTES: usize = 32 << 10;
-/// What a batch may inflate to.
+/// The maximum decompressed size of a batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The ledger of a group.
+/// The client-observed history of a group.
 #[derive(Default)]
 pub struct Ledger {
-    /// The value at each offset, once somebody has read it.
+    /// The value at each offset, once a client has read it.
     seen: Vec<Option<String>>,
     /// Below this offset every value was read.
     complete: usize,
     /// Below this offset everything was checked.
     checked: usize,
-    /// Each value that was proposed since the last check, with the offset it is said to have.
+    /// Each value proposed since the last check, with its reported outcome and offset.
     said: Vec<(String, Outcome)>,
     /// The offset after the last record that was acknowledged.
     acknowledged: u64,
-    /// The commands that the group's machine has counted, as far as anybody was told.
+    /// The highest command count that the state machine has returned to any client.
     pub commands: u64,
 }
 
 impl Ledger {
-    /// Notes what the proposer of some values was told.
+    /// Records the outcome of a proposal of `values`.
     pub fn say(&mut self, values: Vec<String>, outcome: &Outcome) {
         for (at, value) in (0..).zip(values) {
             let mut outcome = outcome.clone();
@@ -39,7 +39,7 @@ impl Ledger {
         }
     }
 
-    /// Notes what was read at an offset: it is the same for everybody and for ever.
+    /// Records the value read at an offset, and asserts that it matches every earlier read of that offset.
     pub fn see(&mut self, offset: u64, value: String) {
         let at = usize::try_from(offset).unwrap();
         if self.seen.len() <= at {
@@ -54,17 +54,17 @@ impl Ledger {
         }
     }
 
-    /// The offset after the last record that was acknowledged.
+    /// Returns the offset after the last acknowledged record.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// The first offset that nobody has read.
+    /// Returns the first offset that no client has read.
     pub fn complete(&self) -> u64 {
         u64::try_from(self.complete).unwrap()
     }
 
-    /// Whether what was said is true, now that all that is committed was read.
+    /// Checks all reported outcomes against the log. Every committed record must have been read first.
     pub fn check(&mut self) {
         assert_eq!(self.complete, self.seen.len(), "an offset was served after a hole");
         let log: Vec<String> = self.seen[self.checked..].iter().flatten().cloned().collect();
@@ -80,7 +80,7 @@ impl Ledger {
     }
 }
 
-/// The committed values of a replica from an offset on, a page of them.
+/// Reads one page of committed values from a replica, starting at `from`.
 pub async fn read(group: &Group, from: u64) -> io::Result<Vec<(u64, String)>> {
     let mut values = Vec::new();
     for batch in group.read(Offset::new(from), READ_BYTES).await? {
@@ -88,7 +88,7 @@ pub async fn read(group: &Group, from: u64) -> io::Result<Vec<(u64, String)>> {
         let records = batch.records(BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for (offset, record) in (base..).zip(records) {
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-            // What follows the name only fills the segments; replicas are compared byte by byte elsewhere.
+            // The text after the name is only padding. Replicas are compared byte by byte elsewhere.
             values.push((offset, value.split(' ').next().unwrap().to_owned()));
         }
     }
@@ -96,7 +96,7 @@ pub async fn read(group: &Group, from: u64) -> io::Result<Vec<(u64, String)>> {
     Ok(values)
 }
 
-/// All committed values of a replica, and its watermark. Nothing changes the group meanwhile.
+/// Returns a replica's watermark and all its committed values. The group must not change during the call.
 pub async fn read_all(group: &Group) -> io::Result<(Watermark, Vec<(u64, String)>)> {
     let watermark = group.watermark();
     let mut next = watermark.log_start.get();

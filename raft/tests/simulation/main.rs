@@ -1,14 +1,15 @@
-//! Whole clusters in one thread, by simulated time, all from one seed: the Raft groups, the logs and the transport of this
-//! workspace, on disks and a network that fail as a seed says. The same seed gives the same run.
+//! Deterministic simulation of whole clusters on one thread with simulated time. It runs this workspace's Raft groups,
+//! logs and transport on disks and a network whose faults are determined by a seed. The same seed produces the same
+//! run.
 //!
 //! ```text
-//!   cluster ── faults and repairs; in the end everything is mended, and all replicas are compared
-//!     ├── clients ─ ledger ── what was said, and what was read at each offset
+//!   cluster ── faults and repairs; finally repairs everything and compares all replicas
+//!     ├── clients ─ ledger ── proposal outcomes, and the value read at each offset
 //!     ├── member ── a node: the process on a machine
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! `cargo test -p raft --test simulation -- --help` says how to run it; `docs/faults.md` says what it covers.
+//! For usage, run `cargo test -p raft --test simulation -- --help`. See `docs/faults.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

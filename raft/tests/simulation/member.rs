@@ -1,4 +1,4 @@
-//! A node of the simulated cluster: the process that runs on a machine for a while.
+//! A node of the simulated cluster: a machine and the process that currently runs on it.
 
 use crate::invariants::History;
 use futures::future::{BoxFuture, FutureExt};
@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// Small, so that logs have many segments, and followers that are behind are sent what is read from disk.
+/// Small sizes, so that logs have many segments and lagging followers are served from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 32 << 10, tail_cache_bytes: 64 << 10 };
 
-/// What all nodes share.
+/// The environment shared by all nodes.
 #[derive(Clone)]
 pub struct Surroundings {
     pub trace: Arc<Trace>,
@@ -26,7 +26,7 @@ pub struct Surroundings {
     pub engine: EngineKind,
 }
 
-/// A process that runs.
+/// A running node process.
 pub struct Process {
     pub node: Node,
     pub life: Life,
@@ -57,7 +57,7 @@ impl Member {
     /// Starts a process, without groups.
     pub fn start(&mut self, around: &Surroundings) -> io::Result<()> {
         let id = self.machine.id;
-        assert!(self.process.is_none(), "node {id} runs");
+        assert!(self.process.is_none(), "node {id} is already running");
         let life = self.machine.begin(SIZES, &around.tasks)?;
         let address = |node| address_of(node, PEER_PORT).to_string();
         let options = NodeOptions {
@@ -92,7 +92,7 @@ impl Member {
         Ok(())
     }
 
-    /// Ends the process. What it had written to its small state since the last flush may have reached the disk all the same.
+    /// Kills the process. If `is_flushed` is set, its writes to the state store since the last flush survive.
     pub fn end(&mut self, end: End, is_flushed: bool, around: &Surroundings) {
         let Some(Process { node, life }) = self.process.take() else { return };
         self.machine.end(&life, end, is_flushed);
@@ -105,7 +105,7 @@ impl Member {
         });
     }
 
-    /// Stops the process in order.
+    /// Stops the process gracefully.
     pub async fn stop(&mut self, around: &Surroundings) -> io::Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
         process.node.shutdown().await;
@@ -115,7 +115,7 @@ impl Member {
     }
 }
 
-/// Notes roles and watermarks of a replica for as long as its process lives.
+/// Records a replica's roles and watermarks until its process dies.
 fn record(node: NodeId, group: &Group, death: &CancellationToken, around: &Surroundings) {
     let (mut roles, id) = (group.watch_role(), group.id());
     let (history, trace, dead) = (around.history.clone(), Arc::clone(&around.trace), death.clone());

@@ -1,5 +1,5 @@
-//! Where the replicas of a group are and are to be, as the metadata says it, and what each node has of that: a node learns late
-//! that it is to have a replica, or to have none any more, and until then goes on with the one that it has.
+//! The current and target placement of a group's replicas according to the metadata, and the replica that each node
+//! actually hosts. A node learns of placement changes with a delay, and keeps running its current replica until then.
 
 use raft::{FlushPolicy, GroupId, GroupSpec, Member, Membership, NodeId, Roll};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,30 +7,30 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The replicas of one group.
 #[derive(Debug, Clone)]
 pub struct Placement {
-    /// How its founders open it.
+    /// The spec with which the initial members open the group.
     founding: GroupSpec,
-    /// The replicas that there are.
+    /// The current replicas.
     replicas: BTreeSet<Member>,
-    /// Those that there are to be, while they move.
+    /// The target replicas during a reassignment.
     target: Option<BTreeSet<Member>>,
-    /// Those that came with a move that another one replaced. The group may have them by now.
+    /// Replicas from a superseded reassignment. The group may already have added them.
     given_up: BTreeSet<Member>,
-    /// The last replica that each node was to have.
+    /// The latest replica assigned to each node.
     newest: BTreeMap<NodeId, Member>,
-    /// The replica that each node has.
+    /// The replica that each node hosts.
     held: BTreeMap<NodeId, Member>,
-    /// Whether its replicas have moved, or are to.
+    /// Whether a reassignment was ever started.
     has_moved: bool,
-    /// The fewest voters that the group may have on its way.
+    /// The minimum number of voters that the group must keep during a reassignment.
     pub voters_min: usize,
 }
 
-/// What a node has to do once it knows where the replicas are to be.
+/// The action that a node must take to match the placement.
 #[derive(Debug)]
 pub enum Change {
-    /// Open the replica that it is to have.
+    /// Open the newly assigned replica.
     Open(GroupSpec),
-    /// Remove the one that it has.
+    /// Remove the replica that the node hosts.
     Remove,
 }
 
@@ -65,7 +65,7 @@ impl Placement {
         self.founding.id
     }
 
-    /// How a node opens the replica that it has.
+    /// Returns the spec for opening the replica that `node` hosts.
     pub fn on(&self, node: NodeId) -> Option<GroupSpec> {
         self.held.get(&node).map(|member| self.spec(*member))
     }
@@ -73,19 +73,19 @@ impl Placement {
     fn spec(&self, member: Member) -> GroupSpec {
         let mut spec = GroupSpec { incarnation: member.incarnation, ..self.founding.clone() };
         if self.has_moved {
-            // It has members: none of its replicas may found another group.
+            // The group already has members, so none of its replicas may bootstrap it again.
             spec.voters.clear();
         }
         spec
     }
 
-    /// The replica that a node is to have.
+    /// Returns the replica assigned to `node`.
     fn placed(&self, node: NodeId) -> Option<Member> {
         let all = self.replicas.iter().chain(self.target.iter().flatten()).chain(&self.given_up);
         all.copied().find(|member| member.node == node)
     }
 
-    /// What a node has to do, if not everything is as it is to be.
+    /// Returns the action that `node` must take to match the placement, if any.
     pub fn change_of(&self, node: NodeId) -> Option<Change> {
         let (has, placed) = (self.held.get(&node).copied(), self.placed(node));
         match (has, placed) {
@@ -95,7 +95,7 @@ impl Placement {
         }
     }
 
-    /// Notes the replica that a node has from now on, if it has one.
+    /// Records the replica that `node` now hosts, if any.
     pub fn note(&mut self, node: NodeId, incarnation: Option<u32>) {
         match incarnation {
             Some(incarnation) => self.held.insert(node, Member { node, incarnation }),
@@ -103,12 +103,12 @@ impl Placement {
         };
     }
 
-    /// The members that the group is to have while its replicas move.
+    /// Returns the target membership during a reassignment.
     pub fn wanted(&self) -> Option<Membership> {
         Some(Membership::of_voters(self.target.as_ref()?.iter().copied()))
     }
 
-    /// Begins to move the replicas to these nodes, also while they are on their way to others.
+    /// Starts a reassignment to `nodes`, superseding any reassignment in progress.
     pub fn begin_move(&mut self, nodes: &[NodeId]) {
         self.has_moved = true;
         let mut target = BTreeSet::new();
@@ -124,7 +124,7 @@ impl Placement {
         self.target = Some(target);
     }
 
-    /// The group has the members that it was to have.
+    /// Completes the reassignment once the group has its target membership.
     pub fn end_move(&mut self) {
         if let Some(target) = self.target.take() {
             self.voters_min = target.len();
@@ -133,13 +133,13 @@ impl Placement {
         }
     }
 
-    /// Whether nothing moves, and each node has what it is to have.
+    /// Returns whether no reassignment is in progress and every node hosts its assigned replica.
     pub fn is_settled(&self) -> bool {
         self.target.is_none()
             && self.held.values().copied().collect::<BTreeSet<_>>() == self.replicas
     }
 
-    /// Its replicas once it is settled.
+    /// Returns the nodes of the current replicas.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         self.replicas.iter().map(|member| member.node).collect()
     }

@@ -1,4 +1,4 @@
-//! Nodes on loopback whose handler the test steers.
+//! Test nodes on loopback whose request handler is controlled by the test.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use bytes::Bytes;
@@ -19,17 +19,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// Longer than anything here takes, unless it is broken.
+/// A timeout that only a broken test reaches.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(5);
 /// The kind of every request whose kind does not matter.
 pub(crate) const KIND: u8 = 1;
 
-/// A deadline that a working call never meets.
+/// Returns a deadline that a working call never reaches.
 pub(crate) fn soon() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// A listener on a free port.
+/// Binds a listener to a free loopback port.
 pub(crate) async fn loopback() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
@@ -41,32 +41,32 @@ pub(crate) async fn await_that(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("never came: {what}"));
+    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
-/// How a handler answers.
+/// The response behavior of a handler.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Answering {
-    /// With the request's body.
+    /// Echoes the request body.
     Echo,
-    /// Not at all.
+    /// Never sends a response.
     Never,
-    /// With the request's body, once the test opens the gate.
+    /// Echoes the request body once the test opens the gate.
     Gated,
-    /// This lane at once, the others gated.
+    /// Echoes immediately on this lane, and waits for the gate on all others.
     Lane(Lane),
-    /// With a panic.
+    /// Panics in the handler.
     Panic,
-    /// With so many zeroes.
+    /// Responds with this many zero bytes.
     Zeroes(usize),
-    /// With word that no sound peer asks that.
+    /// Reports a protocol violation.
     Breach,
 }
 
-/// What the nodes prove to each other.
+/// The cluster secret of the test nodes.
 pub(crate) const SECRET: &[u8] = b"the secret of the tests";
 
-/// A handler that remembers.
+/// A handler that records requests and handshakes.
 pub(crate) struct Recorder {
     answering: Answering,
     received: Mutex<Vec<Request>>,
@@ -90,27 +90,27 @@ impl Recorder {
         }
     }
 
-    /// The requests so far.
+    /// Returns the requests received so far.
     pub(crate) fn received(&self) -> Vec<Request> {
         self.received.lock().unwrap().clone()
     }
 
-    /// The greetings so far.
+    /// Returns the handshakes received so far.
     pub(crate) fn hellos(&self) -> Vec<Hello> {
         self.hellos.lock().unwrap().clone()
     }
 
-    /// From now on no one is admitted, or everyone.
+    /// Rejects all future peers with the reason `why`, or admits them if it is `None`.
     pub(crate) fn refuse(&self, why: Option<&str>) {
         *self.refusal.lock().unwrap() = why.map(Into::into);
     }
 
-    /// Requests that are being served.
+    /// Returns the number of requests being served.
     pub(crate) fn running(&self) -> usize {
         self.running.load(Ordering::SeqCst)
     }
 
-    /// The most that were being served at once.
+    /// Returns the peak number of requests served concurrently.
     pub(crate) fn most_running(&self) -> usize {
         self.most_running.load(Ordering::SeqCst)
     }
@@ -135,13 +135,13 @@ impl Recorder {
                 self.gate.subscribe().wait_for(|open| *open).await.unwrap();
             }
             Answering::Zeroes(count) => return Ok(vec![vec![0; count].into()]),
-            Answering::Breach => return Err(Breach("nobody asks that".into())),
+            Answering::Breach => return Err(Breach("invalid request".into())),
         }
         Ok(vec![request.body])
     }
 }
 
-/// Counts a request out.
+/// Decrements the count of running requests on drop.
 struct Ended<'a>(&'a AtomicUsize);
 
 impl Drop for Ended<'_> {
@@ -161,7 +161,7 @@ impl Handler for Recorder {
             self.received.lock().unwrap().push(request.clone());
             let running = self.running.fetch_add(1, Ordering::SeqCst) + 1;
             self.most_running.fetch_max(running, Ordering::SeqCst);
-            // Also when it is given up.
+            // The guard also runs if the request is cancelled.
             let _ended = Ended(&self.running);
             self.answer(request).await
         }
@@ -169,7 +169,7 @@ impl Handler for Recorder {
     }
 }
 
-/// A node with a steered handler.
+/// A node with a test-controlled handler.
 pub(crate) struct Bench {
     pub(crate) transport: Transport,
     pub(crate) handler: Arc<Recorder>,
@@ -177,12 +177,12 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// A node of no cluster on a free port.
+    /// Starts a node without a cluster id on a free port.
     pub(crate) async fn start(node: NodeId, limits: Limits, answering: Answering) -> Self {
         Self::on(loopback().await, node, limits, answering)
     }
 
-    /// A node of no cluster on this port.
+    /// Starts a node without a cluster id on `listener`.
     pub(crate) fn on(
         listener: TcpListener,
         node: NodeId,
@@ -192,7 +192,7 @@ impl Bench {
         Self::of_cluster(Uuid::nil(), listener, node, limits, answering)
     }
 
-    /// A node of a cluster.
+    /// Starts a node with the given cluster id.
     pub(crate) fn of_cluster(
         cluster: Uuid,
         listener: TcpListener,
@@ -212,7 +212,7 @@ impl Bench {
         Self::with(options, listener, limits, answering)
     }
 
-    /// A node that is told everything.
+    /// Starts a node with explicit transport options.
     pub(crate) fn with(
         options: TransportOptions,
         listener: TcpListener,
@@ -226,7 +226,7 @@ impl Bench {
         Self { transport, handler, node }
     }
 
-    /// Node 1, connected to a node 2 that answers so.
+    /// Starts node 1 and connects it to a node 2 that responds according to `answering`.
     pub(crate) async fn pair(answering: Answering) -> (Self, Self) {
         let one = Self::start(NodeId(1), Limits::default(), Answering::Echo).await;
         let two = Self::start(NodeId(2), Limits::default(), answering).await;
@@ -234,7 +234,7 @@ impl Bench {
         (one, two)
     }
 
-    /// Tells the other's address and waits for the connection.
+    /// Registers `other` as a peer and waits for the connection.
     pub(crate) async fn knows(&self, other: &Self) {
         self.transport.set_peer(other.node, &other.transport.local_address().to_string());
         await_that("they are connected", || self.transport.reachable(other.node).is_ok()).await;
