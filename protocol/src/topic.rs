@@ -22,11 +22,11 @@ impl TopicName {
         } else if name.len() > TOPIC_NAME_BYTES_MAX {
             format!("has {} bytes; the limit is {TOPIC_NAME_BYTES_MAX}", name.len())
         } else if name == "." || name == ".." {
-            "is a directory's name".to_owned()
+            "is reserved because it is a special directory name".to_owned()
         } else if let Some(bad) =
             name.chars().find(|c| !(c.is_ascii_alphanumeric() || "._-".contains(*c)))
         {
-            format!("holds {bad:?}; allowed are a-z, A-Z, 0-9, '.', '_' and '-'")
+            format!("contains {bad:?}; only a-z, A-Z, 0-9, '.', '_' and '-' are allowed")
         } else {
             return Ok(Self(name.to_owned()));
         };

@@ -1,10 +1,11 @@
-//! Bugs that are planted on purpose, so that the harness can prove that it finds such.
+//! Deliberately planted bugs, which verify that the test harness can detect bugs of their kind.
 //!
-//! They exist only under the feature `sabotage`, and then at most one is awake: the one that
-//! [`VARIABLE`] names. Without the feature [`planted!`](crate::planted) is `false` where it stands, so
-//! neither the code behind it nor a name reaches a binary; a test of the server's says so.
+//! The bugs exist only with the `sabotage` feature, and at most one is active: the one that [`VARIABLE`] names. Without
+//! the feature, [`planted!`](crate::planted) is the constant `false`, so neither the buggy code nor the bug's name ends
+//! up in a binary. A test in the server verifies this.
 //!
-//! Each is what somebody really got wrong, or easily could here: one `if` where the right thing is done.
+//! Each bug is a mistake that has been made in practice, or that could easily be made here. It is implemented as one
+//! `if` at the point where the code does the correct thing.
 
 use std::sync::OnceLock;
 
@@ -18,15 +19,15 @@ macro_rules! bugs {
         pub enum Bug { $(#[doc = $about] $bug,)* }
 
         impl Bug {
-            /// All of them.
+            /// All planted bugs.
             pub const ALL: &'static [Self] = &[$(Self::$bug,)*];
 
-            /// What it is called.
+            /// Returns the name that selects the bug.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$bug => $name,)* }
             }
 
-            /// What goes wrong.
+            /// Returns a description of the incorrect behavior.
             pub const fn about(self) -> &'static str {
                 match self { $(Self::$bug => $about,)* }
             }
@@ -35,84 +36,84 @@ macro_rules! bugs {
 }
 
 bugs! {
-    AckBeforeFsync      = "ack-before-fsync"      "an append counts as flushed before it is";
-    IgnoreSyncError     = "ignore-fsync-error"    "a failed fsync is taken for one that went well";
-    JournalIgnored      = "journal-ignored"       "what a power cut took from segments is not written again from the journal";
-    JournalReusedEarly  = "journal-reused-early"  "the journal begins anew before the segments in it are synced";
-    JournalOldLap       = "journal-old-lap"       "what is left of an earlier lap of the journal is written again too";
+    AckBeforeFsync      = "ack-before-fsync"      "an append is reported as flushed before it is synced";
+    IgnoreSyncError     = "ignore-fsync-error"    "a failed fsync is treated as successful";
+    JournalIgnored      = "journal-ignored"       "segment writes lost in a power cut are not replayed from the journal";
+    JournalReusedEarly  = "journal-reused-early"  "the journal is reused before its segments are synced";
+    JournalOldLap       = "journal-old-lap"       "stale records from an earlier lap of the journal are replayed too";
     ChecksumUnchecked   = "checksum-unchecked"    "the checksum of a payload on disk is not verified";
-    WrongCursor         = "wrong-cursor"          "a reader that comes back is put one entry too far";
-    AckOnLeaderAlone    = "ack-on-leader-alone"   "the leader's own disk is enough for an acknowledgement";
-    AckTruncated        = "ack-truncated"         "what the log was given is acknowledged in the end, whatever came of it";
-    VoteNotStored       = "vote-not-stored"       "votes are forgotten in a restart";
-    TailCommitted       = "tail-committed"        "a tail that others had replaced counts as committed after a power cut";
-    TruncateNothing     = "truncate-nothing"      "a follower keeps its own entries where the leader has others";
-    FollowerDiffers     = "follower-differs"      "a follower writes other bytes than it was sent";
+    WrongCursor         = "wrong-cursor"          "a consumer's next read resumes one entry too far";
+    AckOnLeaderAlone    = "ack-on-leader-alone"   "a write is acknowledged once only the leader has stored it";
+    AckTruncated        = "ack-truncated"         "an appended write is eventually acknowledged even if it was truncated";
+    VoteNotStored       = "vote-not-stored"       "votes are lost on restart";
+    TailCommitted       = "tail-committed"        "a divergent log tail is treated as committed after a power cut";
+    TruncateNothing     = "truncate-nothing"      "a follower keeps entries that conflict with the leader's";
+    FollowerDiffers     = "follower-differs"      "a follower writes different bytes than it received";
     ServeUncommitted    = "serve-uncommitted"     "records are served before they are committed";
-    ServeDeposed        = "serve-deposed"         "a deposed leader goes on to serve reads";
+    ServeDeposed        = "serve-deposed"         "a deposed leader continues to serve reads";
     NoReadIndex         = "no-read-index"         "a linearizable read does not confirm leadership";
-    LeadTooEarly        = "lead-too-early"        "a new leader serves before it knows what was committed";
-    OffsetOffByOne      = "offset-off-by-one"     "after a change of leader the offsets told are one too large";
-    StaleLatest         = "stale-latest"          "the end of the log is told without its last record";
+    LeadTooEarly        = "lead-too-early"        "a new leader serves requests before it knows the commit index";
+    OffsetOffByOne      = "offset-off-by-one"     "after a leader change, reported offsets are too large by one";
+    StaleLatest         = "stale-latest"          "the reported end of the log omits the last record";
     DropRecord          = "drop-record"           "the third record of a batch is acknowledged and dropped";
     BatchInPieces       = "batch-in-pieces"       "a batch is appended record by record";
-    MergedOffsets       = "merged-offsets"        "batches that were merged are all told the offset of the first";
-    WrongPartition      = "wrong-partition"       "now and then a record goes to the next partition";
-    UnknownAsFailed     = "unknown-as-failed"     "an unknown outcome is called a definite failure";
+    MergedOffsets       = "merged-offsets"        "all merged batches are acknowledged with the offset of the first";
+    WrongPartition      = "wrong-partition"       "a record is occasionally written to the next partition";
+    UnknownAsFailed     = "unknown-as-failed"     "an unknown outcome is reported as a definite failure";
     RetryUnknown        = "retry-unknown"         "a write whose outcome is unknown is sent again";
-    RetentionTooFar     = "retention-too-far"     "retention removes sealed segments though there is no limit";
-    CompactTooFar       = "compact-too-far"       "compaction takes the last record of a key as well";
-    ReuseWipedId        = "reuse-wiped-id"        "a node that lost its disk is let in under its old id";
-    DuplicateOnRetry    = "duplicate-on-retry"    "a batch that was sent again is appended again";
-    ForgetProducers     = "forget-producers"      "a new leader knows no producers";
-    EpochUnchecked      = "epoch-unchecked"       "an epoch of a producer that has a newer one is let write";
-    NoGenerationCheck   = "no-generation-check"   "offsets are committed by whoever comes";
-    CommitInMemory      = "commit-in-memory"      "committed offsets live in the coordinator's memory alone";
-    TwoOwners           = "two-owners"            "a group gives one partition to several members";
-    RoomUnchecked       = "room-unchecked"        "records are taken though the disk is full";
-    StrangerHeard       = "stranger-heard"        "a group hears who is no member of it";
-    SilentAtRest        = "silent-at-rest"        "the leaders of some partitions at rest send no heartbeats";
-    QuorumLossUntold    = "quorum-loss-untold"    "a node without a quorum says that it is ready";
-    AnswersOvertake     = "answers-overtake"      "an answer to one of several produces on a connection overtakes the one before";
-    EpochEndTooLow      = "epoch-end-too-low"     "an epoch is said to end before the last record that was served of it";
-    MoveUnready         = "move-unready"          "a partition counts as moved before its new replicas have its records";
-    MoveDropsSource     = "move-drops-source"     "a replica that is to move deletes its files before the new one has them";
-    NewcomerFounds      = "newcomer-founds"       "a new replica begins a group of its own instead of waiting for its leader";
-    JointStays          = "joint-stays"           "a group stays between two sets of voters, if its leader died there";
-    LeavesFirst         = "leaves-first"          "a replica leaves its group before the one that comes for it is there";
-    GivenUpEarly        = "given-up-early"        "a move that is called off has its new replicas deleted though they are members by then";
-    MemberIdReused      = "member-id-reused"      "a replica that comes back to a node has the id of the one that was deleted there";
-    NewcomerVotes       = "newcomer-votes"        "an empty replica votes in the place of the one that was on its node before";
-    RemovedReturns      = "removed-returns"       "a broker that left for good is let in again";
-    DenyIgnored         = "deny-ignored"          "what one access rule denies another one allows";
-    PrefixTooWide       = "prefix-too-wide"       "a rule about names that begin with a word holds for the word without its end";
-    RightOutlives       = "right-outlives"        "a stream goes on when its reader may no longer have it";
-    QuotaByClientId     = "quota-by-client-id"    "users whose software calls itself the same share a quota that each should have for himself";
-    PeerUnchecked       = "peer-unchecked"        "a node is taken for whom it says it is, whatever its certificate says";
-    CopyUnchecked       = "copy-unchecked"        "a copy of a log goes on wherever it ends";
-    ShortageStays       = "shortage-stays"        "what stopped over a full disk or for want of files stays stopped";
+    RetentionTooFar     = "retention-too-far"     "retention removes sealed segments although no limit is set";
+    CompactTooFar       = "compact-too-far"       "compaction also removes the latest record of a key";
+    ReuseWipedId        = "reuse-wiped-id"        "a node that lost its disk rejoins under its old id";
+    DuplicateOnRetry    = "duplicate-on-retry"    "a retried batch is appended twice";
+    ForgetProducers     = "forget-producers"      "a new leader loses all producer state";
+    EpochUnchecked      = "epoch-unchecked"       "a producer with a fenced epoch is allowed to write";
+    NoGenerationCheck   = "no-generation-check"   "offset commits are accepted without checking the member's generation";
+    CommitInMemory      = "commit-in-memory"      "committed offsets are kept only in the coordinator's memory";
+    TwoOwners           = "two-owners"            "a group assigns one partition to several members";
+    RoomUnchecked       = "room-unchecked"        "records are accepted although the disk is full";
+    StrangerHeard       = "stranger-heard"        "a Raft group accepts messages from a non-member";
+    SilentAtRest        = "silent-at-rest"        "the leaders of some idle partitions send no heartbeats";
+    QuorumLossUntold    = "quorum-loss-untold"    "a node without a quorum reports that it is ready";
+    AnswersOvertake     = "answers-overtake"      "responses to pipelined produce requests on a connection are sent out of order";
+    EpochEndTooLow      = "epoch-end-too-low"     "the reported end of a leader epoch precedes the last record served from it";
+    MoveUnready         = "move-unready"          "a reassignment completes before the new replicas have the records";
+    MoveDropsSource     = "move-drops-source"     "a replica that is being moved deletes its files before the new replica has them";
+    NewcomerFounds      = "newcomer-founds"       "a new replica bootstraps its own group instead of waiting for the leader";
+    JointStays          = "joint-stays"           "a group stays in joint consensus if its leader dies during the change";
+    LeavesFirst         = "leaves-first"          "a replica leaves its group before its replacement has joined";
+    GivenUpEarly        = "given-up-early"        "canceling a reassignment deletes new replicas that have already become members";
+    MemberIdReused      = "member-id-reused"      "a replica that returns to a node reuses the id of the replica deleted there";
+    NewcomerVotes       = "newcomer-votes"        "an empty replica votes in place of the previous replica on its node";
+    RemovedReturns      = "removed-returns"       "a permanently removed broker is allowed to rejoin";
+    DenyIgnored         = "deny-ignored"          "an ACL that allows an operation overrides one that denies it";
+    PrefixTooWide       = "prefix-too-wide"       "a prefixed ACL also matches a truncated form of its prefix";
+    RightOutlives       = "right-outlives"        "a stream continues after its reader has lost the permission";
+    QuotaByClientId     = "quota-by-client-id"    "users with the same client id share a quota that should be per user";
+    PeerUnchecked       = "peer-unchecked"        "a peer's claimed identity is not checked against its certificate";
+    CopyUnchecked       = "copy-unchecked"        "a copy of a log continues without checking where the target log ends";
+    ShortageStays       = "shortage-stays"        "a replica stopped by a full disk or a lack of file descriptors is never restarted";
     ClaimIgnored        = "claim-ignored"         "a topic that a mirror has claimed accepts other writers";
     OriginNotStored     = "origin-not-stored"     "checkpoints of the metadata leave out the origins of copies";
     CopyJoinsTopics     = "copy-joins-topics"     "a copy continues from a source topic that was created again";
     CopyIgnoresRecovery = "copy-ignores-recovery" "a copy continues from a source log that a recovery shortened";
     CopyKeepsDeleted    = "copy-keeps-deleted"    "a copy keeps keys whose tombstones it has missed";
     CopyRewindsGroups   = "copy-rewinds-groups"   "a copy moves the offsets of consumer groups backwards";
-    CopyAltersRefused   = "copy-alters-refused"   "a topic gets the source's settings although it is refused";
+    CopyAltersRefused   = "copy-alters-refused"   "a topic receives the source's settings although its copy is rejected";
     BackupKeepsLost     = "backup-keeps-lost"     "a backup reuses files of a log that a recovery shortened";
     BackupKeepsDeleted  = "backup-keeps-deleted"  "a backup reuses files of a log that was compacted since";
 }
 
 impl Bug {
-    /// The bug of that name.
+    /// Returns the bug with the given name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|bug| bug.name() == name)
     }
 }
 
-/// Whether this bug is planted in this process. Asked through [`planted!`](crate::planted) only.
+/// Returns whether `bug` is active in this process. Call it only through [`planted!`](crate::planted).
 ///
 /// # Panics
-/// If the variable names no bug: a run of it would prove nothing.
+/// Panics if the environment variable names an unknown bug, because such a test run would prove nothing.
 #[doc(hidden)]
 pub fn is_planted(bug: Bug) -> bool {
     static PLANTED: OnceLock<Option<Bug>> = OnceLock::new();
@@ -125,7 +126,8 @@ pub fn is_planted(bug: Bug) -> bool {
     *planted == Some(bug)
 }
 
-/// Whether a bug is planted: `false` in every build without the feature `sabotage` of the crate that asks.
+/// Evaluates to whether a planted bug is active. Always `false` unless the calling crate is built with the `sabotage`
+/// feature.
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {

@@ -1,18 +1,18 @@
-//! How full the disk is, and the room that a node keeps for itself on it.
+//! Tracks free disk space, and maintains the node's emergency reserve.
 //!
-//! | free | state | |
+//! | free space | state | effect |
 //! |---|---|---|
 //! | `low` or more | `Ample` | |
-//! | less | `Low` | it is told |
-//! | less than `least` | `Full` | producers are refused; trims, deletes, votes, metadata and commits go on |
-//! | less than half of `least` | `Full` | records are not taken from leaders of other nodes either |
-//! | next to nothing, or `ENOSPC` | `Full` | the reserve is given back to the file system |
+//! | less than `low` | `Low` | the node reports a warning |
+//! | less than `least` | `Full` | produce requests are rejected; trims, deletes, votes, metadata and commits continue |
+//! | less than half of `least` | `Full` | records replicated from leaders on other nodes are rejected too |
+//! | almost none, or `ENOSPC` | `Full` | the reserve is released to the file system |
 //!
-//! The reserve is a file with blocks and without content. It is what trims, deletes and the next start live
-//! on when others have filled the disk; it is taken again once there is room.
+//! The reserve is a preallocated file without content. When other files have filled the disk, releasing it provides the
+//! space for trims, deletes and the next start. It is allocated again once there is enough free space.
 //!
-//! Invariant: the bytes that were written since the file system was last asked count as gone, so a fast
-//! producer does not run past a limit between two looks.
+//! Invariant: bytes written since the file system was last queried count as used, so a fast producer cannot overshoot a
+//! limit between two queries.
 
 mod disk;
 
@@ -25,65 +25,66 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The least and the most bytes of the reserve, and the part of the disk that it is between them.
+/// The default reserve is 1/`RESERVE_PART` of the disk, clamped between this minimum and `RESERVE_MAX`.
 const RESERVE_MIN: u64 = 4 << 20;
 const RESERVE_MAX: u64 = 16 << 20;
 const RESERVE_PART: u64 = 100;
-/// The part of a small disk that the reserve never exceeds.
+/// On a small disk, the default reserve is at most 1/N of the disk.
 const RESERVE_PART_MAX: u64 = 10;
-/// The part of the disk below which it is full, and the most bytes that this means.
+/// By default, the disk is full when less than 1/N of it is free. This threshold is capped at `LEAST_MAX`.
 const LEAST_PART: u64 = 50;
 const LEAST_MAX: u64 = 1 << 30;
-/// The part of the disk below which it is low, and the most bytes that this means.
+/// By default, the disk is low when less than 1/N of it is free. This threshold is capped at `LOW_MAX`.
 const LOW_PART: u64 = 20;
 const LOW_MAX: u64 = 10 << 30;
-/// After so many written bytes the file system is asked again.
+/// The number of written bytes after which the file system is queried again.
 const ASK_AFTER_BYTES: u64 = 1 << 20;
-/// The file of the reserve, in the data directory.
+/// The name of the reserve file in the data directory.
 const RESERVE_FILE: &str = "reserve";
 
-/// What a node keeps free of its disk, in bytes; `None` is a part of the disk.
+/// A node's free disk space thresholds, in bytes. `None` selects a default that depends on the size of the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SpaceOptions {
-    /// With less than this free the disk is low. Default: 5 % of the disk, at most 10 GiB.
+    /// The free space below which the disk is low. Default: 5 % of the disk, at most 10 GiB, but at least twice
+    /// `least`.
     pub low: Option<u64>,
-    /// With less than this free the disk is full: it takes no records. Default: 2 % of the disk, at most
-    /// 1 GiB, and twice the reserve at least.
+    /// The free space below which the disk is full and accepts no records. Default: 2 % of the disk, at most 1 GiB, but
+    /// at least twice the reserve.
     pub least: Option<u64>,
-    /// What is kept in reserve. Default: 1 % of the disk, 4 to 16 MiB.
+    /// The size of the reserve. Default: 1 % of the disk, between 4 and 16 MiB, but at most 10 % of the disk.
     pub reserve: Option<u64>,
 }
 
-/// How full a disk is.
+/// The free space level of a disk.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum DiskState {
-    /// There is room.
+    /// The disk has enough free space.
     #[default]
     Ample,
-    /// Somebody should look.
+    /// The disk is low on space and needs an operator's attention.
     Low,
-    /// It takes no records.
+    /// The disk is full and accepts no records.
     Full,
 }
 
-/// A reading of the disk.
+/// A snapshot of the disk's space usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskSpace {
-    /// Bytes of the file system.
+    /// The capacity of the file system, in bytes.
     pub total: u64,
-    /// Bytes that are free, without the reserve.
+    /// The number of free bytes, not counting the reserve.
     pub free: u64,
-    /// Bytes held in reserve now.
+    /// The number of bytes currently held in reserve.
     pub reserve: u64,
-    /// Below so many free bytes it takes no records.
+    /// The number of free bytes below which the node accepts no records.
     pub least: u64,
-    /// How full it is.
+    /// The free space level.
     pub state: DiskState,
 }
 
-/// The limits in force.
+/// The effective thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     low: u64,
@@ -104,8 +105,8 @@ impl Limits {
         Self { low, least, reserve }
     }
 
-    /// The state with so many bytes free. One that was worse is left only with a quarter more than the
-    /// limit, so that it does not change back and forth.
+    /// Returns the state for `free` bytes of free space, given the previous state `was`. To avoid flapping, the state
+    /// improves only when the free space exceeds the threshold by a quarter.
     fn state(self, was: DiskState, free: u64) -> DiskState {
         let with_margin = |limit: u64, is_below: bool| {
             if is_below { limit.saturating_add(limit / 4) } else { limit }
@@ -120,7 +121,7 @@ impl Limits {
     }
 }
 
-/// Watches the disk of a data directory and keeps the reserve.
+/// Monitors the disk of a data directory and manages the reserve.
 pub(crate) struct Space {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -131,13 +132,13 @@ pub(crate) struct Space {
 #[derive(Default)]
 struct Now {
     space: DiskSpace,
-    /// Bytes written since the file system was asked.
+    /// The number of bytes written since the file system was last queried.
     written: u64,
 }
 
 impl Space {
-    /// Looks at the disk of a data directory. Where next to nothing is free, the reserve is given
-    /// back: what follows of the start needs some space.
+    /// Starts monitoring the disk of a data directory. If almost no space is free, releases the reserve, because the
+    /// rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
         disk.create_dir(dir)?;
         let limits = Limits::of(options, disk.room(dir)?.total);
@@ -152,17 +153,18 @@ impl Space {
         Ok(space)
     }
 
-    /// The last reading, less what was written since.
+    /// Returns the last measurement, minus the bytes written since.
     pub(crate) fn now(&self) -> DiskSpace {
         self.lock().space
     }
 
-    /// Whether records from other nodes' leaders are taken: below this what is left is for what frees space.
+    /// Returns whether records from leaders on other nodes are accepted. Below this threshold, the remaining space is
+    /// kept for operations that free space.
     pub(crate) fn takes_records(&self) -> bool {
         self.now().free >= self.limits.least / 2
     }
 
-    /// Counts written bytes; asks the file system again after some.
+    /// Accounts for written bytes, and queries the file system again once enough have accumulated.
     pub(crate) fn wrote(&self, bytes: u64) {
         let is_due = {
             let mut now = self.lock();
@@ -173,11 +175,12 @@ impl Space {
             now.written >= ASK_AFTER_BYTES
         };
         if is_due && let Err(error) = self.look() {
-            tracing::debug!(%error, "the file system does not say how full it is");
+            tracing::debug!(%error, "cannot query the free space of the file system");
         }
     }
 
-    /// Asks the file system, and takes the reserve again if there is room for it.
+    /// Queries the file system. Reallocates the reserve if there is enough space, or releases it if there is almost
+    /// none.
     pub(crate) fn survey(&self) -> io::Result<DiskSpace> {
         let found = self.look()?;
         if found.reserve == 0 && found.free >= self.limits.least.saturating_add(self.limits.reserve)
@@ -185,14 +188,14 @@ impl Space {
             self.take_reserve();
             return self.look();
         }
-        // The small state cannot try a second time: it is given room before it needs it.
+        // The state store cannot retry a failed write, so release the reserve before it runs out of space.
         if found.reserve > 0 && found.free < self.limits.reserve / 4 && self.give_back() {
             return self.look();
         }
         Ok(found)
     }
 
-    /// Gives the reserve back to the file system; whether there was any.
+    /// Releases the reserve to the file system, and returns whether any space was freed.
     pub(crate) fn give_back(&self) -> bool {
         if std::mem::take(&mut self.lock().space.reserve) == 0 {
             return false;
@@ -200,11 +203,11 @@ impl Space {
         let removed = self.disk.remove(&self.file()).and_then(|()| self.disk.sync_dir(&self.dir));
         match removed {
             Ok(()) => {
-                tracing::warn!(dir = %self.dir.display(), "the disk is full: its reserve is used now");
+                tracing::warn!(dir = %self.dir.display(), "the disk is full: its reserve has been released");
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "the disk is full, and its reserve cannot be given back");
+                tracing::warn!(%error, "the disk is full, and its reserve cannot be released");
                 false
             }
         }
@@ -220,10 +223,11 @@ impl Space {
         match taken {
             Ok(()) => self.lock().space.reserve = bytes,
             Err(error) => {
-                // A file system that cannot do it, or somebody else was faster: it goes without.
-                tracing::debug!(%error, "no reserve on this disk");
+                // The file system does not support preallocation, or another writer took the space first. Continue
+                // without a reserve.
+                tracing::debug!(%error, "cannot allocate the disk reserve");
                 if let Err(error) = self.disk.remove(&path) {
-                    tracing::debug!(%error, "the file of the reserve stays");
+                    tracing::debug!(%error, "cannot remove the reserve file");
                 }
             }
         }
@@ -318,7 +322,7 @@ mod tests {
         disk.limit_space(Some(MIB));
         let found = space.survey().unwrap();
         assert_eq!((found.reserve, found.free), (0, 9 * MIB), "before anything fails");
-        assert_eq!(space.survey().unwrap().reserve, 0, "there is no room for it");
+        assert_eq!(space.survey().unwrap().reserve, 0, "there is not enough space for the reserve");
         disk.limit_space(Some(28 * MIB));
         assert_eq!(space.survey().unwrap().reserve, 8 * MIB);
     }

@@ -1,9 +1,9 @@
-//! The small durable state of a node, in sled.
+//! The state store: a node's small durable state, kept in sled.
 //!
-//! One tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); callers split larger values into several rows. A
-//! write is visible at once and durable after the next [`State::durable_flush`]; sled keeps the order of writes, so
-//! what survives a power cut is always a prefix of them. Rows that are written lazily, those of [`Table::Committed`],
-//! take their place in that order later.
+//! There is one tree per [`Table`]. Rows are small ([`State::ROW_BYTES_MAX`]); callers split larger values into several
+//! rows. A write is visible immediately and durable after the next [`State::durable_flush`]. sled preserves the order
+//! of writes, so a power loss always leaves a prefix of them. Rows of [`Table::Committed`] are buffered, and enter that
+//! order only when they are passed to sled.
 
 use crate::MemoryPart;
 use crate::database::{Database, ROW_BYTES_MAX, from_sled};
@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Lazy writes after which sled gets their rows, though nobody has asked for them.
+/// The number of buffered writes after which the rows are passed to sled, even without a read or a flush.
 const LAZY_WRITES_MAX: usize = 8192;
 
 /// The tables of a node's state; one sled tree each.
@@ -21,7 +21,7 @@ const LAZY_WRITES_MAX: usize = 8192;
 pub enum Table {
     /// Group → the encoded vote.
     Votes,
-    /// Group → how far it had committed.
+    /// Group → the last saved committed position.
     Committed,
     /// Group → the purge marker.
     Purged,
@@ -33,7 +33,7 @@ pub enum Table {
     Node,
 }
 
-/// A row, or a removed one.
+/// A key with its new value, or with `None` to delete the row.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
 /// The state store; clones are the same store.
@@ -53,7 +53,7 @@ struct Inner {
     lazy: Mutex<LazyRows>,
 }
 
-/// Rows of [`Table::Committed`] that sled does not have yet.
+/// The buffered rows of [`Table::Committed`] that have not been passed to sled yet.
 #[derive(Default)]
 struct LazyRows {
     rows: HashMap<Vec<u8>, Vec<u8>>,
@@ -61,7 +61,7 @@ struct LazyRows {
 }
 
 impl State {
-    /// The largest value of a row.
+    /// The maximum size of a row's key and value together, in bytes.
     pub const ROW_BYTES_MAX: usize = ROW_BYTES_MAX;
 
     /// Opens or creates the state under `dir`.
@@ -80,24 +80,24 @@ impl State {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The value of a row.
+    /// Returns the value of a row.
     pub fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let row = self.tree(table)?.get(key).map_err(|error| self.named(error))?;
         Ok(row.map(|value| value.to_vec()))
     }
 
-    /// Writes a row (visible at once, durable after the next flush).
+    /// Writes a row. It is visible immediately and durable after the next flush.
     ///
     /// # Panics
-    /// If the value is larger than [`State::ROW_BYTES_MAX`].
+    /// Panics if the key and value together exceed [`State::ROW_BYTES_MAX`].
     pub fn put(&self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
         assert_row(key, value);
         self.tree(table)?.insert(key, value).map_err(|error| self.named(error))?;
         Ok(())
     }
 
-    /// Writes a row of [`Table::Committed`], as [`State::put`] does. These change with every record, so sled gets only the last
-    /// of many.
+    /// Writes a row of [`Table::Committed`], with the same guarantees as [`State::put`]. These rows change with every
+    /// record, so they are buffered and sled receives only the latest value.
     pub(crate) fn put_committed(&self, key: &[u8], value: Vec<u8>) -> io::Result<()> {
         let mut lazy = self.inner.lazy.lock();
         lazy.rows.insert(key.to_vec(), value);
@@ -113,10 +113,10 @@ impl State {
         Ok(())
     }
 
-    /// Writes and removes rows of one table, all or none of them.
+    /// Atomically writes and removes rows of one table.
     ///
     /// # Panics
-    /// If a value is larger than [`State::ROW_BYTES_MAX`].
+    /// Panics if the key and value of a row together exceed [`State::ROW_BYTES_MAX`].
     pub fn change(&self, table: Table, changes: Vec<Change>) -> io::Result<()> {
         let mut batch = sled::Batch::default();
         for (key, value) in changes {
@@ -131,7 +131,7 @@ impl State {
         self.tree(table)?.apply_batch(batch).map_err(|error| self.named(error))
     }
 
-    /// All rows whose key begins with `prefix`, ascending.
+    /// Returns all rows whose key starts with `prefix`, in ascending key order.
     pub fn scan(&self, table: Table, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         self.tree(table)?
             .scan_prefix(prefix)
@@ -142,25 +142,25 @@ impl State {
             .collect()
     }
 
-    /// Makes every earlier write durable: sled's flush, then `fdatasync` of its file. Concurrent
-    /// callers share it. After an error every later call fails too.
+    /// Makes all earlier writes durable by flushing sled and then calling `fdatasync` on its file. Concurrent callers
+    /// share one flush. After an error, all later calls fail too.
     pub fn durable_flush(&self) -> io::Result<()> {
         self.write_lazy_rows()?;
         self.inner.database.durable_flush()
     }
 
-    /// How many durable flushes were made.
+    /// Returns the number of durable flushes so far.
     pub fn flushes(&self) -> u64 {
         self.inner.database.device_flushes()
     }
 
-    /// The memory that its pages take.
+    /// Returns the memory used by sled's page cache.
     pub(crate) fn memory(&self) -> MemoryPart {
         self.inner.database.memory("state_cache")
     }
 
-    /// Runs `hook` after every durable flush, before it is reported: a test's place to take the
-    /// picture of the directory that a power cut would leave.
+    /// Registers `hook` to run after every durable flush, before the flush returns. Tests use it to snapshot the
+    /// directory as a power loss would leave it.
     #[doc(hidden)]
     pub fn after_flush(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.inner.database.after_flush(Box::new(hook));
@@ -175,7 +175,7 @@ impl State {
         Ok(())
     }
 
-    /// The tree of a table, with all of its rows.
+    /// Returns the tree of a table, after writing the table's buffered rows to it.
     fn tree(&self, table: Table) -> io::Result<&sled::Tree> {
         if table == Table::Committed {
             self.write_lazy_rows()?;

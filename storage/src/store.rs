@@ -21,10 +21,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The row of table [`Table::Node`] that names the engine.
+/// The key of the row in [`Table::Node`] that records the engine kind.
 const ENGINE_KEY: &[u8] = b"engine";
 
-/// Which engine keeps the frames.
+/// The storage engine that holds the log entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum EngineKind {
     /// Per-partition segment files.
@@ -35,7 +35,7 @@ pub enum EngineKind {
 }
 
 impl EngineKind {
-    /// Its name, as on the command line and on disk.
+    /// Returns the engine's name, as used on the command line and on disk.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Segment => "segment",
@@ -50,23 +50,23 @@ impl fmt::Display for EngineKind {
     }
 }
 
-/// How a store is opened.
+/// The options for opening a store.
 #[derive(Clone)]
 pub struct StoreOptions {
     /// The data directory.
     pub dir: PathBuf,
-    /// Which engine keeps the frames.
+    /// The storage engine that holds the log entries.
     pub engine: EngineKind,
     /// The file system, real or faulty.
     pub disk: Arc<dyn Disk>,
-    /// A segment is sealed when the next entry would take it beyond this.
+    /// The segment size limit in bytes. A segment is sealed when the next entry would exceed it.
     pub segment_bytes: u64,
-    /// Recent entries kept in memory over all logs.
+    /// The memory budget in bytes for recent entries, shared by all logs.
     pub tail_cache_bytes: usize,
 }
 
-/// The store; clones are the same store. When the last one goes, what is queued is worked off and the
-/// commit thread ends; only [`Store::close`] marks a clean shutdown.
+/// A handle to all logs of a node. Clones refer to the same store. When the last handle is dropped, the queued
+/// operations are executed and the commit thread exits. Only [`Store::close`] records a clean shutdown.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -78,44 +78,47 @@ struct Inner {
     logs: Mutex<HashMap<GroupId, Arc<Slot>>>,
 }
 
-/// Who runs the commit cycles.
+/// The driver of the commit cycles: a dedicated thread or the caller.
 enum Committing {
     Thread(CommitThread),
     Caller(Arc<Stepped>),
 }
 
-/// The commit cycles of a store that was opened without a thread for them.
+/// A handle for running the commit cycles of a store that was opened without a commit thread.
 pub struct CommitCycles {
     stepped: Arc<Stepped>,
 }
 
 impl CommitCycles {
-    /// Runs one cycle, if there is work for it. Returns when the next one is due although no work may come until then.
+    /// Runs one cycle if there is work. Returns when the next cycle is due even if no further operation arrives.
     pub fn run(&self) -> Option<Instant> {
         self.stepped.run()
     }
 }
 
-/// A log that is open, or that somebody opens: logs open side by side, each once.
+/// The slot of a log that is open or being opened. Its lock lets different logs open concurrently while each opens only
+/// once.
 #[derive(Default)]
 struct Slot(Mutex<Option<Arc<Core>>>);
 
 impl Store {
-    /// Opens the store and starts its commit thread. The directory is locked: one process at a time. Nothing is
-    /// held in reserve on its disk.
+    /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory, so that only one
+    /// process uses it at a time.
     pub fn open(options: StoreOptions) -> io::Result<Self> {
         Self::open_with(options, SpaceOptions { reserve: Some(0), ..SpaceOptions::default() })
     }
 
-    /// The same for a store that keeps something free of its disk.
+    /// Opens the store with the given free space thresholds and reserve, locks its directory and starts its commit
+    /// thread.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
         let backing = prepare(options, space, Helpers::Threads)?;
         let committing = Committing::Thread(CommitThread::start(Arc::clone(&backing))?);
         Ok(Self { inner: Arc::new(Inner { backing, committing, logs: Mutex::default() }) })
     }
 
-    /// The same for a simulation: the store has no threads of its own, but for those of sled, and the caller runs the commit
-    /// cycles, by a clock of his. `on_work` is called when there is something to do; whoever waits for a cycle runs it.
+    /// Opens the store for a simulation. The store starts no threads other than sled's, and the caller runs the commit
+    /// cycles using `clock`. `on_work` is called whenever an operation is queued. A caller that must wait for a cycle
+    /// runs that cycle itself.
     pub fn open_stepped(
         options: StoreOptions,
         space: SpaceOptions,
@@ -136,9 +139,9 @@ impl Store {
         self.named_log(group, &format!("group {group}"))
     }
 
-    /// Opens (recovering) or creates a group's log. `name` is what it is called in log lines and errors, for as long
-    /// as it is open. A corrupt log refuses with `InvalidData`. One that broke over a fault that passes
-    /// ([`Fault::passes`]) is recovered anew, as after a restart; its former handles stay broken.
+    /// Opens and recovers a group's log, or creates it. `name` identifies the log in log messages and errors while it
+    /// is open. A corrupt log fails with `InvalidData`. A log that failed with a transient fault ([`Fault::passes`]) is
+    /// recovered again, as after a restart, but its old handles remain failed.
     pub fn named_log(&self, group: GroupId, name: &str) -> io::Result<Log> {
         self.inner.backing.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
@@ -155,7 +158,7 @@ impl Store {
         Ok(Log { core })
     }
 
-    /// Groups that have a log here.
+    /// Returns the groups that have a log in this store.
     pub fn groups(&self) -> io::Result<Vec<GroupId>> {
         let mut groups: BTreeSet<GroupId> =
             self.inner.backing.engine.groups()?.into_iter().collect();
@@ -168,8 +171,7 @@ impl Store {
         Ok(groups.into_iter().collect())
     }
 
-    /// Removes a group's log with all its rows; its disk space returns. Handles that are left answer
-    /// every call with an error.
+    /// Removes a group's log and all its rows, and frees its disk space. All calls on remaining handles fail.
     pub fn remove(&self, group: GroupId) -> io::Result<()> {
         let slot = self.inner.lock().get(&group).cloned();
         let backing = &self.inner.backing;
@@ -182,48 +184,49 @@ impl Store {
         Ok(())
     }
 
-    /// The small state, for rows of the layers above (table [`crate::Table::Node`]).
+    /// Returns the state store, in which higher layers keep their own rows (table [`crate::Table::Node`]).
     pub fn state(&self) -> &State {
         &self.inner.backing.state
     }
 
-    /// Beyond how many bytes a segment is sealed, unless its log says otherwise.
+    /// Returns the default segment size limit in bytes, which each log can override.
     pub fn segment_bytes(&self) -> u64 {
         self.inner.backing.segment_bytes
     }
 
-    /// The time of day of this node.
+    /// Returns this node's wall clock.
     pub fn clock(&self) -> &Clock {
         &self.inner.backing.clock
     }
 
-    /// Whether any log has had a [`Fault`] since the store was opened.
+    /// Returns whether any log has had a [`Fault`] since the store was opened.
     pub fn has_had_faults(&self) -> bool {
         self.inner.backing.totals.has_faults()
     }
 
-    /// What was counted so far.
+    /// Returns a snapshot of the storage counters.
     pub fn counters(&self) -> Counters {
         self.inner.backing.counters()
     }
 
-    /// The memory that its caches and queues take.
+    /// Returns the memory usage of the store's caches and queues.
     pub fn memory(&self) -> Vec<MemoryPart> {
         self.inner.backing.memory()
     }
 
-    /// The error that stopped the commit thread, if one did, and its sort: the node cannot go on.
+    /// Returns the category and message of the error that stopped the commit thread, if any. The node cannot continue
+    /// after such an error.
     pub fn failure(&self) -> Option<(Fault, String)> {
         self.inner.backing.failure().cloned()
     }
 
-    /// How full the disk is, as far as is known.
+    /// Returns the current estimate of disk space usage, without querying the file system.
     pub fn space(&self) -> DiskSpace {
         self.inner.backing.space.now()
     }
 
-    /// Asks the file system how full it is. On one that is not ample, space that is only held to be faster is
-    /// given back. To be called about once a second.
+    /// Queries the file system for its free space. If the disk is low or full, releases space that is held only as an
+    /// optimization. Call it about once per second.
     pub fn survey(&self) -> io::Result<DiskSpace> {
         let found = self.inner.backing.space.survey()?;
         if found.state != DiskState::Ample {
@@ -232,8 +235,8 @@ impl Store {
         Ok(found)
     }
 
-    /// Flushes everything, marks a clean shutdown, ends the commit thread. Later calls on its logs
-    /// that write fail. The directory is free again when all handles are gone.
+    /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the logs fail. The
+    /// directory is unlocked once all handles are dropped.
     pub fn close(&self) -> io::Result<()> {
         let slots: Vec<Arc<Slot>> = self.inner.lock().values().cloned().collect();
         let open = |slot: &Arc<Slot>| slot.0.lock().clone();
@@ -269,7 +272,7 @@ impl Drop for Inner {
     }
 }
 
-/// Opens what all logs of a node stand on, and ends what an earlier process left half done.
+/// Opens the resources that all logs share, and finishes the removals that an earlier process left incomplete.
 fn prepare(
     options: StoreOptions,
     space: SpaceOptions,
@@ -304,7 +307,8 @@ fn prepare(
     Ok(Arc::new(Backing::new((engine, state), (directory, space), sizes)))
 }
 
-/// The engine is chosen once: the other one would not find the logs.
+/// Records the engine kind on first use, and rejects a different one later, because another engine would not find the
+/// logs.
 fn settle_engine(state: &State, options: &StoreOptions) -> io::Result<()> {
     let wanted = options.engine.name();
     match state.get(Table::Node, ENGINE_KEY)? {
@@ -316,7 +320,7 @@ fn settle_engine(state: &State, options: &StoreOptions) -> io::Result<()> {
         Some(found) => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!(
-                "data directory {} was made with engine {}, not {wanted}",
+                "data directory {} was created with engine {}, not {wanted}",
                 options.dir.display(),
                 String::from_utf8_lossy(&found)
             ),

@@ -1,6 +1,5 @@
-//! The segment engine on a disk that fails: whatever a completed barrier covered is there after every
-//! power cut, byte for byte; recovery refuses nothing that is sound, invents nothing, and never lets
-//! a damaged durable byte pass.
+//! Tests the segment engine on a faulty disk. Data covered by a completed barrier must survive every power cut byte for
+//! byte. Recovery must accept all intact data, never invent entries, and detect every corrupt durable byte.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -38,7 +37,7 @@ fn path(segment: SegmentId) -> PathBuf {
     format!("{DIR}/segments/{}/{:020}.log", segment.group, segment.first.get()).into()
 }
 
-/// `version` tells entries of the same index apart: those written before and after a cut.
+/// Builds a frame. `version` distinguishes entries with the same index that were written before and after a truncation.
 fn frame(index: u64, version: u64, len: usize, durable: Option<u64>) -> Frame {
     let fill = |at: usize| (index as usize * 7 + version as usize * 13 + at) as u8;
     let payload: Bytes = (0..len).map(fill).collect();
@@ -53,11 +52,11 @@ fn frame(index: u64, version: u64, len: usize, durable: Option<u64>) -> Frame {
     Frame { header, payload, durable: durable.map(Index::new) }
 }
 
-/// What a log above would know of one of its segments.
+/// The model of a segment: what the log layer would know about it.
 #[derive(Debug, Default)]
 struct ModelSegment {
     entries: Vec<Frame>,
-    /// So many of them a completed barrier covered.
+    /// The number of entries that a completed barrier has covered.
     durable: usize,
 }
 
@@ -178,7 +177,7 @@ impl World {
         self.engine.barrier(&dirty).unwrap();
     }
 
-    /// As a log truncates: whole segments from the end, then a cut within one.
+    /// Truncates as a log does: removes whole segments from the end, then shortens the last remaining one.
     fn cut(&mut self, group: u64, keep: prop::sample::Index) {
         let Some(log) = self.logs.get_mut(&group) else { return };
         let total: usize = log.values().map(|model| model.entries.len()).sum();
@@ -201,7 +200,7 @@ impl World {
         self.version += 1;
     }
 
-    /// As a log compacts: a segment that is followed by another, and durable.
+    /// Replaces a segment as compaction does. The segment must be durable and have a successor.
     fn replace(&mut self, group: u64, which: prop::sample::Index, fails: bool) {
         let Some(log) = self.logs.get_mut(&group).filter(|log| log.len() > 1) else { return };
         let sealed = which.index(log.len() - 1);
@@ -234,7 +233,7 @@ impl World {
         self.engine.remove(segment).unwrap();
     }
 
-    /// A sync fails, nothing is durable by it; after recovery, the next barrier tells the truth.
+    /// Fails a sync, and checks that the segment rejects writes and barriers until recovery makes its entries durable.
     fn fail_sync(&mut self, group: u64) {
         let Some(log) = self.logs.get_mut(&group) else { return };
         let (segment, model) = log.last_entry_mut();
@@ -245,12 +244,12 @@ impl World {
         self.engine.barrier(&[segment]).unwrap_err();
         let next = segment.first.get() + model.entries.len() as u64;
         let more = [frame(next, self.version, 10, None)];
-        self.engine.write(segment, &more).expect_err("a failed sync poisons");
-        self.engine.barrier(&[segment]).expect_err("a failed sync is never tried again");
+        self.engine.write(segment, &more).expect_err("a failed sync poisons the segment");
+        self.engine.barrier(&[segment]).expect_err("a failed sync is never retried");
         let known = Known { base_offset: Offset::new(segment.first.get()), durable: None };
         let headers = self.engine.recover(segment, known).unwrap();
         assert_eq!(headers.len(), model.entries.len());
-        // Recovery wrote them anew and synced.
+        // Recovery rewrote and synced the entries.
         model.durable = model.entries.len();
     }
 
@@ -258,22 +257,21 @@ impl World {
         if power_cut {
             self.disk = self.disk.power_cut();
         }
-        // The old one stops before the new one starts: a directory has one owner.
+        // Drop the old engine before opening the new one, because a directory has only one owner.
         self.engine = open(&FaultyDisk::new(0));
         self.engine = open(&self.disk);
         self.version += 1;
         let known_groups: Vec<u64> =
             self.engine.groups().unwrap().iter().map(|group| group.get()).collect();
         let groups: Vec<u64> = self.logs.keys().copied().collect();
-        assert!(known_groups.iter().all(|group| groups.contains(group)), "a group came back");
+        assert!(known_groups.iter().all(|group| groups.contains(group)), "a removed group reappeared");
         for (group, log) in &mut self.logs {
             let on_disk = self.engine.segments(GroupId::new(*group)).unwrap();
             assert_eq!(on_disk, log.keys().copied().collect::<Vec<_>>(), "segments of {group}");
             for (segment, model) in log.iter_mut() {
                 recover(&self.engine, *segment, model, power_cut);
             }
-            // A hole between segments: what follows was never durable either, and is dropped by the
-            // log above.
+            // Segments after a gap were never durable either, so the log layer would remove them.
             drop_after_hole(&self.engine, log);
         }
     }
@@ -311,7 +309,7 @@ fn recover(engine: &SegmentEngine, segment: SegmentId, model: &mut ModelSegment,
     let headers = engine.recover(segment, known).unwrap();
     assert!(headers.len() >= model.durable, "{} of {} durable", headers.len(), model.durable);
     let (found, written) = (headers.len(), model.entries.len());
-    assert!(found <= written, "{found} of {written} written in {segment:?}: invented");
+    assert!(found <= written, "found {found} entries in {segment:?}, but only {written} were written");
     assert!(cut || headers.len() == model.entries.len(), "lost without a power cut");
     model.entries.truncate(headers.len());
     model.durable = headers.len();
@@ -376,20 +374,20 @@ proptest! {
         engine.create(segment, Offset::ZERO).unwrap();
         engine.write(segment, &frames).unwrap();
         engine.barrier(&[segment]).unwrap();
-        // Of what an unclean stop leaves, the last frame is not claimed by anything.
+        // After an unclean shutdown, no durability claim covers the last frame.
         let claimed = if clean { &frames[..] } else { &frames[..frames.len() - 1] };
         let claimed_bytes: u64 =
             claimed.iter().map(|frame| frame_bytes(frame.header.payload_len)).sum();
         let at = HEADER_BYTES + place.index(claimed_bytes as usize) as u64;
         disk.flip(&path(segment), at, 1 << bit);
 
-        // The reader of the running engine.
+        // Read through the running engine.
         let seen = engine.read(segment, Index::ZERO, usize::MAX);
         prop_assert!(is_sound(seen, &frames) , "byte {at} passed a read");
         engine.create(id(1, next), Offset::ZERO).unwrap();
         drop(engine);
 
-        // The reader of a sealed segment.
+        // Read the segment after reopening it as sealed.
         let engine = open(&disk);
         engine.open_sealed(segment, Offset::ZERO).unwrap();
         engine.open_sealed(id(1, next), Offset::ZERO).unwrap();
@@ -405,7 +403,7 @@ proptest! {
                 prop_assert!(place.contains("00000000000000000000.log"), "{place}");
             }
             Ok(_) => {
-                // Only padding may change unseen: it is no part of an entry.
+                // Only a change to the padding may go undetected, because padding is not part of an entry.
                 let seen = engine.read(segment, Index::ZERO, usize::MAX).unwrap();
                 prop_assert_eq!(seen, stored(&frames), "byte {} passed recovery", at);
             }
@@ -414,7 +412,8 @@ proptest! {
     }
 }
 
-/// Refused as damaged, naming the byte and "crc", or all the bytes as written (padding was hit).
+/// Returns whether the read either failed with a CRC error that includes the byte position, or returned exactly the
+/// written bytes because only padding was corrupted.
 fn is_sound(read: std::io::Result<Vec<StoredEntry>>, frames: &[Frame]) -> bool {
     match read {
         Ok(entries) => entries == stored(frames),

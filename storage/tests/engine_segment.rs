@@ -1,4 +1,4 @@
-//! What the segment engine promises beyond the contract: files, faults, recovery.
+//! Tests the segment engine's guarantees beyond the engine contract: files, faults and recovery.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -60,7 +60,7 @@ fn path(dir: &Path, segment: SegmentId) -> PathBuf {
     dir.join(format!("segments/{}/{:020}.log", segment.group, segment.first.get()))
 }
 
-/// Where the n-th of equal frames begins.
+/// Returns the file position of the `nth` frame when all payloads are `LEN` bytes long.
 fn at(nth: u64) -> u64 {
     HEADER_BYTES + nth * frame_bytes(LEN as u32)
 }
@@ -75,7 +75,7 @@ fn indices(headers: &[Header]) -> Vec<(u64, u64)> {
     headers.iter().map(|h| (h.position.index.get(), h.position.term.get())).collect()
 }
 
-/// A closed directory with one segment whose frames 0, 1, 2 were written; `damage` is then done.
+/// Writes frames 0 to 2 to one segment, closes the engine, applies `damage` to the file, and reopens the engine.
 fn damaged(damage: impl Fn(&File), claim: Option<u64>) -> (tempfile::TempDir, SegmentEngine) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_at(dir.path());
@@ -115,7 +115,7 @@ fn a_frame_whose_records_do_not_begin_where_the_last_ones_end_is_refused() {
     drop(engine);
     let Err(RecoverError::Corrupt { why, .. }) = open_at(dir.path()).recover(id(1, 0), UNKNOWN)
     else {
-        panic!("it was recovered")
+        panic!("the segment was recovered")
     };
     let place = format!("byte {}", at(2));
     assert!(why.contains(&place) && why.contains("base offset at entry 2"), "{why}");
@@ -125,7 +125,7 @@ fn a_frame_whose_records_do_not_begin_where_the_last_ones_end_is_refused() {
 fn a_hole_that_a_later_frame_says_was_durable_is_refused_with_file_and_byte() {
     let (_dir, engine) = damaged(lose_frame_1, Some(1));
     let Err(RecoverError::Corrupt { place, why }) = engine.recover(id(1, 0), UNKNOWN) else {
-        panic!("a hole in durable entries was not refused")
+        panic!("a hole in durable entries was not rejected")
     };
     assert!(place.ends_with("segments/1/00000000000000000000.log"), "{place}");
     assert!(why.contains(&format!("frame at byte {}:", at(1))), "{why}");
@@ -192,7 +192,7 @@ fn a_removed_file_is_used_again_and_its_former_frames_never_show() {
     let mut first = 20;
     while inode(id(1, first)) != former {
         first += 1;
-        assert!(first < 30, "the file was not used again");
+        assert!(first < 30, "the file was not reused");
         engine.create(id(1, first), Offset::ZERO).unwrap();
     }
     drop(engine);
@@ -276,7 +276,7 @@ fn a_full_disk_poisons_the_segment_until_it_is_recovered() {
     let refused = engine.write(id(1, 0), &frames(3..6)).unwrap_err();
     assert!(refused.to_string().contains("recover it first"), "{refused}");
     assert_eq!(engine.read(id(1, 0), Index::ZERO, usize::MAX).unwrap().len(), 3);
-    // One of the three frames was written whole.
+    // One of the three frames was written completely.
     assert_eq!(engine.recover(id(1, 0), UNKNOWN).unwrap().len(), 4);
     engine.write(id(1, 0), &frames(4..6)).unwrap();
     engine.barrier(&[id(1, 0)]).unwrap();
@@ -302,7 +302,7 @@ fn a_barrier_syncs_as_often_as_its_plan_says() {
         let segments: Vec<SegmentId> = (0..dirty).map(|group| id(group, 0)).collect();
         for segment in &segments {
             engine.create(*segment, Offset::ZERO).unwrap();
-            // Too much for the journal.
+            // Write more than the journal accepts.
             engine.write(*segment, &frames(0..55)).unwrap();
         }
         let before = disk.counts();
@@ -328,7 +328,7 @@ fn a_small_barrier_takes_one_sync_however_many_segments_it_is_for() {
         engine.create(*segment, Offset::ZERO).unwrap();
     }
     let before = disk.counts();
-    // The journal is full several times meanwhile: then each segment is synced once.
+    // The journal fills up several times, and each time every segment is synced once.
     for index in 0..40 {
         for segment in &segments {
             engine.write(*segment, &[frame(index, 1, 50)]).unwrap();
@@ -351,7 +351,7 @@ fn what_was_written_before_a_segment_was_sealed_and_closed_is_made_durable_too()
     engine.write(id(1, 0), &frames(0..3)).unwrap();
     engine.create(id(1, 3), Offset::ZERO).unwrap();
     let open = disk.open_files();
-    // Idle files are closed for what has to be opened.
+    // At the descriptor limit, the engine closes idle files in order to open new ones.
     disk.limit_open_files(Some(open));
     for group in 2..8 {
         drop(engine.create(id(group, 0), Offset::ZERO));
@@ -397,7 +397,7 @@ fn a_barrier_reports_a_failed_writeback_for_any_number_of_files() {
         let disk = FaultyDisk::new(1);
         disk.set_mount(mount);
         let engine = open_on(&disk);
-        // Too much for the journal.
+        // Write more than the journal accepts.
         let segments = written(&engine, groups, 55);
         disk.fail_writeback();
         assert!(engine.barrier(&segments).is_err(), "{groups} files, mount: {mount}");
@@ -477,7 +477,7 @@ fn a_removed_group_returns_its_space_to_the_file_system() {
     engine.remove_group(GroupId::new(1)).unwrap();
     let deadline = Instant::now() + Duration::from_mins(5);
     while disk_usage(dir.path()) + (1 << 20) > before {
-        assert!(Instant::now() < deadline, "the space did not return");
+        assert!(Instant::now() < deadline, "the space was not freed");
         std::thread::yield_now();
     }
 }
@@ -487,7 +487,7 @@ fn disk_usage(dir: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(meta) if meta.is_dir() => disk_usage(&entry.path()),
         Ok(meta) => meta.blocks() * 512,
-        // Removed meanwhile.
+        // The file was removed concurrently.
         Err(_) => 0,
     };
     entries.flatten().map(size).sum()

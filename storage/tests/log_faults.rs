@@ -1,4 +1,4 @@
-//! A disk that fails: nobody is told that it did not, and nothing acknowledged is lost.
+//! Tests logs on a faulty disk: a failed write is never reported as successful, and no acknowledged write is lost.
 
 #![allow(
     clippy::unwrap_used,
@@ -59,7 +59,7 @@ fn a_failed_sync_breaks_the_log_and_only_it() {
     let (done, told) = logs::done();
     log.save_vote(vec![1], done).unwrap_err();
     told.recv_timeout(DEADLINE).unwrap().unwrap_err();
-    assert!(store.log(GroupId::new(1)).is_err(), "a broken log is not handed out");
+    assert!(store.log(GroupId::new(1)).is_err(), "a failed log cannot be opened");
 
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
     assert_eq!(store.failure(), None);
@@ -125,14 +125,14 @@ fn a_failed_vote_is_not_stored() {
     log.set_flush(FlushPolicy::Os);
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.fail_syncs(1);
-    // The append asked for no barrier: the vote does, for everything before it.
+    // The append needed no barrier, but the vote needs one that covers all earlier writes.
     let (done, told) = done();
     log.save_vote(vec![9], done).unwrap();
     told.recv_timeout(DEADLINE).unwrap().unwrap_err();
     assert_eq!(log.vote().unwrap(), None);
 }
 
-/// Holds the commit thread in a callback until the returned sender is used or dropped.
+/// Blocks the commit thread in a callback until the returned sender is used or dropped.
 fn hold(log: &Log, index: u64) -> mpsc::Sender<()> {
     let (release, held) = mpsc::channel::<()>();
     let (holding, holds) = mpsc::channel();
@@ -184,7 +184,7 @@ fn an_interval_counts_records_and_ends_by_itself() {
     }
     assert_eq!(store.counters().barriers, 0, "neither the hour nor three records have passed");
     append(&log, vec![data(1, 2, batch(1, 100, 2))]);
-    assert_eq!(store.counters().barriers, 1, "the third record");
+    assert_eq!(store.counters().barriers, 1, "the third record triggers a barrier");
 
     log.set_flush(FlushPolicy::Interval { every: Duration::from_millis(1), messages: 1000 });
     append(&log, vec![data(1, 3, batch(1, 100, 3))]);

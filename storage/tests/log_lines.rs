@@ -1,4 +1,5 @@
-//! The lines that a log writes about itself. Alone in its program: what one test listens to, others would switch off.
+//! Tests the tracing messages that a log emits. This test has its own binary, because other tests would disable the
+//! events that it captures.
 
 #![allow(
     clippy::unwrap_used,
@@ -50,7 +51,7 @@ fn what_is_said_of_a_log_names_it() {
     let mut text = String::new();
     lines.rewind().unwrap();
     lines.read_to_string(&mut text).unwrap();
-    for what in ["torn tail cut", "cannot read"] {
+    for what in ["truncating a torn tail", "cannot read"] {
         let named = |line: &str| line.contains(what) && line.contains("orders-3");
         assert!(text.lines().any(named), "{what}: {text}");
     }

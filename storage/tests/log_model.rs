@@ -1,4 +1,4 @@
-//! A log is its model, whatever is appended, truncated, purged and opened again, on both engines.
+//! Checks on both engines that a log matches its model after any sequence of appends, truncations, purges and reopens.
 
 #![allow(
     clippy::unwrap_used,
@@ -23,24 +23,24 @@ use storage::{EngineKind, Entry, EntryKind, FlushPolicy, GroupId, Index, Log, Ma
 
 const GROUP: GroupId = GroupId::new(7);
 
-/// What happens to the log.
+/// An operation on the log.
 #[derive(Debug, Clone)]
 enum Step {
-    /// Entries of these sizes; whether a new term begins.
+    /// Appends entries of these kinds and sizes, in a new term if the flag is set.
     Append(Vec<(Kind, usize)>, bool),
-    /// The same, without waiting for them.
+    /// Appends entries of these kinds and sizes without waiting for the flush.
     AppendOnly(Vec<(Kind, usize)>),
-    /// Truncate to this part (of 256) of what is there.
+    /// Truncates the log to this fraction (out of 255) of its entries.
     Truncate(u8),
-    /// Purge this part of what is there.
+    /// Purges this fraction (out of 255) of the entries.
     Purge(u8),
-    /// Purge beyond the end.
+    /// Purges beyond the last entry.
     PurgeBeyond(u8),
-    /// Take records from this sealed segment.
+    /// Removes records from the selected sealed segment.
     Rewrite(u8),
-    /// End the segment that takes entries.
+    /// Seals the active segment.
     Seal,
-    /// Open the store again, after a clean end or without one.
+    /// Reopens the store, after a clean shutdown if the flag is set.
     Reopen(bool),
 }
 
@@ -77,7 +77,7 @@ struct Run {
     model: Model,
     term: u64,
     seed: u64,
-    /// The last to go.
+    /// Declared last, so that it is dropped last.
     dir: tempfile::TempDir,
 }
 
@@ -157,7 +157,7 @@ impl Run {
         self.check_ends();
     }
 
-    /// Of a third of the batches all records go, of a third some.
+    /// Compacts a sealed segment: a third of the batches lose all their records, and another third lose some.
     fn rewrite(&mut self, which: u8) {
         let ends = self.log().sealed_ends();
         let Some(end) = ends.get(usize::from(which) % ends.len().max(1)) else { return };
@@ -170,7 +170,7 @@ impl Run {
                 1 => offset % 2 == 0,
                 _ => false,
             };
-            // Its base offset is not stamped in the model.
+            // The model's copy of the batch does not have the assigned base offset.
             let base = batch.base_offset();
             let left = batch.retain(1 << 20, |record| keep(record.offset - base)).unwrap();
             left.map(RecordBatch::into_bytes)

@@ -1,11 +1,11 @@
-//! A power cut takes nothing that was acknowledged, and leaves nothing that never was.
+//! Checks that a power cut loses no acknowledged write and never produces a state that the log never had.
 //!
-//! Segments live on the faulty disk, which loses and tears what no barrier covered. The state's sled
-//! is on the real file system; its picture is taken after every durable flush and put back at the
-//! cut. An acknowledgement counts if it came before the cut.
+//! The segments are on the faulty disk, which loses and tears writes that no barrier covered. The state store's sled
+//! database is on the real file system. It is snapshotted after every durable flush and restored at the power cut. Only
+//! acknowledgements that arrived before the power cut count.
 //!
-//! What must be found: the log as it was after some operation, not earlier than the last acknowledged
-//! one, or in the middle of an append or a truncation after it.
+//! The recovered log must match its state after the last acknowledged operation or a later one, or a state partway
+//! through a later append or truncation.
 
 #![allow(
     clippy::unwrap_used,
@@ -44,13 +44,13 @@ enum Step {
     Truncate(u8),
     Purge(u8),
     PurgeBeyond,
-    /// Take the records of some batches of this sealed segment.
+    /// Removes the records of some batches in the selected sealed segment.
     Rewrite(u8),
     Vote,
     Checkpoint,
-    /// The process dies and starts again; the page cache stays.
+    /// Kills and restarts the process. The page cache survives.
     Kill,
-    /// Wait for everything, so that the cut finds a quiet log too.
+    /// Waits for all pending operations, so that some power cuts hit an idle log.
     Wait,
 }
 
@@ -73,14 +73,13 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Debug, Clone, Default)]
 struct Past {
     entries: BTreeMap<u64, (Header, Bytes)>,
-    /// The next index after the operation, and the least that a torn append may leave.
+    /// The next index after the operation. `torn_next` is the lowest next index that a torn append may leave.
     next: u64,
     torn_next: u64,
     next_offset: Offset,
 }
 
-/// The machine: whether it has power, what its state's files were at the last flush, and what was
-/// acknowledged.
+/// The state of the simulated machine: whether it has power, and the last acknowledged operation and vote.
 #[derive(Default)]
 struct Machine {
     off: bool,
@@ -94,7 +93,7 @@ struct Run {
     machine: Arc<Mutex<Machine>>,
     store: Option<Store>,
     log: Option<Log>,
-    /// After operation 0, 1, 2 …
+    /// The state of the log after each operation, indexed by operation number.
     past: Vec<Past>,
     purged: Vec<Option<Marker>>,
     acknowledged_purge: Option<Marker>,
@@ -102,7 +101,7 @@ struct Run {
     votes: u64,
     term: u64,
     seed: u64,
-    /// The last to go.
+    /// Declared last, so that it is dropped last.
     dir: tempfile::TempDir,
 }
 
@@ -156,7 +155,7 @@ impl Run {
         self.purged.last().unwrap().map_or(0, |marker| marker.first_kept().get())
     }
 
-    /// A callback that notes, while there is power, that operation `number` is acknowledged.
+    /// Returns a callback that records operation `number` as acknowledged, unless the power is off.
     fn acknowledge(&self, number: usize, vote: Option<u64>) -> storage::Done {
         let machine = Arc::clone(&self.machine);
         let counts = vote.is_some() || self.policy == FlushPolicy::Always;
@@ -240,7 +239,7 @@ impl Run {
                 batch(2, *size, self.seed),
             ));
         }
-        // The number of the operation is that of the state it leads to.
+        // An operation has the same number as the state that it produces.
         let done = self.acknowledge(self.past.len(), None);
         let payloads: Vec<Bytes> = entries.iter().map(|entry| entry.payload.clone()).collect();
         let headers = self.log().append(entries, done).unwrap();
@@ -271,7 +270,8 @@ impl Run {
         self.past.push(past);
     }
 
-    /// As compaction does: durable before, durable after; at no time anything but the one or the other.
+    /// Rewrites a segment as compaction does. The segment is durable before and after, and never has any other
+    /// contents.
     fn rewrite(&mut self, which: u8) {
         self.step(&Step::Wait);
         let ends = self.log().sealed_ends();
@@ -310,7 +310,7 @@ impl Run {
         self.acknowledged_purge = Some(marker);
     }
 
-    /// Cuts the power, starts again, and compares.
+    /// Cuts the power, restarts the store, and compares the recovered log with its history.
     fn power_cut(&mut self) {
         {
             let mut machine = self.machine.lock().unwrap();
@@ -330,7 +330,7 @@ impl Run {
         let log = self.log.clone().unwrap();
         let state = log.state();
         let begin = state.purged.map_or(0, |marker| marker.first_kept().get());
-        assert!(self.purged.contains(&state.purged), "a purge point from nowhere");
+        assert!(self.purged.contains(&state.purged), "the purge point was never requested");
         let acknowledged = self.acknowledged_purge.map(|marker| marker.first_kept().get());
         assert!(begin >= acknowledged.unwrap_or(0), "an acknowledged purge is undone");
         let next = state.last.map_or(0, |last| last.index.get() + 1);
@@ -356,13 +356,14 @@ impl Run {
             matches(&past[acknowledged], past[acknowledged].next, past[acknowledged].next)
                 || (acknowledged + 1..past.len()).any(|number| {
                     let (before, after) = (&past[number - 1], &past[number]);
-                    // An append leaves some of its entries, a truncation some of what it takes.
+                    // An interrupted append may leave some of its entries, and an interrupted truncation some of those
+                    // that it removes.
                     matches(after, after.torn_next, after.next)
                         || matches(before, after.next, before.next)
                 });
         assert!(
             is_past,
-            "found {begin}..{next}, which is no past of the log since operation {acknowledged}: {:?}",
+            "found {begin}..{next}, which matches no state of the log since operation {acknowledged}: {:?}",
             self.past.iter().map(|past| (past.torn_next, past.next)).collect::<Vec<_>>()
         );
         self.compare_state(&log, next);
@@ -394,13 +395,13 @@ impl Run {
         machine.acknowledged = 0;
         machine.vote = self.votes;
         drop(machine);
-        // From here on this vote is the stored one.
+        // Store a new vote, so that the stored vote is known from here on.
         self.step(&Step::Vote);
         self.step(&Step::Wait);
     }
 }
 
-/// Makes `to` a copy of `from`, directories and all.
+/// Replaces `to` with a recursive copy of `from`.
 fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();

@@ -1,5 +1,5 @@
-//! What passes by itself, or stays: a full disk, too few descriptors, damaged segments. The log that meets it
-//! stops or tells; it can always be removed, and where the fault has passed it is opened again.
+//! Tests transient and permanent faults: a full disk, exhausted file descriptors and corrupt segments. The affected log
+//! stops or reports the fault. It can always be removed, and it can be reopened once a transient fault has cleared.
 
 #![allow(
     clippy::unwrap_used,
@@ -38,14 +38,14 @@ fn put(log: &Log, index: u64) -> mpsc::Receiver<std::io::Result<()>> {
     told
 }
 
-/// Appends until one is refused; returns its error and the index of the last that was not.
+/// Appends until an append fails. Returns the error and the index of the last successful append.
 fn fill(log: &Log, from: u64) -> (std::io::Error, u64) {
     for index in from..from + 10_000 {
         if let Err(error) = put(log, index).recv_timeout(DEADLINE).unwrap() {
             return (error, index - 1);
         }
     }
-    panic!("nothing was refused");
+    panic!("no append failed");
 }
 
 fn fault_count(store: &Store, fault: Fault) -> u64 {
@@ -67,8 +67,8 @@ fn a_log_that_stopped_over_a_full_disk_goes_on_once_there_is_room() {
 
     disk.limit_space(None);
     let again = store.log(GROUP).unwrap();
-    assert!(log.failure().is_some(), "who has the former handle is told so");
-    assert_eq!(again.state().last.unwrap().index, Index::new(last), "all that was acknowledged");
+    assert!(log.failure().is_some(), "the old handle still reports the failure");
+    assert_eq!(again.state().last.unwrap().index, Index::new(last), "no acknowledged entry is lost");
     append(&again, vec![data(1, last + 1, batch(1, 100, 9))]);
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
     drop((log, again, other, store));
@@ -84,14 +84,14 @@ fn a_log_that_found_no_descriptor_goes_on_once_there_are_some() {
     let log = store.log(GROUP).unwrap();
     append(&log, vec![data(1, 0, batch(1, 100, 0))]);
     disk.limit_open_files(Some(0));
-    // Some files were made ahead.
+    // Some spare files are already open, so the first few logs may still succeed.
     let begin = |group: &GroupId| {
         let log = store.log(*group).unwrap();
         put(&log, 0).recv_timeout(DEADLINE).unwrap().err()
     };
     let groups = (2..20).map(GroupId::new);
     let found = groups.into_iter().find_map(|group| Some((group, begin(&group)?)));
-    let (group, error) = found.expect("there are only so many");
+    let (group, error) = found.expect("the spare files run out");
     assert_eq!(Fault::of(&error), Fault::NoDescriptors);
     append(&log, vec![data(1, 1, batch(1, 100, 1))]);
 
@@ -109,7 +109,7 @@ fn idle_segments_are_closed_for_those_that_are_needed() {
     }
     let segments = log.sealed_ends().len() as u64;
     assert!(segments > 8, "{segments}");
-    // Room for two more than are open now, where every read below opens another file.
+    // Allow only two more open files, while the reads below open one file per segment.
     disk.limit_open_files(Some(disk.open_files() + 2));
     for index in 0..200 {
         let read = log.entries(Index::new(index)..Index::new(index + 1), 1).unwrap();
@@ -153,14 +153,14 @@ fn the_reserve_keeps_a_log_alive_when_others_fill_the_disk() {
     assert!(log.failure().is_none());
     let space = store.survey().unwrap();
     assert_eq!((space.reserve, space.state), (0, DiskState::Full));
-    assert!(!log.takes_records(), "what is left is for trims and votes");
+    assert!(!log.takes_records(), "the remaining space is kept for trims and votes");
 
     disk.limit_space(Some(64 * MIB));
     assert_eq!(store.survey().unwrap().reserve, 4 * MIB);
     assert_eq!(store.space().state, DiskState::Ample);
 }
 
-/// Fills some segments, and damages the first byte of a payload in the first one.
+/// Fills several segments, and corrupts one payload byte in the first segment.
 fn damaged(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
     let store = start(dir, disk);
     let log = store.log(GROUP).unwrap();
@@ -180,7 +180,7 @@ fn damaged(disk: &FaultyDisk, dir: &Path) -> (Store, Log) {
 fn a_damaged_segment_is_told_until_it_is_purged_and_the_rest_is_served() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new(6));
     let (store, log) = damaged(&disk, dir.path());
-    assert_eq!(log.damage(), None, "nobody has looked");
+    assert_eq!(log.damage(), None, "the segment has not been read yet");
     let error = log.entries(Index::new(0)..Index::new(1), 1).unwrap_err();
     assert_eq!(Fault::of(&error), Fault::Damaged);
     let told = log.damage().unwrap();

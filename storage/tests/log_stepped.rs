@@ -1,4 +1,5 @@
-//! A store whose commit cycles the caller runs: nothing happens until he does, or until somebody has to wait.
+//! Tests a store whose commit cycles the caller runs. Nothing is committed until the caller runs a cycle or an
+//! operation has to wait for one.
 
 #![allow(
     clippy::unwrap_used,
@@ -73,7 +74,7 @@ fn whoever_waits_for_a_cycle_runs_it_and_all_is_there_at_the_next_start() {
     log.sync().unwrap();
     drop(log);
     store.close().unwrap();
-    assert_eq!(cycles.run(), None, "it has ended");
+    assert_eq!(cycles.run(), None, "the store is closed");
     drop((store, cycles));
 
     let (store, _cycles, _) = stepped(dir.path(), &disk);
@@ -83,10 +84,10 @@ fn whoever_waits_for_a_cycle_runs_it_and_all_is_there_at_the_next_start() {
     assert_eq!(store.groups().unwrap(), []);
 }
 
-/// A process that is killed while it begins a segment may leave a file whose name is in the page cache only.
+/// A process that is killed while creating a segment may leave a file whose directory entry is only in the page cache.
 #[test]
 fn a_segment_that_a_killed_process_left_survives_a_power_cut_once_it_was_opened() {
-    // The second says which of the last changes of names the power cut leaves.
+    // The seed determines which of the last directory changes survive the power cut.
     for (calls, seed) in (0..30).flat_map(|calls| (0..10).map(move |seed| (calls, seed))) {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(seed);
@@ -96,7 +97,7 @@ fn a_segment_that_a_killed_process_left_survives_a_power_cut_once_it_was_opened(
         log.append(vec![data(1, 0, batch(3, 9000, 0))], callback).unwrap();
         log.sync().unwrap();
         disk.stop_after(calls);
-        // The next one needs a segment of its own.
+        // The next entry needs a new segment.
         let (callback, _told) = done();
         log.append(vec![data(1, 1, batch(3, 9000, 1))], callback).unwrap();
         log.work_off();

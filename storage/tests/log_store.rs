@@ -1,4 +1,4 @@
-//! The store around the logs: who may open it, what stays, what goes, on both engines.
+//! Tests the store on both engines: directory locking, persistence and the removal of logs.
 
 #![allow(
     clippy::unwrap_used,
@@ -29,7 +29,7 @@ use storage::{
 const ENGINES: [EngineKind; 2] = [EngineKind::Segment, EngineKind::Sled];
 const GROUP: GroupId = GroupId::new(5);
 
-/// Appends so many entries of 4 KB: four fill a segment.
+/// Appends `entries` entries of about 4 KB each, so that a few of them fill a segment.
 fn fill(log: &Log, entries: u64) {
     let next = log.state().last.map_or(0, |last| last.index.get() + 1);
     for index in next..next + entries {
@@ -74,8 +74,8 @@ fn a_removed_group_is_gone_and_its_id_is_free() {
 
         store.remove(GROUP).unwrap();
         assert_eq!(store.groups().unwrap(), []);
-        assert!(log.append(Vec::new(), Box::new(drop)).is_err(), "the old handle is dead");
-        assert_eq!(store.remove(GROUP).err().map(|error| error.to_string()), None, "twice is once");
+        assert!(log.append(Vec::new(), Box::new(drop)).is_err(), "the old handle rejects appends");
+        assert_eq!(store.remove(GROUP).err().map(|error| error.to_string()), None, "removal is idempotent");
 
         drop(log);
         let log = store.log(GROUP).unwrap();
@@ -127,7 +127,7 @@ fn a_purge_at_a_sealed_end_returns_the_space() {
         assert_eq!(log.sealed_ends().len(), 1);
         assert!(log.disk_bytes().unwrap() < full / 2, "{full}");
         log.purge(ends[0].marker).unwrap();
-        assert_eq!(log.state().purged, Some(ends[ends.len() - 2].marker), "never backwards");
+        assert_eq!(log.state().purged, Some(ends[ends.len() - 2].marker), "the purge point never moves back");
         let wrong = Marker { next_offset: Offset::new(1), ..ends[ends.len() - 1].marker };
         assert!(log.purge(wrong).unwrap_err().to_string().contains("next offset"));
     }
@@ -146,7 +146,7 @@ fn segments_that_are_kept_by_hard_links_are_not_used_again() {
     log.purge(log.sealed_ends()[0].marker).unwrap();
     fill(&log, 40);
     log.sync().unwrap();
-    assert!(std::fs::read(&kept).unwrap() == before, "it was written over");
+    assert!(std::fs::read(&kept).unwrap() == before, "the linked file was overwritten");
 }
 
 #[test]
@@ -167,9 +167,9 @@ fn a_trim_of_everything_begins_a_segment() {
             log.sealed_ends().len()
         };
         let next = log.state().next_offset.get();
-        assert_eq!(trim(2, next - 1), 0, "a record stays");
-        assert_eq!(trim(3, next), 1, "all records lie in a segment that can go");
-        assert_eq!(trim(4, next + 1), 1, "there was no record since");
+        assert_eq!(trim(2, next - 1), 0, "one record remains");
+        assert_eq!(trim(3, next), 1, "all records are in a sealed segment");
+        assert_eq!(trim(4, next + 1), 1, "no record was appended since");
         assert_eq!(log.sealed_ends()[0].marker.position.index, Index::new(2));
     }
 }
@@ -241,8 +241,8 @@ fn checkpoints_come_back_whole_or_not_at_all() {
     }
 }
 
-/// A power cut may leave the note of what was committed and lose the entries it speaks of, with the cut that made
-/// room for them. What an older leader had left there was never committed.
+/// A power cut may preserve the saved committed position but lose the entries that it refers to, together with the
+/// truncation that preceded them. The older leader's entries that remain were never committed.
 #[test]
 fn a_tail_of_an_older_term_is_not_taken_for_committed() {
     for engine in ENGINES {
@@ -297,7 +297,7 @@ fn the_tail_cache_keeps_to_its_budget() {
     for log in &logs {
         fill(log, 10);
     }
-    // A callback is called before its cycle evicts: the next cycle is over when this one answers.
+    // A cycle runs its callbacks before it evicts. Once this sync returns, the previous cycle's eviction is complete.
     logs[0].sync().unwrap();
     let cached = store.counters().cache_bytes;
     assert!(cached <= budget as u64, "{cached} of {budget}");
@@ -320,12 +320,12 @@ fn consumers_read_from_the_middle_of_a_batch() {
         };
         assert_eq!(read(4, 30), Some(3), "batches hold three records");
         assert_eq!(read(28, 30), Some(27));
-        assert_eq!(read(28, 29), None, "the batch ends beyond");
+        assert_eq!(read(28, 29), None, "the batch ends beyond the limit");
         assert_eq!(read(30, 31), None, "nothing there yet");
     }
 }
 
-/// How many entries the log's segments have, the last one's too.
+/// Returns the number of entries in each segment, including the active one.
 fn segments(log: &Log) -> Vec<u64> {
     let (sealed, active) = log.segment_ends();
     let ends: Vec<u64> =
@@ -334,7 +334,7 @@ fn segments(log: &Log) -> Vec<u64> {
     ends.iter().zip(begins).map(|(end, begin)| end - begin).collect()
 }
 
-/// A batch of one record with a key, at a time.
+/// Builds a batch of one keyed record with the given timestamp.
 fn record_at(timestamp: i64) -> Bytes {
     let record = Record { timestamp, key: Some("k".into()), ..Record::default() };
     RecordBatch::build(&[record], Compression::None).into_bytes()
@@ -347,10 +347,10 @@ fn a_segment_ends_with_the_bytes_of_its_log() {
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         fill(&log, 6);
-        assert_eq!(segments(&log), [2, 2, 2], "as the store says");
+        assert_eq!(segments(&log), [2, 2, 2], "the store's segment size applies");
         log.set_roll(Roll { bytes: Some(30 << 10), ms: None });
         fill(&log, 5);
-        assert_eq!(segments(&log), [2, 2, 6, 1], "the log's own from now on");
+        assert_eq!(segments(&log), [2, 2, 6, 1], "the log's own segment size applies");
         log.set_roll(Roll { bytes: Some(10 << 10), ms: None });
         fill(&log, 3);
         assert_eq!(segments(&log), [2, 2, 6, 1, 1, 1, 1]);
@@ -368,13 +368,13 @@ fn a_segment_ends_with_the_time_of_its_records() {
         for (index, time) in (0..).zip(times) {
             append(&log, vec![data(1, index, record_at(time))]);
         }
-        // A command has no time.
+        // A command has no timestamp.
         let command =
             Entry { position: position(1, 9), kind: EntryKind::Command, payload: Bytes::new() };
         append(&log, vec![command]);
         assert_eq!(segments(&log), [3, 3, 1, 3]);
         drop((log, store));
-        // The time of the segment's first record is known again.
+        // Reopening recovers the timestamp of the segment's first record.
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         log.set_roll(Roll { bytes: None, ms: Some(100) });
@@ -390,7 +390,7 @@ fn a_sealed_log_begins_a_segment_with_the_next_append() {
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
         log.seal().unwrap();
-        assert_eq!(segments(&log), [0; 0], "nothing is there to seal");
+        assert_eq!(segments(&log), [0; 0], "an empty log has nothing to seal");
         fill(&log, 2);
         log.seal().unwrap();
         log.seal().unwrap();
@@ -401,7 +401,7 @@ fn a_sealed_log_begins_a_segment_with_the_next_append() {
         drop((log, store));
         let store = open(dir.path(), engine);
         let log = store.log(GROUP).unwrap();
-        assert_eq!(log.sealed_ends().len(), 2, "sealed it stays");
+        assert_eq!(log.sealed_ends().len(), 2, "the segment stays sealed");
         fill(&log, 1);
         assert_eq!(segments(&log), [2, 1, 1]);
     }
@@ -432,9 +432,9 @@ fn a_reader_passes_over_batches_without_records_and_learns_how_far_it_read() {
         };
         // Three records each: entry 2 has offsets 6..9.
         assert_eq!(segments(&log), [2, 2, 2, 2, 1]);
-        assert_eq!(read(0, 27, 1), [(6, 3)], "the first that has any");
-        assert_eq!(read(0, 18, 1 << 20), [(6, 3), (9, 3), (15, 0)], "and where it ended");
-        assert_eq!(read(12, 18, 1 << 20), [(15, 0)], "nothing but that");
+        assert_eq!(read(0, 27, 1), [(6, 3)], "the first non-empty batch");
+        assert_eq!(read(0, 18, 1 << 20), [(6, 3), (9, 3), (15, 0)], "an empty batch marks the end");
+        assert_eq!(read(12, 18, 1 << 20), [(15, 0)], "only the last empty batch");
         assert_eq!(read(13, 24, 1), [(21, 3)]);
         assert_eq!(read(0, 6, 1 << 20), [(3, 0)]);
     }
@@ -449,9 +449,9 @@ fn a_batch_of_other_offsets_is_not_put_in_the_place_of_one() {
         fill(&log, 4);
         let other = batch(2, 100, 1);
         let error = log.rewrite(Index::new(1), &mut |_| Ok(Some(other.clone()))).unwrap_err();
-        assert!(error.to_string().contains("entry 0: 2 offsets in place of 3"), "{error}");
+        assert!(error.to_string().contains("entry 0: the replacement spans 2 offsets instead of 3"), "{error}");
         let last = log.rewrite(Index::new(3), &mut |_| Ok(Some(other.clone())));
-        assert_eq!(last.unwrap(), 0, "the segment that takes entries is left alone");
+        assert_eq!(last.unwrap(), 0, "the active segment is not rewritten");
     }
 }
 

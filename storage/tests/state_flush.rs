@@ -1,4 +1,4 @@
-//! A durable flush of the state reaches the device, which sled's own does not.
+//! Checks that a durable flush of the state store reaches the device, unlike sled's own flush.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use storage::{State, Table};
 
-/// Flush requests that the device under `dir` has completed (`Documentation/block/stat.rst`).
+/// Returns the number of flush requests that the device under `dir` has completed (`Documentation/block/stat.rst`).
 fn device_flushes(dir: &Path) -> Option<u64> {
     let device = std::fs::metadata(dir).unwrap().dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -34,11 +34,11 @@ fn every_durable_flush_reaches_the_device() {
     match (device_before, device_flushes(dir.path())) {
         (Some(before), Some(after)) => {
             let flushed = after - before;
-            assert!(flushed >= FLUSHES, "{FLUSHES} durable flushes, {flushed} of the device");
+            assert!(flushed >= FLUSHES, "{FLUSHES} durable flushes caused {flushed} device flushes");
         }
-        // A file system without a device that counts (tmpfs, overlay): the calls were counted above.
+        // The file system has no block device statistics (tmpfs, overlay). The calls were counted above.
         _ => println!(
-            "{}: no device to ask; only fdatasync calls were counted",
+            "{}: no device statistics; only fdatasync calls were counted",
             dir.path().display()
         ),
     }

@@ -146,7 +146,8 @@ impl RecordBatch {
         self.validated_with(&records)
     }
 
-    /// Does what [`RecordBatch::validated`] does, given the result of [`RecordBatch::decode`] for this batch.
+    /// Validates the records and corrects the header's max timestamp, like [`RecordBatch::validated`]. `records` must
+    /// be the result of [`RecordBatch::decode`] for this batch.
     pub fn validated_with(self, records: &Records) -> Result<Self, BatchError> {
         Ok(self.with_max_timestamp(max_timestamp(records)?))
     }

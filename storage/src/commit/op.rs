@@ -15,7 +15,7 @@ pub(crate) struct Op {
     pub(crate) done: Completion,
 }
 
-/// What the commit thread does for an operation.
+/// The kind of an operation, with its arguments.
 pub(crate) enum Work {
     /// Writes entries. An append without entries is queued only for its completion.
     Append {

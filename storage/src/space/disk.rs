@@ -1,6 +1,6 @@
-//! A disk that gives its reserve back when it is full, and then tries once more.
+//! A disk wrapper that releases the reserve when an operation runs out of space, and then retries it once.
 //!
-//! Syncs are not tried again: after one that failed the kernel may have dropped what it should write.
+//! Syncs are never retried, because after a failed sync the kernel may have dropped the dirty pages.
 
 use super::Space;
 use crate::Fault;
@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The disk with its reserve.
+/// A disk that falls back on the reserve when it is full.
 pub(crate) struct ReservedDisk {
     disk: Arc<dyn Disk>,
     space: Arc<Space>,
@@ -30,7 +30,7 @@ impl ReservedDisk {
     }
 }
 
-/// Does it; a second time if there was no space and there is some now.
+/// Runs `act`. If it fails for lack of space and the reserve can be released, retries it once.
 fn with_reserve<T>(space: &Space, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     match act() {
         Err(error) if Fault::of(&error) == Fault::NoSpace && space.give_back() => act(),
@@ -38,7 +38,7 @@ fn with_reserve<T>(space: &Space, mut act: impl FnMut() -> io::Result<T>) -> io:
     }
 }
 
-#[deny(clippy::missing_trait_methods, reason = "a default would hide what the disk below says")]
+#[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped disk")]
 impl Disk for ReservedDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         with_reserve(&self.space, || self.disk.create(path)).map(|file| self.file(file))
@@ -85,10 +85,10 @@ impl Disk for ReservedDisk {
     }
 }
 
-#[deny(clippy::missing_trait_methods, reason = "a default would hide what the disk below says")]
+#[deny(clippy::missing_trait_methods, reason = "a default method would bypass the wrapped file")]
 impl DiskFile for ReservedFile {
     fn write_all_at(&self, at: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        // A write moves its slices on: the second one needs them as they were.
+        // A write advances its slices, so keep the originals for the retry.
         let mut whole = slices.to_vec();
         match self.file.write_all_at(at, slices) {
             Err(error) if Fault::of(&error) == Fault::NoSpace && self.space.give_back() => {

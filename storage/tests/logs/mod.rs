@@ -1,4 +1,4 @@
-//! A log's model, and what the log tests need to build one.
+//! A reference model of a log, and helpers shared by the log tests.
 
 use bytes::Bytes;
 use protocol::batch::{Compression, HEADER_BYTES, Record, RecordBatch};
@@ -12,7 +12,7 @@ use storage::{
     StoreOptions, StoredEntry, Term,
 };
 
-/// Small, so that few entries fill several segments.
+/// A small segment size, so that a few entries fill several segments.
 pub const SEGMENT_BYTES: u64 = 16 << 10;
 
 pub fn options(dir: &Path, engine: EngineKind, disk: Arc<dyn Disk>) -> StoreOptions {
@@ -29,7 +29,7 @@ pub fn open(dir: &Path, engine: EngineKind) -> Store {
     Store::open(options(dir, engine, Arc::new(RealDisk))).unwrap()
 }
 
-/// A batch of `records` records in about `bytes` bytes, told from others by `seed`.
+/// Builds a batch of `records` records and about `bytes` bytes. `seed` makes its contents unique.
 pub fn batch(records: u32, bytes: usize, seed: u64) -> Bytes {
     let each = bytes / records as usize + 1;
     let records: Vec<Record> = (0..records)
@@ -51,13 +51,13 @@ pub fn position(term: u64, index: u64) -> Position {
     Position::new(Term::new(term), Index::new(index))
 }
 
-/// A callback and where its result arrives.
+/// Returns a completion callback and the receiver of its result.
 pub fn done() -> (Done, mpsc::Receiver<std::io::Result<()>>) {
     let (tell, told) = mpsc::sync_channel(1);
     (Box::new(move |result| tell.send(result).unwrap()), told)
 }
 
-/// Appends and waits until it is flushed.
+/// Appends entries and waits until they are flushed.
 pub fn append(log: &Log, entries: Vec<Entry>) -> Vec<Header> {
     let (done, told) = done();
     let headers = log.append(entries, done).unwrap();
@@ -65,11 +65,11 @@ pub fn append(log: &Log, entries: Vec<Entry>) -> Vec<Header> {
     headers
 }
 
-/// What a log should be.
+/// The expected contents of a log.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     pub purged: Option<Marker>,
-    /// The entries above the purge point, payloads as they came.
+    /// The entries above the purge point, with their payloads as they were appended.
     pub entries: Vec<(Header, Bytes)>,
 }
 
@@ -92,7 +92,7 @@ impl Model {
         last.or(self.purged.map(|marker| marker.position))
     }
 
-    /// Takes the entries in; returns the headers they should get.
+    /// Appends entries to the model, and returns the headers that the log should assign.
     pub fn append(&mut self, entries: &[Entry]) -> Vec<Header> {
         let mut headers = Vec::new();
         for entry in entries {
@@ -124,14 +124,13 @@ impl Model {
         self.purged = Some(marker);
     }
 
-    /// Takes records from the data entries up to `end` of the segment that begins at `first`, as `edit`
-    /// does; the log does the same.
+    /// Applies `edit` to the data entries of the sealed segment that ends at `end`, in both the model and `log`.
     pub fn rewrite(&mut self, end: u64, log: &Log, edit: impl Fn(u64, &Bytes) -> Option<Bytes>) {
         let sealed = log.sealed_ends();
         let place = sealed.iter().position(|sealed| sealed.marker.position.index.get() == end);
         let before = place.and_then(|place| place.checked_sub(1));
         let first = before.map_or(0, |before| sealed[before].marker.position.index.get() + 1);
-        // What of a segment was purged stays in it.
+        // A segment may still contain purged entries, which the model no longer has.
         for (header, payload) in &mut self.entries {
             let index = header.position.index.get();
             let is_in = place.is_some() && (first..=end).contains(&index);
@@ -150,7 +149,7 @@ impl Model {
         .unwrap();
     }
 
-    /// The marker of a purge up to `index`.
+    /// Returns the marker for a purge up to `index`.
     pub fn marker(&self, index: u64) -> Marker {
         if let Some((header, _)) = self.entries.get((index - self.begin()) as usize) {
             return Marker { position: header.position, next_offset: header.next_offset() };
@@ -159,7 +158,7 @@ impl Model {
         Marker { position: position(term, index), next_offset: self.next_offset().plus(7) }
     }
 
-    /// Panics at the first difference.
+    /// Compares `log` with the model, and panics at the first difference.
     pub fn check(&self, log: &Log) {
         let state = log.state();
         assert_eq!(state.purged, self.purged);
@@ -233,7 +232,7 @@ impl Model {
     }
 }
 
-/// A payload without what a log stamps.
+/// Returns the parts of a payload other than the base offset and leader epoch, which the log sets.
 fn unstamped(payload: &Bytes, header: &Header) -> (Bytes, Bytes) {
     if header.kind != EntryKind::Data {
         return (Bytes::new(), payload.clone());
