@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 const PARTITIONS: u32 = 6;
 const TOPIC: &str = "work";
-/// Its members fetch by themselves.
+/// The group whose members fetch records themselves.
 const FETCHERS: &str = "fetchers";
-/// Its members are read for.
+/// The group whose members poll, so the server fetches records for them.
 const POLLERS: &str = "pollers";
 
-/// Which node coordinates the group.
+/// Returns the index of the node that coordinates the group.
 async fn coordinator(cluster: &Cluster, group: &str) -> usize {
     let mut nodes = Nodes::of(cluster, 0);
     eventually("the group has a coordinator", async || {
@@ -24,7 +24,7 @@ async fn coordinator(cluster: &Cluster, group: &str) -> usize {
     .await
 }
 
-/// Waits until the group does not know the member any more.
+/// Waits until the member has been removed from the group.
 async fn until_expelled(cluster: &Cluster, group: &str, member: &Member) {
     let id = member.id.borrow().clone();
     let mut nodes = Nodes::of(cluster, 0);
@@ -36,22 +36,22 @@ async fn until_expelled(cluster: &Cluster, group: &str, member: &Member) {
     .await;
 }
 
-/// Waits until both groups were given more.
+/// Waits until each group has received `more` further records.
 async fn until_more(books: &[&Arc<Book>], more: usize) {
     let goals: Vec<usize> = books.iter().map(|book| book.given() + more).collect();
-    eventually("both groups go on", async || {
+    eventually("both groups make progress", async || {
         let all = books.iter().zip(&goals).all(|(book, goal)| book.given() >= *goal);
         all.then_some(())
     })
     .await;
 }
 
-/// Waits until a group was given everything, and compares it with what is in the log.
+/// Waits until a group has received all records, and compares them with the log.
 async fn check(cluster: &Cluster, ledger: &Ledger, book: &Arc<Book>) {
     for partition in 0..PARTITIONS {
         let log = cluster.read_all(0, TOPIC, partition).await;
         ledger.check(partition, &log);
-        eventually("the group was given everything", async || {
+        eventually("the group has received all records", async || {
             (book.values(partition.into()).len() >= log.len()).then_some(())
         })
         .await;
@@ -64,7 +64,7 @@ async fn check(cluster: &Cluster, ledger: &Ledger, book: &Arc<Book>) {
 async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     let options = Options::three("segment").with_flag("--coordinators", 4);
     let mut cluster = Cluster::start(options).await;
-    // A producer does not wait for ever for a node that is stopped.
+    // The timeout keeps a producer from waiting indefinitely for a paused node.
     cluster.client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
     cluster.create_topic(TOPIC, PARTITIONS, json!({})).await;
     let load = Load::start(&cluster, TOPIC, PARTITIONS);
@@ -80,7 +80,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     let books = [&by_fetch, &by_poll];
     until_more(&books, 200).await;
 
-    // A member of each crashes, and another comes in its place.
+    // One member of each group crashes and is replaced.
     fetchers.remove(0).crash().await;
     pollers.remove(0).crash().await;
     until_more(&books, 100).await;
@@ -88,7 +88,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     pollers.push(poller(&cluster));
     until_more(&books, 100).await;
 
-    // A member of each stands still for longer than its session, and goes on where it stood.
+    // One member of each group pauses for longer than its session timeout, then resumes with stale state.
     fetchers[0].wish(Wish::Pause);
     pollers[0].wish(Wish::Pause);
     until_expelled(&cluster, FETCHERS, &fetchers[0]).await;
@@ -98,7 +98,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
     pollers[0].wish(Wish::Run);
     until_more(&books, 100).await;
 
-    // The coordinator dies in the middle of commits, and of a rebalance.
+    // The coordinator is killed during commits and a rebalance.
     for group in [FETCHERS, POLLERS] {
         let leader = coordinator(&cluster, group).await;
         fetchers.push(fetcher(&cluster));
@@ -109,7 +109,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
         cluster.until_healthy().await;
     }
 
-    // It hangs, comes back, and thinks that it still is the one.
+    // The coordinator hangs, then resumes as a stale leader.
     let leader = coordinator(&cluster, FETCHERS).await;
     cluster.pause(leader).await;
     until_more(&books, 100).await;
@@ -127,7 +127,7 @@ async fn two_groups_lose_nothing_while_members_and_coordinators_fail() {
         watcher.stop().await;
     }
     eprintln!(
-        "{} records: fetchers were given {} again, and refused {} stale commits; pollers {} again",
+        "{} records: fetchers had {} redelivered and {} stale commits rejected; pollers had {} redelivered",
         by_fetch.given(),
         by_fetch.repeated(),
         by_fetch.fenced(),

@@ -1,5 +1,5 @@
-//! Whom a node answers, and what one caller can cost it: names, pages of other origins, requests that are
-//! answered before they are whole, bodies and answers that take memory.
+//! Which HTTP requests a node serves, and the resources that one client can use: host names, cross-origin requests,
+//! responses sent before the request is complete, and the memory held by bodies and responses.
 
 use crate::http_cluster::{Client, Cluster, DEADLINE, Interface, eventually, header};
 use crate::memory::bodies_bytes;
@@ -27,7 +27,7 @@ async fn exchange(address: SocketAddr, request: &str) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-/// The status of an answer as it came.
+/// Parses the status code of a raw response.
 fn status(answer: &str) -> u16 {
     answer.split(' ').nth(1).unwrap_or_else(|| panic!("{answer:?}")).parse().unwrap()
 }
@@ -53,7 +53,7 @@ async fn a_request_that_two_parsers_read_differently_is_refused() {
         let answer = exchange(address, &head).await;
         assert_eq!(status(&answer), expected, "{head:?}: {answer}");
     }
-    // What came before it on the connection is answered, and nothing that comes after it.
+    // Requests that precede the invalid one on the connection get a response; later ones do not.
     let good = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let bad = "POST /topics HTTP/1.1\nHost: localhost\r\nContent-Length: 60\r\n\r\n";
     let answer = exchange(address, &format!("{good}{bad}{good}")).await;
@@ -124,7 +124,7 @@ async fn a_page_of_another_origin_changes_nothing() {
         assert_eq!(header(&read, "cross-origin-resource-policy"), "same-origin");
         assert_eq!(header(&read, "x-content-type-options"), "nosniff");
     }
-    // A page of its own does, and so does what is no page.
+    // Same-origin requests and non-browser requests are allowed.
     for (name, value) in [("sec-fetch-site", "same-origin"), ("accept", "*/*")] {
         let request = client.get("/v1/groups/g/members/m/records");
         let polled: Value = request.header(name, value).send().await.unwrap().json().await.unwrap();
@@ -186,7 +186,7 @@ async fn an_allowed_origin_is_told_what_its_pages_may_do() {
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(header(&response, "access-control-allow-origin"), good);
     assert_eq!(header(&response, "access-control-expose-headers"), "*");
-    // An error can be read as well.
+    // Error responses also carry the CORS header.
     let response = client.get("/v1/topics/none").header("origin", good).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NOT_FOUND);
     assert_eq!(header(&response, "access-control-allow-origin"), good);
@@ -200,7 +200,7 @@ async fn an_allowed_origin_is_told_what_its_pages_may_do() {
         let varies = response.headers().get_all("vary");
         assert!(varies.iter().any(|value| value == "origin"));
     }
-    // Without the setting nothing is shared.
+    // Without configured origins, CORS is disabled.
     let response = preflight(&cluster.client(0), good).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
     assert!(!response.headers().contains_key("access-control-allow-origin"));
@@ -208,7 +208,7 @@ async fn an_allowed_origin_is_told_what_its_pages_may_do() {
     cluster.stop().await;
 }
 
-/// A caller that sends all of its request before it looks for an answer, as many do.
+/// Sends the whole request before reading the response, as many clients do.
 async fn sends_first(address: SocketAddr, head: &str, body: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -292,7 +292,7 @@ async fn bytes_that_were_announced_and_did_not_come_count_nothing() {
     cluster.stop().await;
 }
 
-/// Waits until so many requests are being answered, the one that asks among them.
+/// Waits until `count` requests are in flight, including the metrics request itself.
 async fn until_in_flight(client: &Client, count: usize) {
     let line = format!("ottla_http_requests_in_flight {count}");
     eventually("the requests are in flight", async || {
@@ -315,7 +315,7 @@ async fn one_address_fills_its_own_part_of_the_budget_only() {
     };
     let interface = Interface::open(cluster.broker(0), limits).await;
     let client = interface.client();
-    // The first holds most of what this address has.
+    // The first request holds most of this address's budget.
     let mut first = TcpStream::connect(interface.address).await.unwrap();
     let head = format!(
         "POST {RECORDS} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {OCTETS}\r\n\
@@ -324,17 +324,17 @@ async fn one_address_fills_its_own_part_of_the_budget_only() {
     first.write_all(head.as_bytes()).await.unwrap();
     first.write_all(&vec![b'x'; 250 << 10]).await.unwrap();
     let counts = async || (bodies_bytes(&client).await >= 250 << 10).then_some(());
-    eventually("all that was sent counts", counts).await;
+    eventually("all sent bytes are accounted for", counts).await;
     let body = vec![b'x'; 100 << 10];
     let response = client.post(RECORDS, OCTETS, body.clone()).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
-    // Another address is not.
+    // Another address is not limited.
     let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into()));
     let other = other.build().unwrap().post(format!("http://{}{RECORDS}", interface.address));
     let response = other.header("content-type", OCTETS).body(body.clone()).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     drop(first);
-    eventually("what it held is given back", async || {
+    eventually("the request's memory is released", async || {
         let response = client.post(RECORDS, OCTETS, body.clone()).send().await.unwrap();
         (response.status() == StatusCode::OK).then_some(())
     })
@@ -350,7 +350,7 @@ async fn a_few_bytes_that_inflate_to_many_are_refused_within_the_budget() {
     let limits = Limits { bodies_bytes_max: 4 << 20, ..Limits::DEFAULT };
     let interface = Interface::open(cluster.broker(0), limits).await;
     let client = interface.client();
-    // As streams, which do not say their size.
+    // Use streaming compression, which does not declare the decompressed size.
     let mut zstd = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     for _ in 0..64 {
@@ -378,7 +378,7 @@ async fn answers_that_nobody_takes_are_bounded_together() {
     let client = cluster.client(0);
     client.topic("t", json!({ "config": { "compression.type": "zstd" } })).await;
     let value = "0123456789".repeat(VALUE_BYTES / 10);
-    // More than the kernel takes of an answer that nobody reads.
+    // The response must be larger than the kernel's socket buffers.
     for _ in 0..12 {
         let sent = client.post(RECORDS, OCTETS, value.clone()).send().await.unwrap();
         assert_eq!(sent.status(), StatusCode::OK);
@@ -406,10 +406,10 @@ async fn answers_that_nobody_takes_are_bounded_together() {
         (refused || readers.len() > 50).then_some(refused)
     })
     .await;
-    assert!(refused, "{} answers wait", readers.len());
+    assert!(refused, "{} responses are pending", readers.len());
     assert_eq!(other.get("/livez").send().await.unwrap().status(), StatusCode::OK);
     drop(readers);
-    eventually("what they held is given back", async || {
+    eventually("the responses' memory is released", async || {
         let response = other.get(RECORDS).send().await.unwrap();
         (response.status() == StatusCode::OK).then_some(())
     })
@@ -481,9 +481,9 @@ async fn a_slow_reader_is_let_go_after_a_named_time() {
     let mut slow = socket.connect(interface.address).await.unwrap();
     let one = format!("GET {RECORDS} HTTP/1.1\r\nHost: localhost\r\nAccept: {JSON}\r\n\r\n");
     slow.write_all(one.repeat(8).as_bytes()).await.unwrap();
-    // It takes a byte now and then, which is no reason to keep it.
+    // Reading an occasional byte does not keep the connection open.
     let other = interface.client();
-    eventually("the slow reader is let go", async || {
+    eventually("the slow reader is disconnected", async || {
         let _some = timeout(Duration::from_millis(1), slow.read(&mut [0; 1])).await;
         let metrics = other.get("/metrics").send().await.unwrap().text().await.unwrap();
         metrics.lines().any(|line| line == "ottla_http_connections 1").then_some(())

@@ -1,5 +1,5 @@
-//! Consumers as REST Proxy v2 has them: an exchange exactly as its vendor documents it, by `curl` and byte
-//! for byte over a socket; and what is done with each of the routes.
+//! REST Proxy v2 consumers: the exchange from Confluent's documentation, run both with `curl` and as raw bytes over a
+//! socket, and the behaviour of each route.
 
 use crate::http_cluster::{Client, Cluster, eventually};
 use reqwest::Method;
@@ -14,7 +14,7 @@ const V2: &str = "application/vnd.kafka.v2+json";
 const V2_JSON: &str = "application/vnd.kafka.json.v2+json";
 const V2_BINARY: &str = "application/vnd.kafka.binary.v2+json";
 
-/// One request of the documented exchange and its documented answer.
+/// One request of the documented exchange and its documented response.
 struct Step {
     method: &'static str,
     path: String,
@@ -24,7 +24,7 @@ struct Step {
     answer: Option<Value>,
 }
 
-/// The quick start of the vendor's documentation, with the commit that its reference describes.
+/// Returns the quick start from Confluent's documentation, plus the commit from its API reference.
 fn documented(address: SocketAddr) -> Vec<Step> {
     let instance = "/consumers/my_json_consumer/instances/my_consumer_instance";
     let step = |method, path: &str, headers: &[String], data, status, answer| Step {
@@ -113,7 +113,7 @@ impl Step {
         }
         let Some(expected) = &self.answer else { return };
         let mut found: Value = serde_json::from_str(body).unwrap();
-        // What is ours on top: a time.
+        // Ottla adds a timestamp to each record.
         for record in found.as_array_mut().into_iter().flatten() {
             let timestamp = record.as_object_mut().unwrap().remove("timestamp");
             assert!(timestamp.is_some_and(|ms| ms.as_i64() > Some(1_700_000_000_000)), "{what}");
@@ -121,7 +121,7 @@ impl Step {
         assert_eq!(&found, expected, "{what}");
     }
 
-    /// What a shell would be told.
+    /// Runs the step with `curl`. Returns `None` if `curl` is not installed.
     fn curl(&self, address: SocketAddr) -> Option<(u16, String)> {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--write-out", "\n%{http_code}", "-X", self.method]);
@@ -142,7 +142,7 @@ impl Step {
         Some((status.parse().unwrap(), body.to_owned()))
     }
 
-    /// The bytes that `curl` sends, and what comes back.
+    /// Sends the same bytes as `curl` over a socket, and returns the status and body of the response.
     async fn bytes(&self, address: SocketAddr) -> (u16, String) {
         let Self { method, path, headers, data, .. } = self;
         let mut request =
@@ -178,7 +178,7 @@ async fn the_documented_exchange_works_unchanged() {
         for step in documented(address) {
             let answered =
                 if by_curl { step.curl(address) } else { Some(step.bytes(address).await) };
-            // A machine without curl has the second round, which sends the same.
+            // Without curl only the second round runs, which sends the same requests.
             let Some((status, body)) = answered else { break };
             step.check(status, &body);
         }
@@ -194,7 +194,7 @@ async fn the_documented_exchange_works_unchanged() {
     cluster.stop().await;
 }
 
-/// A consumer instance, spoken to through whichever node.
+/// The path of a consumer instance, which can be used through any node.
 struct Instance(String);
 
 impl Instance {
@@ -220,9 +220,9 @@ impl Instance {
         client.json(&format!("{}{path}", self.0)).await
     }
 
-    /// Polls until something comes; gives the values.
+    /// Polls until records arrive, and returns their values.
     async fn values(&self, client: &Client) -> Vec<Value> {
-        eventually("records come", async || {
+        eventually("records arrive", async || {
             let page = self.get(client, "/records?timeout=1000").await;
             let values: Vec<Value> =
                 page.as_array().unwrap().iter().map(|record| record["value"].clone()).collect();
@@ -262,7 +262,7 @@ async fn an_instance_is_every_nodes_and_outlives_the_one_that_made_it() {
         (produced.status() == 200).then_some(())
     })
     .await;
-    let values = eventually("it reads on", async || {
+    let values = eventually("the instance continues reading", async || {
         let response = clients[2].get(&format!("{}/records", instance.0)).send().await.unwrap();
         let page: Value = response.json().await.unwrap();
         let values: Vec<Value> =
@@ -270,7 +270,7 @@ async fn an_instance_is_every_nodes_and_outlives_the_one_that_made_it() {
         (!values.is_empty()).then_some(values)
     })
     .await;
-    assert_eq!(values[0], 3, "it goes on where it had committed");
+    assert_eq!(values[0], 3, "the instance resumes at its committed offset");
     cluster.stop().await;
 }
 
@@ -286,7 +286,7 @@ async fn each_route_of_an_instance_does_what_is_documented() {
     assert_eq!(instance.get(&client, "/subscription").await, json!({ "topics": [] }));
     let pattern = json!({ "topic_pattern": "t+" });
     assert_eq!(instance.post(&client, "/subscription", pattern).await.0, 204);
-    eventually("it has what matches", async || {
+    eventually("the instance is subscribed to the matching topics", async || {
         let topics = instance.get(&client, "/subscription").await;
         instance.get(&client, "/records?timeout=0").await;
         (topics == json!({ "topics": ["t", "tt"] })).then_some(())
@@ -295,7 +295,7 @@ async fn each_route_of_an_instance_does_what_is_documented() {
     let unsubscribed = client.ask(Method::DELETE, &format!("{}/subscription", instance.0));
     assert_eq!(unsubscribed.send().await.unwrap().status(), 204);
 
-    // By hand: it can seek at once.
+    // With a manual assignment, the instance can seek immediately.
     let place = json!({ "topic": "t", "partition": 0 });
     let places = json!({ "partitions": [place] });
     assert_eq!(instance.post(&client, "/assignments", places.clone()).await.0, 204);
@@ -325,7 +325,7 @@ async fn each_route_of_an_instance_does_what_is_documented() {
     let (status, body) = instance.post(&client, "/positions", elsewhere).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40903)));
 
-    // Both bodies of a commit: the original's names the last record, Redpanda's the next one.
+    // Both commit formats: Confluent's gives the offset of the last record, and Redpanda's gives the next offset.
     let offset = json!([{ "topic": "t", "partition": 0, "offset": 4, "metadata": "m" }]);
     let (status, body) = instance.post(&client, "/offsets", json!({ "offsets": offset })).await;
     assert_eq!((status, body), (200, json!([])));
@@ -369,7 +369,7 @@ async fn an_instance_reads_its_format_and_commits_by_itself_if_it_is_told_to() {
 
     assert_eq!(instance.get(&client, "/records?timeout=0").await, json!([]));
     let offsets = instance.get(&client, "/offsets").await;
-    assert_eq!(offsets["offsets"][0]["offset"], 1, "what was given before was committed");
+    assert_eq!(offsets["offsets"][0]["offset"], 1, "the previous delivery was committed");
     let deleted = client.ask(Method::DELETE, &instance.0).send().await.unwrap();
     assert_eq!(deleted.status(), 204);
     let again = client.ask(Method::DELETE, &instance.0).send().await.unwrap();

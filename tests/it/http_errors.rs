@@ -1,4 +1,4 @@
-//! Every row of the table of errors is provoked over HTTP, and looks as the table says.
+//! Triggers every row of the error table over HTTP, and checks the response against the row.
 
 use crate::http_cluster::{Client, Cluster, Interface, eventually};
 use protocol::batch::{BatchBuilder, Compression};
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 const JSON: &str = "application/json";
 const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
 
-/// Rows that no request can provoke as long as we have no bug, and the test that provokes them.
+/// Errors that this test cannot trigger, each with the file and name of the test that does.
 const PROVOKED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
     (
         ErrorKind::Internal,
@@ -25,12 +25,12 @@ const PROVOKED_ELSEWHERE: &[(ErrorKind, &str, &str)] = &[
     (ErrorKind::NotAllowed, "tests/it/secured.rs", "who_logs_in_may_do_what_the_rules_say"),
 ];
 
-/// The rows that were seen, by their code.
+/// The errors that were observed, by error code.
 #[derive(Default)]
 struct Seen(BTreeMap<u32, ErrorKind>);
 
 impl Seen {
-    /// Sends a request that must be answered with this row.
+    /// Sends a request that must fail with the error `kind`.
     async fn provoke(&mut self, kind: ErrorKind, request: RequestBuilder) -> Value {
         let (client, request) = request.build_split();
         let request = request.unwrap();
@@ -38,7 +38,7 @@ impl Seen {
         self.check_response(kind, method, client.execute(request).await.unwrap()).await
     }
 
-    /// Checks the status, the headers and the body of an answer against this row.
+    /// Checks the status, headers and body of a response against the table row of `kind`.
     async fn check_response(
         &mut self,
         kind: ErrorKind,
@@ -93,7 +93,7 @@ async fn every_row_of_the_table_is_provoked() {
     for (kind, file, test) in PROVOKED_ELSEWHERE {
         let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
         let text = std::fs::read_to_string(file).unwrap();
-        assert!(text.contains(&format!("async fn {test}()")), "{test} is gone");
+        assert!(text.contains(&format!("async fn {test}()")), "{test} no longer exists");
         seen.0.insert(kind.row().code, *kind);
     }
     let missing: Vec<_> =
@@ -101,7 +101,7 @@ async fn every_row_of_the_table_is_provoked() {
     assert!(missing.is_empty(), "not provoked: {missing:?}");
 }
 
-/// What is named does not exist, or cannot be named so.
+/// Triggers the errors for unknown resources, invalid names and invalid parameters.
 async fn names(seen: &mut Seen, client: &Client) {
     client.topic("t", json!({ "partitions": 2, "config": { "max.message.bytes": "2048" } })).await;
     client.topic("keyed", json!({ "config": { "cleanup.policy": "compact" } })).await;
@@ -167,7 +167,7 @@ async fn names(seen: &mut Seen, client: &Client) {
     assert_eq!((&body["log_start_offset"], &body["high_watermark"]), (&json!(0), &json!(0)));
 }
 
-/// Members and offsets that do not go together.
+/// Triggers the errors for group members and offset commits.
 async fn groups(seen: &mut Seen, client: &Client) {
     let join = |body: Value| client.ask(Method::POST, "/v1/groups/g/members").json(&body);
     let put = |body: Value| client.ask(Method::PUT, "/v1/groups/g/offsets").json(&body);
@@ -232,12 +232,12 @@ async fn groups(seen: &mut Seen, client: &Client) {
     crowd(seen, client).await;
 }
 
-/// Of 48 members with a quarter of a megabyte of wishes each there is no room for one more.
+/// Joins members with subscriptions of 250 KB each until the group is full, at about 48 members.
 async fn crowd(seen: &mut Seen, client: &Client) {
     let wishes: Vec<String> = (0..1000).map(|at| format!("{at:0249}")).collect();
     let wish = |at: usize| {
         let id = format!("wide-{at}");
-        // On a busy machine the first would be expelled before the last has come.
+        // Without a long session, a busy machine would expire the first member before the last joins.
         let body = json!({ "topics": wishes, "member_id": id, "session_timeout_ms": 1_800_000 });
         client.ask(Method::POST, "/v1/groups/wide/members").json(&body)
     };
@@ -253,7 +253,7 @@ async fn crowd(seen: &mut Seen, client: &Client) {
     }
 }
 
-/// The body is not what it should be.
+/// Triggers the errors for invalid request bodies.
 async fn bodies(seen: &mut Seen, client: &Client) {
     let records = "/v1/topics/t/partitions/0/records";
     let long = format!(r#"{{"records":[{{"value":"{}"}}]}}"#, "x".repeat(3000));
@@ -295,11 +295,11 @@ async fn bodies(seen: &mut Seen, client: &Client) {
         .provoke(ErrorKind::MalformedJson, client.post(records, JSON, "{\"records\":\n[{]}"))
         .await;
     assert!(body["message"].as_str().unwrap().contains("line 2 column 3"), "{body}");
-    // Nothing of all this was appended.
+    // None of these requests appended a record.
     assert_eq!(client.json(records).await["high_watermark"], 0);
 }
 
-/// What an idempotent producer must not send.
+/// Triggers the errors for idempotent producers.
 async fn producers(seen: &mut Seen, client: &Client) {
     let records = "/v1/topics/t/partitions/1/records";
     let one = r#"{"records":[{"value":"x"}]}"#;
@@ -323,11 +323,11 @@ async fn producers(seen: &mut Seen, client: &Client) {
     for refused in [by("4", "x"), client.post(records, JSON, one).header("producer-seq", "0")] {
         seen.provoke(ErrorKind::InvalidRequest, refused).await;
     }
-    // Nothing of all this was appended but what was said to be.
+    // Only the acknowledged records were appended.
     assert_eq!(client.json(records).await["high_watermark"], 2);
 }
 
-/// More than the interface takes.
+/// Triggers the errors for exceeding the limits of the HTTP server.
 async fn limits(seen: &mut Seen, cluster: &Cluster) {
     let interface = Interface::open(
         cluster.broker(0),
@@ -354,10 +354,10 @@ async fn limits(seen: &mut Seen, cluster: &Cluster) {
     let request = client.get(&format!("{records}?follow=true"));
     seen.provoke(ErrorKind::Busy, request.header("accept", "application/x-ndjson")).await;
 
-    // One waits for records while the interface closes.
+    // A fetch is waiting for records when the server shuts down.
     let waiting = client.get(&format!("{records}?wait_ms=30000")).send();
     let shut = async {
-        eventually("it waits", async || {
+        eventually("the fetch is waiting", async || {
             let metrics = client.get("/metrics").send().await.unwrap().text().await.unwrap();
             metrics.contains("ottla_http_requests_in_flight 2").then_some(())
         })
@@ -372,7 +372,7 @@ async fn limits(seen: &mut Seen, cluster: &Cluster) {
     interface.close().await;
 }
 
-/// A body that stops coming.
+/// Triggers the error for a request body that stalls.
 async fn slow(seen: &mut Seen, cluster: &Cluster) {
     let limits = Limits { body_pause_max: Duration::from_millis(100), ..Limits::DEFAULT };
     let interface = Interface::open(cluster.broker(0), limits).await;
@@ -389,7 +389,7 @@ async fn slow(seen: &mut Seen, cluster: &Cluster) {
     interface.close().await;
 }
 
-/// A byte in the middle of a partition's log is not what was written.
+/// Triggers the error for a partition whose log has a corrupt byte in the middle.
 async fn a_damaged_log(seen: &mut Seen, cluster: &mut Cluster) {
     let client = cluster.client(0);
     client.topic("damaged", json!({})).await;
@@ -414,7 +414,7 @@ async fn a_damaged_log(seen: &mut Seen, cluster: &mut Cluster) {
     let at = bytes.windows(500).position(|window| window == "0123456789".repeat(50).as_bytes());
     bytes[at.unwrap() + 100] ^= 1;
     std::fs::write(damaged, bytes).unwrap();
-    // It has the same bytes, and would mend them.
+    // The journal holds the same bytes, and would repair the segment.
     std::fs::remove_file(cluster.data(0).join("journal")).unwrap();
 
     cluster.start_node(0).await;
@@ -431,11 +431,11 @@ async fn a_damaged_log(seen: &mut Seen, cluster: &mut Cluster) {
     .await;
     let path = "/v1/topics/damaged/partitions/0/records?timeout_ms=2000";
     seen.provoke(ErrorKind::PartitionBroken, client.post(path, JSON, r#"{"records":[{}]}"#)).await;
-    // The others live on.
+    // Other partitions still work.
     assert_eq!(client.produce("t", &["still here"]).await.status(), 200);
 }
 
-/// A disk that never has enough for its node.
+/// Triggers the error for a full disk, using a free space threshold that no disk meets.
 async fn a_full_disk(seen: &mut Seen) {
     let mut cluster = Cluster::prepare(1, |config| config.disk_full_bytes = Some(u64::MAX));
     cluster.start_node(0).await;
@@ -450,7 +450,7 @@ async fn a_full_disk(seen: &mut Seen) {
     cluster.stop().await;
 }
 
-/// Brokers that are needed are not there.
+/// Triggers the errors for unavailable brokers.
 async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     let client = cluster.client(2);
     client.topic("three", json!({ "partitions": 6, "replication_factor": 3 })).await;
@@ -471,7 +471,7 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     })
     .await;
 
-    let response = eventually("a write runs out of time after it was proposed", async || {
+    let response = eventually("a write times out after it was proposed", async || {
         let path = format!("/v1/topics/three/partitions/{ours}/records?timeout_ms=1");
         let request = client.post(&path, "application/octet-stream", vec![7; 500_000]);
         let response = request.send().await.unwrap();
@@ -481,7 +481,7 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     seen.check_response(ErrorKind::OutcomeUnknown, Method::POST, response).await;
 
     cluster.stop_node(1).await;
-    eventually("the leader misses a replica", async || {
+    eventually("the leader has too few in-sync replicas", async || {
         let body: Value = record().send().await.unwrap().json().await.unwrap();
         (body["error_code"] == ErrorKind::NotEnoughReplicas.row().code).then_some(())
     })
@@ -489,12 +489,12 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     let body = seen.provoke(ErrorKind::NotEnoughReplicas, record()).await;
     assert!(body["message"].as_str().unwrap().contains("2 replicas are in sync"), "{body}");
     let leaders = client.post(&format!("{all}?acks=leader"), JSON, r#"{"records":[{}]}"#);
-    assert_eq!(leaders.send().await.unwrap().status(), 200, "only a quorum's is asked for");
+    assert_eq!(leaders.send().await.unwrap().status(), 200, "acks=leader ignores the minimum");
     let path = format!("/v1/topics/one/partitions/{elsewhere}/records");
     let request = client.post(&format!("{path}?timeout_ms=500"), JSON, r#"{"records":[{}]}"#);
     seen.provoke(ErrorKind::BrokerUnavailable, request).await;
 
-    // Of two records one has a broker and one has none.
+    // One record goes to an available broker, and the other to the stopped broker.
     let ours_too = one["partitions"].as_array().unwrap().iter().find(|p| p["leader"] == 3);
     let ours_too = ours_too.expect("replicas are spread")["partition"].clone();
     let records = json!([{ "partition": elsewhere }, { "partition": ours_too }]);
@@ -508,12 +508,12 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     assert_eq!(refused["error_code"], ErrorKind::BrokerUnavailable.row().code);
     assert_eq!(refused["outcome"], "not_appended");
 
-    // Without a majority a leader does not confirm that it leads; soon it is none.
+    // Without a quorum, the leader cannot confirm its leadership, and soon loses it.
     let unsure = format!("/v1/topics/three/partitions/{ours}/records");
     let stopping = cluster.servers[0].take().unwrap().shutdown();
     stopping.await.unwrap();
     seen.provoke(ErrorKind::ReadTimedOut, client.get(&format!("{unsure}?read=linearizable"))).await;
-    // Until its lease is over the last leader believes that it leads.
+    // The remaining leader considers itself the leader until its lease expires.
     let body = eventually("the metadata has no leader", async || {
         let request = client.ask(Method::PUT, "/v1/topics/new?timeout_ms=500").json(&json!({}));
         let body: Value = request.send().await.unwrap().json().await.unwrap();
@@ -521,7 +521,7 @@ async fn nodes_that_are_gone(seen: &mut Seen, mut cluster: Cluster) {
     })
     .await;
     seen.check(ErrorKind::NotReady, &body, false);
-    let body = eventually("the leader knows that it is none", async || {
+    let body = eventually("the leader detects that it lost its leadership", async || {
         let request = client.post(&format!("{unsure}?timeout_ms=500"), JSON, r#"{"records":[{}]}"#);
         let body: Value = request.send().await.unwrap().json().await.unwrap();
         (body["error_code"] == ErrorKind::NoLeader.row().code).then_some(body)

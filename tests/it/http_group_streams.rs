@@ -1,4 +1,4 @@
-//! A connection that is a member of a group while it lives.
+//! Group streams, where an HTTP connection is a group member for as long as it is open.
 
 use crate::http_cluster::events::Events;
 use crate::http_cluster::{Client, Cluster, Interface, eventually, header};
@@ -35,7 +35,7 @@ async fn nobody(client: &Client) {
     .await;
 }
 
-/// Who the stream says that it is.
+/// Returns the member ID from the stream's `member` event.
 async fn member_of(events: &mut Events) -> String {
     loop {
         let block = events.next().await.unwrap();
@@ -45,10 +45,10 @@ async fn member_of(events: &mut Events) -> String {
     }
 }
 
-/// The next record, past what is told beside: its id and its value.
+/// Returns the event ID and value of the next record, skipping other events.
 async fn record(events: &mut Events) -> (String, String) {
     loop {
-        let block = events.next().await.expect("a record comes");
+        let block = events.next().await.expect("a record arrives");
         if let (None, Some(data)) = (&block.event, &block.data) {
             return (block.id.unwrap(), data["value"].as_str().unwrap().to_owned());
         }
@@ -69,7 +69,7 @@ async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
     let mut two = Events::open(client.get(STREAM)).await;
     let (first, second) = (member_of(&mut one).await, member_of(&mut two).await);
     assert_ne!(first, second);
-    eventually("each has one partition", async || {
+    eventually("each member has one partition", async || {
         let members = members(&client).await;
         let all = members.iter().all(|each| each["assigned"].as_array().unwrap().len() == 1);
         (members.len() == 2 && all).then_some(())
@@ -79,18 +79,18 @@ async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
     let seen = BTreeSet::from([record(&mut one).await.1, record(&mut two).await.1]);
     assert_eq!(seen, BTreeSet::from(["0".to_owned(), "1".to_owned()]));
 
-    // It may commit as the member that it is.
+    // The client can commit with the stream's member ID.
     let path = format!("/v1/groups/g/members/{second}/offsets");
     let response = client.ask(Method::POST, &path).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     drop(one);
-    eventually("the one that is closed has left", async || {
+    eventually("the closed connection's member has left", async || {
         let members = members(&client).await;
         let alone = members.len() == 1 && members[0]["member_id"] == second;
         (alone && members[0]["assigned"].as_array().unwrap().len() == 2).then_some(())
     })
     .await;
-    // What the other had been given and nobody acknowledged comes again.
+    // The unacknowledged record of the departed member is redelivered.
     assert!(seen.contains(&record(&mut two).await.1));
     drop(two);
     nobody(&client).await;
@@ -101,7 +101,7 @@ async fn connections_share_a_group_and_leave_it_when_they_are_closed() {
 async fn a_stream_that_has_confirmed_nothing_goes_on_when_the_coordinator_dies() {
     let mut cluster = Cluster::start(3).await;
     cluster.client(0).topic("t", json!({ "partitions": 1, "replication_factor": 3 })).await;
-    // Somebody is in the group, so that it has a coordinator.
+    // Join a member, so that the group has a coordinator.
     let path = "/v1/groups/g/members";
     let somebody = cluster.client(0).ask(Method::POST, path).json(&json!({})).send().await.unwrap();
     assert_eq!(somebody.status(), StatusCode::CREATED);
@@ -114,7 +114,7 @@ async fn a_stream_that_has_confirmed_nothing_goes_on_when_the_coordinator_dies()
         assert_eq!(record(&mut events).await.1, value);
     }
     cluster.stop_node(coordinator).await;
-    eventually("a record is taken again", async || {
+    eventually("writes are accepted again", async || {
         let records = json!({ "records": [{ "partition": 0, "value": "3" }] });
         let request = client.ask(Method::POST, "/v1/topics/t/records").json(&records);
         (request.send().await.ok()?.status() == StatusCode::OK).then_some(())
@@ -142,7 +142,7 @@ async fn a_reader_that_comes_back_has_acknowledged_what_it_saw() {
         let offsets = client.json("/v1/groups/g/offsets?partitions=t:0").await;
         offsets["offsets"][0]["offset"].clone()
     };
-    assert_eq!(committed().await, Value::Null, "what was sent may not have come");
+    assert_eq!(committed().await, Value::Null, "sent records are not committed");
 
     let again = client.get(STREAM).header("last-event-id", last.as_str());
     let mut events = Events::open(again).await;
@@ -152,7 +152,7 @@ async fn a_reader_that_comes_back_has_acknowledged_what_it_saw() {
     drop(events);
     nobody(&client).await;
 
-    // Who only now remembers something older does not put the group back.
+    // An older event ID does not rewind the group.
     let late = client.get(&format!("{STREAM}&last_event_id=t/0:0"));
     let mut events = Events::open(late).await;
     assert_eq!(record(&mut events).await.1, "3");
@@ -160,7 +160,7 @@ async fn a_reader_that_comes_back_has_acknowledged_what_it_saw() {
     drop(events);
     nobody(&client).await;
 
-    // What no event said is not believed.
+    // An event ID beyond the end of the log is ignored.
     let far = client.get(&format!("{STREAM}&last_event_id=t/0:99"));
     let mut events = Events::open(far).await;
     assert_eq!(record(&mut events).await.1, "3");
@@ -179,7 +179,7 @@ async fn a_stream_may_commit_what_the_connection_took() {
     let lines = client.get(&format!("{STREAM}&auto_commit=true&client_id=tail"));
     let response = lines.header("accept", "application/x-ndjson").send().await.unwrap();
     assert!(header(&response, "member-id").starts_with("tail-"));
-    eventually("all of it is committed", async || {
+    eventually("all records are committed", async || {
         let offsets = client.json("/v1/groups/g/offsets?partitions=t:0,t:1").await;
         let offsets = offsets["offsets"].as_array().unwrap();
         offsets.iter().all(|row| row["offset"] == 5).then_some(())
@@ -193,10 +193,10 @@ async fn a_stream_may_commit_what_the_connection_took() {
     let mut comments = 0;
     while comments < 3 {
         let block = events.next().await.unwrap();
-        assert!(block.id.is_none(), "there is nothing new: {block:?}");
+        assert!(block.id.is_none(), "no new record is expected: {block:?}");
         comments += u32::from(block.comment.is_some());
     }
-    // A node that goes says so, and its members leave before it.
+    // A node that shuts down sends an end event and removes its members first.
     interface.shutdown.cancel();
     let mut last = None;
     while let Some(block) = events.next().await {

@@ -1,11 +1,11 @@
-//! Consumer groups over HTTP, in the native dialect, through any node.
+//! Consumer groups in the native HTTP API, through any node.
 
 use crate::http_cluster::{Client, Cluster, eventually, header};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One member, which may speak to a different node each time.
+/// A group member, which can use a different node for each request.
 struct Member {
     path: String,
     id: String,
@@ -29,7 +29,7 @@ impl Member {
         client.json(&format!("{}/records?{query}", self.path)).await
     }
 
-    /// Polls until it has had so many records; gives them as (partition, value).
+    /// Polls until it has received `count` records, and returns them as (partition, value).
     async fn read(&self, client: &Client, count: usize) -> Vec<(u64, String)> {
         let mut read = Vec::new();
         while read.len() < count {
@@ -91,7 +91,7 @@ async fn members_share_the_work_through_any_node_and_take_over_what_one_leaves()
     let one = Member::join(&clients[0], "g", wanted.clone()).await;
     let two = Member::join(&clients[1], "g", wanted.clone()).await;
     assert!(one.id.starts_with("w-") && one.id != two.id);
-    let shared = eventually("both have their half", async || {
+    let shared = eventually("each member has half of the partitions", async || {
         for (member, client) in [(&one, &clients[1]), (&two, &clients[2])] {
             member.poll(client, "max_records=1&max_bytes=1").await;
         }
@@ -100,9 +100,9 @@ async fn members_share_the_work_through_any_node_and_take_over_what_one_leaves()
     })
     .await;
     let all: BTreeSet<u64> = shared.concat().into_iter().collect();
-    assert_eq!(all.len(), 6, "each partition is one member's: {shared:?}");
+    assert_eq!(all.len(), 6, "each partition has exactly one owner: {shared:?}");
 
-    // What one goes off without having worked is the other's.
+    // When a member leaves, the other one receives its unprocessed records.
     one.leave(&clients[1]).await;
     let mut seen = BTreeSet::new();
     let rest = eventually("everything was read", async || {
@@ -115,7 +115,7 @@ async fn members_share_the_work_through_any_node_and_take_over_what_one_leaves()
     assert_eq!(rest["partitions"].as_array().unwrap().len(), 6);
     assert_eq!(two.assigned(&clients[1]).await.len(), 6);
 
-    // Another group has everything for itself.
+    // Another group receives all records independently.
     let other = Member::join(&clients[2], "h", wanted).await;
     let read = other.read(&clients[0], 60).await;
     let values: BTreeSet<&String> = read.iter().map(|(_, value)| value).collect();
@@ -129,7 +129,7 @@ async fn members_share_the_work_through_any_node_and_take_over_what_one_leaves()
     assert_eq!((&view["state"], &view["assignor"]), (&json!("stable"), &json!("sticky")));
     assert_eq!(view["members"][0]["member_id"], two.id);
 
-    // A group with members stays; one without goes.
+    // A group can be deleted only when it has no members.
     let (status, body) = send(&clients[0], Method::DELETE, "/v1/groups/g", json!({})).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40908)));
     two.leave(&clients[0]).await;
@@ -161,13 +161,13 @@ async fn a_delivery_that_was_lost_on_the_way_is_given_again() {
     let second = member.poll(&client, &format!("max_records=3&delivery={}", number(&first))).await;
     assert_eq!(records(&second)[0].1, "4");
     assert_eq!(second["partitions"][0]["next_offset"], 7);
-    // The answer was lost: all that its caller knows is the first.
+    // Simulate a lost response: the client acknowledges only the first delivery.
     let again = member.poll(&client, &format!("max_records=9&delivery={}", number(&first))).await;
     assert_eq!(records(&again)[0].1, "4");
     assert_eq!(records(&again).len(), 6);
     assert!(number(&again) > number(&second));
 
-    // The same records in the other forms, and what stands in headers.
+    // Check the other response formats and the response headers.
     for (accept, expected) in [
         ("application/x-ndjson", "\"topic\":\"t\""),
         ("application/vnd.kafka.json.v2+json", "\"value\":0"),
@@ -198,16 +198,16 @@ async fn commits_are_the_members_or_the_callers() {
     assert_eq!(member.read(&client, 20).await.len(), 20);
     member.poll(&client, "").await;
     let offsets = client.json("/v1/groups/g/offsets").await;
-    assert_eq!(committed(&offsets), BTreeMap::new(), "nobody committed");
+    assert_eq!(committed(&offsets), BTreeMap::new(), "nothing was committed");
 
-    // An empty body is everything that was given.
+    // An empty body commits all delivered records.
     let path = format!("{}/offsets", member.path);
     let response = client.ask(Method::POST, &path).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::NO_CONTENT);
     let offsets = client.json("/v1/groups/g/offsets").await;
     assert_eq!(committed(&offsets), BTreeMap::from([(0, 10), (1, 10)]));
 
-    // It may go back, with words of its own.
+    // A member can commit a lower offset, with metadata.
     let row = json!({ "topic": "t", "partition": 1, "offset": 3, "metadata": "back" });
     let (status, _) = send(&client, Method::POST, &path, json!({ "offsets": [row] })).await;
     assert_eq!(status, 204);
@@ -216,7 +216,7 @@ async fn commits_are_the_members_or_the_callers() {
     assert_eq!(offsets["offsets"][0]["metadata"], "back");
     assert!(offsets["offsets"][0]["committed_at_ms"].as_i64().unwrap() > 1_700_000_000_000);
 
-    // Nobody in particular does not take what a member has, nor a stranger.
+    // Neither a commit without a member ID nor one from an unknown member can change an assigned partition.
     let put = |body: Value| send(&client, Method::PUT, "/v1/groups/g/offsets", body);
     let (status, body) = put(json!({ "offsets": [row] })).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40907)));
@@ -229,7 +229,7 @@ async fn commits_are_the_members_or_the_callers() {
         put(json!({ "offsets": [{ "topic": "t", "partition": 2, "offset": 0 }] })).await;
     assert_eq!((status, &body["error_code"]), (404, &json!(40402)));
 
-    // Without members the caller balances by itself, if it wants to.
+    // In a group without members, a client can commit without joining.
     member.leave(&client).await;
     assert_eq!(
         put(json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 7 }] })).await.0,
@@ -281,7 +281,7 @@ async fn a_group_is_put_elsewhere_and_told_so_before() {
     }
     let member = Member::join(&client, "g", earliest()).await;
     let (status, body) = reset(json!({ "to": "earliest" })).await;
-    assert_eq!((status, &body["error_code"]), (409, &json!(40908)), "it has a member");
+    assert_eq!((status, &body["error_code"]), (409, &json!(40908)), "the group is not empty");
     member.leave(&client).await;
     for wrong in [json!({}), json!({ "to": "newest" }), json!({ "to": { "duration": "P1M" } })] {
         assert_eq!(reset(wrong.clone()).await.0, 400, "{wrong}");
@@ -301,7 +301,7 @@ async fn a_member_that_fetches_by_itself_moves_by_generations() {
     };
     let settled = async |member: &Member, count: usize| {
         let mut known = Value::Null;
-        eventually("it has its share", async || {
+        eventually("the member has its assignment", async || {
             let (status, share) = beat(member, known.clone()).await;
             assert_eq!(status, 200, "{share}");
             known = share["generation"].clone();
@@ -313,8 +313,8 @@ async fn a_member_that_fetches_by_itself_moves_by_generations() {
     };
     let alone = settled(&one, 4).await;
     let two = Member::join(&client, "g", wanted).await;
-    // Told what to give away, it can still commit that; only when it says the new generation is it gone.
-    let told = eventually("it is told to give two away", async || {
+    // A member can still commit a partition that is being revoked, until it acknowledges the new generation.
+    let told = eventually("two partitions are being revoked", async || {
         let (_, share) = beat(&one, alone["generation"].clone()).await;
         (share["revoke"].as_array().unwrap().len() == 2).then_some(share)
     })
@@ -335,11 +335,11 @@ async fn a_member_that_fetches_by_itself_moves_by_generations() {
     assert_eq!(theirs["generation"], told["generation"]);
     let (status, body) = beat(&one, alone["generation"].clone()).await;
     assert_eq!((status, &body["error_code"]), (409, &json!(40905)));
-    // It is not read for.
+    // A member that fetches records itself cannot poll.
     let (status, _) = send(&client, Method::GET, &format!("{}/records", one.path), json!({})).await;
     assert_eq!(status, 400);
 
-    // Another subscription is another share.
+    // Changing the subscription changes the assignment.
     client.topic("u", json!({ "partitions": 1 })).await;
     let (status, view) =
         send(&client, Method::PATCH, &one.path, json!({ "topic_pattern": "u.*" })).await;
@@ -348,7 +348,7 @@ async fn a_member_that_fetches_by_itself_moves_by_generations() {
     settled(&two, 4).await;
     assert_eq!(send(&client, Method::PATCH, &one.path, json!({})).await.0, 400);
 
-    // And what is excluded from a pattern is no part of it, now or later.
+    // The exclude pattern applies to both existing and later topics.
     client.topic("u-test", json!({ "partitions": 5 })).await;
     let wanted = json!({ "topic_pattern": "u.*", "exclude_pattern": ".*-test" });
     let (status, view) = send(&client, Method::PATCH, &one.path, wanted).await;

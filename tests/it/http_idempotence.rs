@@ -1,4 +1,4 @@
-//! Idempotent producers over HTTP: every form of body, sent again, is in the log once.
+//! Idempotent producers over HTTP: a retried request is appended once, for every body format.
 
 use crate::http_cluster::{Client, Cluster, eventually, header};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ const JSON: &str = "application/json";
 const NDJSON: &str = "application/x-ndjson";
 const OCTETS: &str = "application/octet-stream";
 const BATCHES: &str = "application/vnd.kafka.recordbatch.v2";
-/// Batches of which several are on their way at the same time.
+/// The number of batches in the test with concurrent requests.
 const COUNT: i32 = 60;
 const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 
@@ -23,14 +23,14 @@ async fn one_node(partitions: u32) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// One record by producer `p`.
+/// Builds a request with one record from producer `p`.
 fn send(client: &Client, epoch: i16, seq: i32, value: &str) -> RequestBuilder {
     let body = json!({ "records": [{ "value": value }] }).to_string();
     let request = client.post(RECORDS, JSON, body).header("producer-id", "p");
     request.header("producer-epoch", epoch.to_string()).header("producer-seq", seq.to_string())
 }
 
-/// The first offset of an answer, and whether it says that the records were there already.
+/// Returns the first offset of a response, and whether the response is marked as a duplicate.
 async fn told(response: Response) -> (u64, bool) {
     let duplicate = response.headers().get("duplicate").is_some_and(|value| value == "true");
     let status = response.status();
@@ -92,7 +92,7 @@ async fn each_form_of_produce_that_is_sent_again_is_there_once() {
         seq += records;
         offset += 2 * records;
     }
-    // A client that made its batch says who it is in the batch.
+    // A client that builds its own batches puts the producer ID in the batch header.
     for compression in [Compression::None, Compression::Gzip] {
         let signed = batch(compression, &["c", "d"]).with_producer(id, 1, 0).into_bytes();
         let both = batch(compression, &["e"]).with_producer(id, 1, 2).into_bytes();
@@ -141,7 +141,7 @@ async fn a_new_epoch_begins_at_0_and_fences_the_one_before() {
 async fn requests_in_flight_are_appended_in_their_order_whichever_comes_first() {
     let (cluster, client) = one_node(1).await;
     assert_eq!(told(send(&client, 0, 0, "0").send().await.unwrap()).await, (0, false));
-    // Windows of five, each sent backwards; each batch twice at the same time.
+    // Send windows of five batches in reverse order, with two concurrent copies of each batch.
     for window in (1..COUNT).collect::<Vec<_>>().chunks(5) {
         let sending = window.iter().rev().flat_map(|seq| [*seq, *seq]).map(async |seq| {
             let (offset, duplicate) =
@@ -150,7 +150,7 @@ async fn requests_in_flight_are_appended_in_their_order_whichever_comes_first() 
             duplicate
         });
         let duplicates = join_all(sending).await.into_iter().filter(|duplicate| *duplicate).count();
-        assert_eq!(duplicates, window.len(), "one of each two");
+        assert_eq!(duplicates, window.len(), "one copy of each batch is a duplicate");
     }
     let expected: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
     assert_eq!(values(&client, RECORDS).await, expected);
@@ -212,7 +212,7 @@ async fn of_a_request_that_failed_in_part_a_retry_appends_the_rest() {
     cluster.start_node(1).await;
     let said = eventually("the rest is appended", async || {
         let (status, duplicate, said) = sent(5000).await;
-        assert!(!duplicate, "not all of it was there");
+        assert!(!duplicate, "only part of the request is a duplicate");
         (status == StatusCode::OK).then_some(said)
     })
     .await;
@@ -252,7 +252,7 @@ async fn what_cannot_be_kept_is_refused_and_nothing_is_appended() {
         (
             client.post(RECORDS, BATCHES, reserved),
             StatusCode::BAD_REQUEST,
-            "ids are given by the cluster",
+            "IDs are allocated by the cluster",
         ),
     ];
     for (request, status, why) in rows {

@@ -1,4 +1,4 @@
-//! Produce and fetch over HTTP against real nodes, in every form they come in.
+//! Produce and fetch over HTTP against real nodes, in every supported format.
 
 use crate::http_cluster::{Client, Cluster, Interface, eventually, header};
 use bytes::Bytes;
@@ -99,7 +99,7 @@ async fn each_form_of_produce_is_read_back_as_it_was_sent() {
     cluster.stop().await;
 }
 
-/// The same nine records as one raw value, as lines, and in the types of v2.
+/// Fetches the nine records of the produce test as raw values, as NDJSON, and in the v2 media types.
 async fn other_forms_of_fetch(client: &Client, path: &str) {
     let octets = |offset: u64| {
         let request = client.get(&format!("{path}?offset={offset}"));
@@ -114,7 +114,7 @@ async fn other_forms_of_fetch(client: &Client, path: &str) {
     assert_eq!(header(&octets(2).await.unwrap(), "record-tombstone"), "true");
     assert_eq!(octets(9).await.unwrap().status(), StatusCode::NO_CONTENT);
 
-    // Lines, and the v2 types.
+    // NDJSON and the v2 media types.
     let text = |media: &str| client.get(path).header("accept", media.to_owned()).send();
     let lines = text("application/x-ndjson").await.unwrap().text().await.unwrap();
     assert_eq!(lines.lines().count(), 9);
@@ -153,7 +153,7 @@ async fn batches_go_through_untouched_and_codings_are_taken_off() {
     assert_eq!(header(&response, "next-offset"), "4");
     let batches = RecordBatch::split(response.bytes().await.unwrap()).unwrap();
     let found: Vec<Bytes> = batches.iter().map(|batch| batch.bytes().slice(21..)).collect();
-    assert_eq!(found, payloads, "attributes, records and all that the checksum covers");
+    assert_eq!(found, payloads, "all bytes that the checksum covers are unchanged");
     assert_eq!(batches[1].base_offset(), 2);
 
     let body = br#"{"records":[{"value":"coded"}]}"#;
@@ -205,7 +205,7 @@ async fn records_without_a_key_stay_together_and_requests_take_turns() {
         assert_eq!(partitions("/v1/topics/t/records", JSON, keyed.clone()).await, [ada; 2]);
     }
     turns.sort_unstable();
-    assert_eq!(turns, [0, 1, 2, 3], "each request takes the next partition");
+    assert_eq!(turns, [0, 1, 2, 3], "each request uses the next partition");
     let mixed = json!({ "records": [{ "value": 1 }, { "key": "ada" }, { "value": 2 }] });
     let mixed = partitions("/v1/topics/t/records", JSON, mixed).await;
     assert_eq!((mixed[0], mixed[1]), (mixed[2], ada));
@@ -218,7 +218,7 @@ async fn records_without_a_key_stay_together_and_requests_take_turns() {
         (&json!(3), &json!(1))
     );
 
-    // More than one batch holds: in order, and dense.
+    // Records that need several batches stay in order and get contiguous offsets.
     client.topic("small", json!({ "config": { "max.message.bytes": "1024" } })).await;
     let many: Vec<String> = (0..100).map(|at| format!("{at:050}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -308,7 +308,7 @@ async fn a_place_in_the_log_has_many_names() {
         let page = client.json(&format!("{path}?offset={offset}")).await;
         assert_eq!((values(&page).len(), &page["next_offset"]), (0, &json!(10)), "{offset}");
     }
-    // Trimmed away.
+    // An offset below the log start offset is out of range.
     let trim = client.ask(Method::POST, "/v1/topics/t/partitions/0/trim");
     let ends: Value =
         trim.json(&json!({ "offset": 6 })).send().await.unwrap().json().await.unwrap();
@@ -361,7 +361,7 @@ async fn a_long_poll_ends_with_the_first_record() {
         let path = format!("{path}&wait_ms=30000");
         let waiting = client.json(&path);
         let producing = async {
-            eventually("it waits", async || {
+            eventually("the fetch is waiting", async || {
                 let metrics = client.get("/metrics").send().await.unwrap().text().await.unwrap();
                 metrics.contains("ottla_http_requests_in_flight 2").then_some(())
             })
@@ -399,7 +399,7 @@ async fn a_followed_log_gives_each_record_once_and_ends_with_the_node() {
     }
     interface.shutdown.cancel();
     while let Some(chunk) = chunks.next().await {
-        assert!(chunk.unwrap().iter().all(|byte| *byte == b'\n'), "nothing came twice");
+        assert!(chunk.unwrap().iter().all(|byte| *byte == b'\n'), "no record is repeated");
     }
     let mut values: Vec<String> = text
         .lines()
@@ -441,7 +441,7 @@ async fn full_pages_are_revalidated_and_the_tail_is_not_stored() {
         assert_eq!(page.status(), StatusCode::OK, "{query}");
         assert_eq!(header(&page, "cache-control"), "no-store", "{query}");
     }
-    // The same records in another form are another page.
+    // The same records in another format have a different ETag.
     let lines = client.get(&format!("{path}?offset=0&max_records=2"));
     let lines = lines.header("accept", "application/x-ndjson").send().await.unwrap();
     assert_ne!(header(&lines, "etag"), tag);
@@ -459,7 +459,7 @@ async fn a_page_of_a_topic_can_have_as_many_records_of_each_partition() {
         assert_eq!(sent.status(), StatusCode::OK);
     }
     let page = client.json("/v1/topics/t/records?offsets=0:-4,1:-4&max_records_each=2").await;
-    // Which partition comes first is not promised.
+    // The order of partitions is not guaranteed.
     let number = |of: &Value, name: &str| of[name].as_u64().unwrap();
     let all = |list: &str, name: &str| {
         let list = page[list].as_array().unwrap().iter();
@@ -527,7 +527,7 @@ async fn any_node_answers_and_names_the_leader() {
             assert_eq!(response.status(), StatusCode::OK);
             leaders.insert(header(&response, "leader"));
             let page = client.json(&format!("{path}?read=linearizable")).await;
-            assert_eq!(values(&page).len(), at + 1, "what was acknowledged is there");
+            assert_eq!(values(&page).len(), at + 1, "acknowledged records are readable");
         }
         assert_eq!(leaders.len(), 1, "{leaders:?}");
         let leader = leaders.pop_first().unwrap();
@@ -562,7 +562,7 @@ async fn http2_is_spoken_from_the_first_byte() {
     cluster.stop().await;
 }
 
-/// CRC-32C, bit by bit: as the forger of a batch has it.
+/// Computes CRC-32C bit by bit, to give a forged batch a valid checksum.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0_u32, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0x82f6_3b78 * (crc & 1)))
@@ -600,9 +600,9 @@ async fn reads_that_wait_leave_room_for_writes_and_callers_that_are_gone_for_oth
     let path = "/v1/topics/t/partitions/0/records?offset=latest";
     let wait = || tokio::spawn(client.get(&format!("{path}&wait_ms=30000")).send());
     let look = async || client.get(path).send().await.unwrap().status();
-    // A look takes the place too, for a moment: then it is tried again.
+    // The probe briefly holds the only read permit too. If the long poll is rejected because of that, restart it.
     let hold = async |held: &mut JoinHandle<_>| {
-        eventually("the place is taken", async || {
+        eventually("the long poll holds the read permit", async || {
             if held.is_finished() {
                 *held = wait();
             }
@@ -613,7 +613,7 @@ async fn reads_that_wait_leave_room_for_writes_and_callers_that_are_gone_for_oth
     let mut waiting = wait();
     hold(&mut waiting).await;
     waiting.abort();
-    eventually("the place of who is gone is free", async || {
+    eventually("the disconnected client's permit is released", async || {
         (look().await == StatusCode::OK).then_some(())
     })
     .await;

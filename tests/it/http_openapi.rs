@@ -1,4 +1,4 @@
-//! The API's description says everything there is, and nothing else.
+//! Checks that the OpenAPI description covers exactly the routes that exist.
 
 use protocol::ErrorKind;
 use serde_json::Value;
@@ -9,7 +9,7 @@ fn description() -> Value {
     serde_json::to_value(server::http::description()).unwrap()
 }
 
-/// Method, path, operation.
+/// Returns every operation as (method, path, operation object).
 fn operations(api: &Value) -> Vec<(String, String, Value)> {
     let mut all = Vec::new();
     for (path, item) in api["paths"].as_object().unwrap() {
@@ -31,7 +31,7 @@ fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
 fn no_route_is_registered_past_the_description() {
     let mut files = Vec::new();
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("server/src/http"), &mut files);
-    // What the console serves are pages, no interface.
+    // The console's routes serve pages and are not part of the API.
     for file in files.iter().filter(|file| !file.components().any(|it| it.as_os_str() == "console"))
     {
         let text = std::fs::read_to_string(file).unwrap();

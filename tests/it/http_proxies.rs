@@ -1,4 +1,4 @@
-//! REST Proxy v2 and v3: the shapes that existing clients know, over real nodes.
+//! REST Proxy v2 and v3 against real nodes: the request and response formats that existing clients expect.
 
 use crate::http_cluster::{Cluster, eventually, header};
 use reqwest::{Method, StatusCode};
@@ -64,7 +64,7 @@ async fn v2_has_its_own_shapes() {
         assert!(record.as_object_mut().unwrap().remove("timestamp").unwrap().is_i64());
     }
     let record = |offset: u32, key: Value, value: Value| json!({ "topic": "t", "key": key, "value": value, "partition": 1, "offset": offset });
-    // Not JSON: a string that says so, so that the others can still be read.
+    // A value that is not JSON is returned as a string with `value_encoding`, so that the other records stay readable.
     let mut foo = record(1, Value::Null, json!("foo"));
     foo["value_encoding"] = "utf8".into();
     let expected = json!([
@@ -281,7 +281,7 @@ async fn what_v3_says_of_a_topic_is_honoured_or_refused() {
     cluster.stop().await;
 }
 
-/// The documents of a streamed answer.
+/// Parses the JSON documents of a streamed response.
 fn documents(text: &str) -> Vec<Value> {
     serde_json::Deserializer::from_str(text).into_iter().map(Result::unwrap).collect()
 }
@@ -367,14 +367,14 @@ async fn v3_answers_a_record_while_the_next_ones_are_still_to_come() {
     let request = client.ask(Method::POST, &format!("/v3/clusters/{id}/topics/t/records"));
     let request = request.header("content-type", "application/json");
     let mut response =
-        request.body(reqwest::Body::wrap_stream(body)).send().await.expect("it answers at once");
+        request.body(reqwest::Body::wrap_stream(body)).send().await.expect("headers arrive early");
     for offset in 0..3 {
         let half = r#"{"value":{"type":"STRING","#;
         chunks.send(Ok(half.to_owned())).await.unwrap();
         chunks.send(Ok(r#""data":"x"}}"#.to_owned())).await.unwrap();
         let mut text = String::new();
         while !text.ends_with("\r\n") {
-            let chunk = response.chunk().await.unwrap().expect("it goes on");
+            let chunk = response.chunk().await.unwrap().expect("the response continues");
             text.push_str(std::str::from_utf8(&chunk).unwrap());
         }
         assert_eq!(documents(&text)[0]["offset"], offset);

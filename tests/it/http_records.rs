@@ -1,5 +1,5 @@
-//! Records as JSON in every dialect: what means the same is the same, what was read can be sent again, and a
-//! topic takes exactly what it says.
+//! Records as JSON in every HTTP API: equivalent JSON is stored identically, fetched records can be produced again
+//! unchanged, and a topic's size limit is exact.
 
 use crate::http_cluster::{Client, Cluster};
 use reqwest::{Method, StatusCode};
@@ -12,7 +12,7 @@ const V2_JSON: &str = "application/vnd.kafka.json.v2+json";
 const V2_BINARY: &str = "application/vnd.kafka.binary.v2+json";
 const V2_TEXT: &str = "application/vnd.kafka.text.v2+json";
 
-/// Sends a body that must be taken.
+/// Posts a body that must be accepted, and returns the response.
 async fn send(client: &Client, path: &str, media: &str, body: String) -> Value {
     let response = client.post(path, media, body.clone()).send().await.unwrap();
     let status = response.status();
@@ -21,7 +21,7 @@ async fn send(client: &Client, path: &str, media: &str, body: String) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-/// What is at a path, in a type.
+/// Fetches `path` in the media type `media`.
 async fn read(client: &Client, path: &str, media: &str) -> String {
     let response = client.get(path).header("accept", media).send().await.unwrap();
     assert_eq!(response.status(), StatusCode::OK, "{path} {media}");
@@ -65,7 +65,7 @@ async fn keys_that_mean_the_same_go_to_one_partition_in_every_dialect() {
     cluster.stop().await;
 }
 
-/// Records of every kind: text, JSON, text that looks like JSON, neither, tombstones, headers.
+/// Produces records of every kind: text, JSON, text that looks like JSON, binary data, tombstones and headers.
 async fn all_kinds(client: &Client, path: &str) {
     let records = json!({ "records": [
         { "key": "k", "value": "text", "timestamp": 1_790_000_000_000_i64 },
@@ -91,13 +91,13 @@ async fn what_was_read_can_be_sent_again_and_is_the_same() {
         let topic = format!("to-{at}");
         client.topic(&topic, json!({})).await;
         let page = read(&client, from, media).await;
-        // The pages of v2 are lists, what it takes is a document.
+        // A v2 fetch returns an array, but a v2 produce request requires an object.
         let page = if media.contains("v2") { format!("{{\"records\":{page}}}") } else { page };
         let to = format!("/v1/topics/{topic}/partitions/0/records");
         send(&client, &to, media, page.clone()).await;
         assert_eq!(client.json(&to).await["records"], original, "{media}: {page}");
     }
-    // A group's page as well, which names topics.
+    // A group's poll response, which includes topic names, can also be produced again.
     client.topic("again", json!({})).await;
     let join = json!({ "topics": ["from"], "member_id": "m", "auto_offset_reset": "earliest" });
     let joined = client.ask(Method::POST, "/v1/groups/g/members").json(&join).send().await.unwrap();
@@ -153,7 +153,7 @@ async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
     let client = cluster.client(0);
     client.topic("t", json!({ "config": { "max.message.bytes": LIMIT.to_string() } })).await;
     let to = "/v1/topics/t/partitions/0/records";
-    // 61 bytes of the batch and 9 of the record: two lengths of two bytes, and five numbers of one.
+    // The overhead is 61 bytes for the batch header and 9 for the record: two 2-byte lengths and five 1-byte fields.
     let fits = LIMIT - 61 - 9;
     let value = |bytes: usize| "x".repeat(bytes);
     assert_eq!(send(&client, to, OCTETS, value(fits)).await["offsets"][0]["offset"], 0);
@@ -162,7 +162,7 @@ async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
     let error: Value = response.json().await.unwrap();
     let message = error["message"].as_str().unwrap();
     assert!(message.contains("4097 bytes") && message.contains("is 4096"), "{message}");
-    // The limit is that of the batch as it is sent.
+    // The limit applies to the batch after compression.
     let deflated = format!("{to}?compression=zstd");
     assert_eq!(
         send(&client, &deflated, OCTETS, value(50 * LIMIT)).await["offsets"][0]["offset"],
@@ -178,7 +178,7 @@ async fn a_topic_takes_a_record_up_to_exactly_its_limit() {
         .collect();
     let response = client.post(&deflated, OCTETS, noise).send().await.unwrap();
     assert!([StatusCode::PAYLOAD_TOO_LARGE, StatusCode::OK].contains(&response.status()));
-    // Many that fill batches to the brim are split, whatever the codec makes of them.
+    // Records that exceed one batch are split into several, with every codec.
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let records: Vec<Value> = (0..40).map(|at| json!({ "value": value(900 + at) })).collect();
         let path = format!("{to}?compression={codec}");

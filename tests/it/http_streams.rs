@@ -1,5 +1,5 @@
-//! Server-sent events of a partition and of a topic: what they give, where they go on, how they end, and
-//! what a slow reader costs.
+//! Server-sent event streams of a partition and of a topic: their contents, how they resume and end, and the cost of a
+//! slow reader.
 
 use crate::http_cluster::events::{Block, EVENTS, Events};
 use crate::http_cluster::{Client, Cluster, Interface, eventually};
@@ -47,7 +47,7 @@ async fn a_partition_is_followed_and_gone_on_with_after_the_last_event_seen() {
         (client.get(PARTITION).header("last-event-id", "0:1"), "0:1", "c"),
         (client.get(&format!("{PARTITION}?offset=latest&last_event_id=0:2")), "0:2", "d"),
         (client.get(&format!("{PARTITION}?offset=-1")), "0:2", "d"),
-        // Who comes back says where it is in the header, and still has the URL it began with.
+        // A reconnecting client reuses its original URL, so the header overrides the query parameter.
         (
             client.get(&format!("{PARTITION}?last_event_id=0:0")).header("last-event-id", "0:2"),
             "0:2",
@@ -99,20 +99,20 @@ async fn a_topics_events_say_how_far_each_partition_was_seen() {
     assert_eq!(events.records(1).await, pairs(&[("0:0,1:1", "c")]));
     drop(events);
 
-    // What came while nobody looked is there, though the URL still says `latest`.
+    // Records produced while the client was disconnected are delivered, although the URL still specifies `latest`.
     produce_to(&client, 0, "d").await;
     let again = client.get(&format!("{TOPIC}?offset=latest")).header("last-event-id", "0:0,1:1");
     let mut events = Events::open(again).await;
     assert_eq!(events.next().await.unwrap().id.as_deref(), Some("0:0,1:1"));
     assert_eq!(events.records(1).await, pairs(&[("0:1,1:1", "d")]));
 
-    // A partition that is new is followed from its beginning.
+    // A new partition is followed from its beginning.
     let grow = client.ask(Method::PATCH, "/v1/topics/t").json(&json!({ "partitions": 3 }));
     assert_eq!(grow.send().await.unwrap().status(), StatusCode::OK);
     produce_to(&client, 2, "e").await;
     assert_eq!(events.records(1).await, pairs(&[("0:1,1:1,2:0", "e")]));
 
-    // The same as lines, which have no ids.
+    // An NDJSON stream can resume too, although its lines have no IDs.
     let lines = client.get(&format!("{TOPIC}?follow=true&max_records=1&last_event_id=0:0,1:1"));
     let lines = lines.header("accept", "application/x-ndjson").send().await.unwrap();
     let line: Value = serde_json::from_str(lines.text().await.unwrap().trim()).unwrap();
@@ -151,13 +151,13 @@ async fn a_stream_says_that_it_lives_and_why_it_ends() {
     assert_eq!(last.data, Some(json!({ "reason": "max_records" })));
     assert_eq!(events.next().await, None);
 
-    // What goes wrong later than the status is an event of its own.
+    // An error after the response headers is sent as an `error` event.
     let mut events = Events::open(client.get(&format!("{PARTITION}?offset=latest"))).await;
     events.next().await.unwrap();
     let deleted = client.ask(Method::DELETE, "/v1/topics/t").send().await.unwrap();
     assert_eq!(deleted.status(), StatusCode::NO_CONTENT);
     let last = loop {
-        let block = events.next().await.expect("it says why it ends");
+        let block = events.next().await.expect("a final event gives the reason");
         if block.event.is_some() {
             break block;
         }
@@ -184,7 +184,7 @@ async fn every_partition_of_a_backlog_comes_whole_and_in_order() {
         next[partition] += 3;
         let seen: Vec<String> =
             (0..3).map(|p| format!("{p}:{}", i64::from(next[p]) / 3 - 1)).collect();
-        assert_eq!(id, seen.join(","), "an id is all that was seen");
+        assert_eq!(id, seen.join(","), "an event ID has the position in every partition");
     }
     cluster.stop().await;
 }
@@ -214,19 +214,19 @@ async fn nothing_is_read_ahead_for_a_reader_who_takes_nothing() {
     slow.write_all(request.as_bytes()).await.unwrap();
     slow.read_exact(&mut [0; 1000]).await.unwrap();
 
-    // It is let go once it took nothing for so long. Until then nothing more was read for it than the
-    // page in flight and what the connection and the kernel hold.
+    // The reader is disconnected after reading nothing for `answer_pause_max`. Until then, the server reads only the
+    // page in flight and the data that fits in the connection and kernel buffers.
     let other = interface.client();
-    let fetched = eventually("the slow reader is let go", async || {
+    let fetched = eventually("the slow reader is disconnected", async || {
         let metrics = other.get("/metrics").send().await.unwrap().text().await.unwrap();
         let alone = counted(&metrics, "ottla_http_connections") == 1;
         alone.then(|| counted(&metrics, "ottla_http_fetched_batch_bytes_total"))
     })
     .await;
     let all = u64::try_from(MESSAGES * MESSAGE_BYTES).unwrap();
-    assert!(fetched < all / 3, "{fetched} of {all} bytes were read for who took 1000");
+    assert!(fetched < all / 3, "{fetched} of {all} bytes were fetched, but only 1000 were read");
 
-    // One who reads gets all of it.
+    // A client that keeps reading receives all records.
     let mut events = Events::open(other.get(PARTITION)).await;
     for (at, (id, value)) in events.records(MESSAGES).await.into_iter().enumerate() {
         assert_eq!((id, value.parse()), (format!("0:{at}"), Ok(at)));

@@ -1,5 +1,5 @@
-//! Real processes, answers that are lost, kills and purges: what an idempotent producer sends is in the
-//! log once, in its order, and it learns where.
+//! Idempotent producers against real processes, with lost responses, kills and purges. Every record must be in the log
+//! exactly once and in order, and the producer must learn its offset.
 
 use crate::harness::deaf::Deaf;
 use crate::harness::{Cluster, Options, eventually, on_engines};
@@ -19,12 +19,12 @@ on_engines! {
     a_leader_that_hangs_costs_time_and_no_certainty: segment sled;
 }
 
-/// Records of a batch.
+/// The number of records per batch.
 const BATCH: u32 = 2;
-/// Of so many batches one is sent where its first answer is lost.
+/// One in this many batches is first sent through a proxy that drops the response.
 const LOST_EVERY: u32 = 3;
 
-/// What the writers share.
+/// State shared by the producers.
 struct Wires {
     client: reqwest::Client,
     nodes: Vec<String>,
@@ -34,10 +34,10 @@ struct Wires {
     duplicates: AtomicUsize,
 }
 
-/// Where each record of a producer was said to be.
+/// The acknowledged offset of each record of one producer, by value.
 type Told = BTreeMap<String, u64>;
 
-/// Producers in the background, until stopped; each has several batches on their way.
+/// Producers that run in the background until they are stopped, some with several batches in flight.
 struct Writers {
     wires: Arc<Wires>,
     tasks: Vec<JoinHandle<(u32, Told)>>,
@@ -54,7 +54,7 @@ impl Writers {
             told: AtomicUsize::new(0),
             duplicates: AtomicUsize::new(0),
         });
-        // One that waits for each answer, one that does not.
+        // Each partition has one producer with one batch in flight, and one with four.
         let tasks = (0..partitions)
             .flat_map(|partition| [(partition, 1), (partition, 4)])
             .map(|(partition, window)| {
@@ -67,7 +67,7 @@ impl Writers {
         Self { wires, tasks }
     }
 
-    /// Waits until the producers were told of `more` further batches.
+    /// Waits until `more` further batches are acknowledged.
     async fn until_more(&self, more: usize) {
         let goal = self.wires.told.load(Ordering::Relaxed) + more;
         eventually("more batches are acknowledged", async || {
@@ -77,7 +77,7 @@ impl Writers {
         .await;
     }
 
-    /// Stops them and compares what they were told with what is in the log, read through each node.
+    /// Stops the producers and compares the acknowledged offsets with the log, read through each running node.
     async fn check(self, cluster: &Cluster, topic: &str) {
         self.wires.stop.store(true, Ordering::Relaxed);
         let mut told: BTreeMap<u32, Vec<Told>> = BTreeMap::new();
@@ -92,13 +92,13 @@ impl Writers {
                 assert_eq!(log.len(), sent, "as many records as were sent");
                 let at: BTreeMap<&str, u64> =
                     log.iter().map(|(offset, value)| (value.as_str(), *offset)).collect();
-                assert_eq!(at.len(), log.len(), "none is there twice");
+                assert_eq!(at.len(), log.len(), "no record is duplicated");
                 for own in &producers {
-                    // Values are in the order of their numbers: so are offsets.
+                    // Values sort in the order in which they were produced, so their offsets must increase.
                     let mut last = None;
                     for (value, offset) in own {
                         assert_eq!(at.get(value.as_str()), Some(offset), "{value}");
-                        assert!(last < Some(offset), "{value} is not before the next");
+                        assert!(last < Some(offset), "{value} is out of order");
                         last = Some(offset);
                     }
                 }
@@ -106,18 +106,18 @@ impl Writers {
         }
         let duplicates = self.wires.duplicates.load(Ordering::Relaxed);
         let batches = self.wires.told.load(Ordering::Relaxed);
-        assert!(duplicates > 0, "no answer was lost");
-        eprintln!("{batches} batches, {duplicates} of them found to be there already");
+        assert!(duplicates > 0, "no response was lost");
+        eprintln!("{batches} batches, {duplicates} of them acknowledged as duplicates");
     }
 }
 
-/// Sends batches of one producer, `window` at a time, until it is to stop.
+/// Sends the batches of one producer, `window` at a time, until it is stopped.
 async fn write(wires: &Wires, topic: &str, partition: u32, window: u32) -> Told {
     let name = format!("p{partition}-{window}");
     let mut told = Told::new();
     let mut batch = 0;
     while !wires.stop.load(Ordering::Relaxed) {
-        // The first alone: of an unknown producer any batch may be the first.
+        // Send the first batch alone, because the broker accepts any sequence number from an unknown producer.
         let count = if batch == 0 { 1 } else { window };
         let sending = (batch..batch + count).rev().map(|batch| {
             let sent = Sent { topic, partition, name: &name, batch };
@@ -146,7 +146,7 @@ struct Sent<'a> {
 }
 
 impl Sent<'_> {
-    /// Sends it until its offset is told.
+    /// Sends the batch until it is acknowledged, and returns its base offset.
     async fn until_told(&self, wires: &Wires) -> u64 {
         let first = self.batch * BATCH;
         let records: Vec<Value> = (first..first + BATCH)
@@ -180,10 +180,10 @@ impl Sent<'_> {
             }
             sleep(Duration::from_millis(10)).await;
         }
-        unreachable!("it is sent until it is told")
+        unreachable!("the loop only exits by returning")
     }
 
-    /// The offset, if the answer has it.
+    /// Returns the base offset if the response is an acknowledgement, or `None` if the batch must be retried.
     async fn told(&self, wires: &Wires, answer: reqwest::Response) -> Option<u64> {
         let status = answer.status().as_u16();
         let duplicate = answer.headers().contains_key("duplicate");
@@ -193,10 +193,10 @@ impl Sent<'_> {
                 wires.told.fetch_add(1, Ordering::Relaxed);
                 wires.duplicates.fetch_add(usize::from(duplicate), Ordering::Relaxed);
                 let first = said["offsets"][0]["offset"].as_u64().unwrap();
-                assert_eq!(said["offsets"][1]["offset"], first + 1, "all or nothing");
+                assert_eq!(said["offsets"][1]["offset"], first + 1, "a batch is atomic");
                 Some(first)
             }
-            // Those before it are on their way again, too.
+            // Earlier batches are still being retried.
             409 if said["expected_seq"].as_u64() < Some(u64::from(self.batch * BATCH)) => None,
             429 | 503 | 504 => None,
             _ => panic!("{}: batch {}: {status}: {said}", self.name, self.batch),
@@ -222,7 +222,7 @@ async fn answers_lost_while_leaders_are_killed_leave_one_copy_of_each_batch(engi
 async fn answers_lost_while_the_whole_cluster_is_killed_leave_one_copy_of_each_batch(
     engine: &'static str,
 ) {
-    // Small segments: part of what is known is in checkpoints, part is replayed.
+    // With small segments, part of the producer state comes from checkpoints and part from replaying the log.
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("all", 2, json!({})).await;
@@ -241,10 +241,11 @@ async fn answers_lost_while_the_whole_cluster_is_killed_leave_one_copy_of_each_b
     writers.check(&cluster, "all").await;
 }
 
-/// Sends a record by producer `p` through node `at` until it is answered; the answer.
+/// Sends a record from producer `p` through node `at`, retrying connection errors, 503 and 504. Returns the status and
+/// body.
 async fn by_p(cluster: &Cluster, at: usize, topic: &str, seq: u32) -> (u16, Value) {
     let url = cluster.url(at, &format!("/v1/topics/{topic}/partitions/0/records"));
-    eventually("an answer that is no excuse", async || {
+    eventually("the response is not a transient error", async || {
         let body = json!({ "records": [{ "value": format!("p-{seq}") }] });
         let request = cluster.client.post(&url).json(&body).header("producer-id", "p");
         let answer = request.header("producer-seq", seq).send().await.ok()?;
@@ -261,7 +262,7 @@ async fn a_follower_that_caught_up_through_the_marker_knows_the_producers_when_i
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("purged", 1, json!({})).await;
-    // Who is to lead is the one that sleeps: leadership comes back to it once it is in sync.
+    // Kill the preferred leader, because leadership returns to it once it is in sync again.
     let home = cluster.leader("purged", 0).await;
     let other = (home + 1) % 3;
     assert_eq!(by_p(&cluster, other, "purged", 0).await.0, 200);
@@ -285,12 +286,12 @@ async fn a_follower_that_caught_up_through_the_marker_knows_the_producers_when_i
     assert_eq!(trimmed.status(), 200, "{}", trimmed.text().await.unwrap());
     cluster.start_node(home);
     cluster.until_in_sync("purged").await;
-    eventually("leadership is home", async || {
+    eventually("the preferred leader leads", async || {
         (cluster.leader("purged", 0).await == home).then_some(())
     })
     .await;
     assert!(cluster.read_all(home, "purged", 0).await[0].0 >= 400, "the records are gone");
-    // What it never saw as a record: the last five, with their offsets, and no more than those.
+    // The leader never received these records, yet it knows the offsets of exactly the last five batches.
     for (seq, offset) in &offsets[2..] {
         let (status, said) = by_p(&cluster, other, "purged", *seq).await;
         assert_eq!(status, 200, "{said}");
@@ -301,11 +302,11 @@ async fn a_follower_that_caught_up_through_the_marker_knows_the_producers_when_i
     assert_eq!((status, &said["expected_seq"]), (409, &json!(8)), "{said}");
     let (status, said) = by_p(&cluster, other, "purged", 8).await;
     assert_eq!((status, &said["offsets"][0]["duplicate"]), (200, &Value::Null), "{said}");
-    // And when it starts again, from its own disk.
+    // The producer state also survives a restart from the node's own disk.
     cluster.kill(home);
     cluster.start_node(home);
     cluster.until_in_sync("purged").await;
-    eventually("leadership is home again", async || {
+    eventually("the preferred leader leads again", async || {
         (cluster.leader("purged", 0).await == home).then_some(())
     })
     .await;
@@ -321,7 +322,7 @@ async fn a_leader_that_hangs_costs_time_and_no_certainty(engine: &'static str) {
     let leader = cluster.leader("hangs", 0).await;
     let other = (leader + 1) % 3;
     cluster.pause(leader).await;
-    // One request, asked by nobody again but by the broker that has it.
+    // The client sends one request; only the broker that received it retries.
     let url = cluster.url(other, "/v1/topics/hangs/partitions/0/records?timeout_ms=30000");
     let request = cluster.client.post(url).json(&json!({ "records": [{ "value": "p-1" }] }));
     let answer = request.header("producer-id", "p").header("producer-seq", 1).send().await.unwrap();

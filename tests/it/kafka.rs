@@ -1,4 +1,4 @@
-//! Kafka's protocol, spoken frame by frame: what other people's clients (`tests/clients`) do not try.
+//! Frame-level tests of the Kafka protocol, for cases that the third-party clients in `tests/clients` do not cover.
 
 use crate::consumers::{at, committed, create, produce};
 use crate::harness::{self, Options};
@@ -13,14 +13,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::timeout;
 
-/// The version of each API that knows topics by name and tells leaders.
+/// API versions that identify topics by name and report the current leader.
 pub const PRODUCE: i16 = 10;
 pub const FETCH: i16 = 12;
 
-/// A connection of a client.
+/// A Kafka client connection.
 pub struct Connection {
     stream: Secured<TcpStream>,
-    /// The number of the last request.
+    /// The correlation ID of the last request.
     sent: i32,
 }
 
@@ -37,7 +37,7 @@ impl Connection {
         Self { stream, sent: 0 }
     }
 
-    /// Waits until the broker ends the connection.
+    /// Waits until the broker closes the connection.
     pub async fn until_closed(&mut self) {
         timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
     }
@@ -52,7 +52,7 @@ impl Connection {
         self.sent
     }
 
-    /// The next response, and the number of its request.
+    /// Returns the correlation ID and the body of the next response.
     pub async fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
         let length = timeout(DEADLINE, self.stream.read_i32()).await.unwrap().unwrap();
         let mut frame = vec![0; usize::try_from(length).unwrap()];
@@ -60,7 +60,7 @@ impl Connection {
         let mut frame = Bytes::from(frame);
         let number = frame.get_i32();
         if version >= R::FLEXIBLE && R::KEY != api::api_versions::Request::KEY {
-            assert_eq!(frame.get_u8(), 0, "the head has no tagged fields");
+            assert_eq!(frame.get_u8(), 0, "the header has no tagged fields");
         }
         (number, R::decode_response(frame, version).unwrap())
     }
@@ -72,13 +72,13 @@ impl Connection {
         response
     }
 
-    /// Whether it is answered at all, or closed.
+    /// Returns whether the broker responds to a request instead of closing the connection.
     pub async fn is_served(&mut self) -> bool {
         self.send(0, &api::api_versions::Request::default()).await;
         timeout(DEADLINE, self.stream.read_i32()).await.unwrap().is_ok()
     }
 
-    /// What became of a produce to partition 0 of `t`.
+    /// Produces to partition 0 of `t`, and returns the partition's result.
     async fn produce(&mut self, values: &[&str]) -> api::produce::PartitionProduceResponse {
         let response = self.ask(PRODUCE, &producing("t", values)).await;
         response.responses[0].partition_responses[0].clone()
@@ -157,7 +157,7 @@ async fn responses_come_in_the_order_of_their_requests() {
     let cluster = Cluster::start(1).await;
     create(cluster.broker(0), "t", 1).await;
     let mut connection = Connection::to(&cluster, 0).await;
-    // It waits for records, and those behind it wait for it.
+    // The fetch waits for records, and blocks the requests behind it.
     let waiting = connection.send(FETCH, &fetching(0, 200)).await;
     let mut produces = Vec::new();
     for _ in 0..40 {
@@ -199,9 +199,9 @@ async fn a_frame_that_is_none_costs_its_connection_and_nothing_else() {
     let frames = [
         i32::MAX.to_be_bytes().to_vec(),
         (-1_i32).to_be_bytes().to_vec(),
-        // Somebody who speaks HTTP.
+        // An HTTP request.
         b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec(),
-        // No API, no version, two thousand million topics, a text longer than its frame.
+        // An unknown API, an unsupported version, two billion topics, and a string longer than its frame.
         request(9999, 0, &[]),
         request(api::metadata::Request::KEY, 99, &[]),
         request(api::metadata::Request::KEY, 1, &i32::MAX.to_be_bytes()),
@@ -211,9 +211,9 @@ async fn a_frame_that_is_none_costs_its_connection_and_nothing_else() {
         let mut connection = Connection::to(&cluster, 0).await;
         connection.stream.write_all(&frame).await.unwrap();
         let mut rest = Vec::new();
-        // Closed or reset: both are its end.
+        // Accept both a clean close and a reset.
         let ended = timeout(DEADLINE, connection.stream.read_to_end(&mut rest)).await;
-        assert!(ended.is_ok() && rest.is_empty(), "{frame:?} was answered with {rest:?}");
+        assert!(ended.is_ok() && rest.is_empty(), "{frame:?} got the response {rest:?}");
     }
     assert_eq!(other.ask(0, &versions).await.error_code, 0);
     cluster.stop().await;
@@ -237,7 +237,7 @@ async fn committed_offsets_are_those_of_the_rest_interface() {
         topics: vec![topic],
         ..Default::default()
     };
-    // The first group makes the coordinators, which need a moment.
+    // The first group triggers the creation of the coordinators, which takes a moment.
     eventually("the offset is committed", async || {
         let response = connection.ask(7, &commit).await;
         let error = ErrorCode(response.topics[0].partitions[0].error_code);
@@ -269,7 +269,7 @@ async fn committed_offsets_are_those_of_the_rest_interface() {
     cluster.stop().await;
 }
 
-/// The leader of partition 0 of `t` and its epoch, as a node tells its clients.
+/// Returns the leader and leader epoch of partition 0 of `t`, as reported by node `asked`.
 async fn leader(cluster: &Cluster, asked: usize) -> Option<(i32, i32)> {
     leader_told(&mut Connection::to(cluster, asked).await).await
 }
@@ -373,7 +373,7 @@ async fn a_member_commits_in_its_epoch_and_what_is_its_own() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let joined = eventually("it has joined", async || {
+    let joined = eventually("the member has joined", async || {
         let joined = connection.ask(1, &join).await;
         (joined.error_code == 0).then_some(joined)
     })
@@ -411,7 +411,7 @@ async fn a_leader_without_its_lease_does_not_say_that_nothing_is_new() {
     for follower in [1, 2] {
         cluster.pause((leader + follower) % 3).await;
     }
-    eventually("a fetch at the end of the log is refused", async || {
+    eventually("a fetch at the end of the log is rejected", async || {
         let answer = connection.ask(11, &fetching(0, 0)).await;
         let error = ErrorCode(answer.responses[0].partitions[0].error_code);
         (error == ErrorCode::NOT_LEADER_OR_FOLLOWER).then_some(())

@@ -1,4 +1,4 @@
-//! Quotas as Kafka's clients and tools set them, and are told that they have to wait.
+//! Setting quotas through the Kafka protocol, and throttling of Kafka clients.
 
 use crate::http_cluster::{Cluster, eventually};
 use crate::kafka::Connection;
@@ -6,7 +6,7 @@ use protocol::kafka::{self as api, Double, ErrorCode};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 
-/// Sets one limit of `(type, name)`; gives the error and its message.
+/// Sets one limit of the entity `(type, name)`, and returns the error code and message.
 async fn alter(
     connection: &mut Connection,
     (entity_type, entity_name): (&str, Option<&str>),
@@ -43,7 +43,7 @@ async fn kafka_configs_sets_each_limit_that_kafka_has() {
         (("ip", Some("a.example")), "connection_creation_rate", 1.0, "a.example"),
         (("user", Some("alice")), "connection_creation_rate", 1.0, "ip"),
         (("user", Some("alice")), "controller_mutation_rate", 0.5, "whole number"),
-        (("user", Some("alice")), "request_percentage", 0.0, "least is 1"),
+        (("user", Some("alice")), "request_percentage", 0.0, "minimum is 1"),
         (("user", Some("alice")), "leader_rate", 1.0, "request_percentage"),
         (("topic", Some("t")), "producer_byte_rate", 5000.0, "client-id"),
     ] {
@@ -80,7 +80,7 @@ async fn who_creates_too_many_partitions_is_refused_for_a_while() {
     let mut admin = Connection::to(&cluster, 0).await;
     let limit = ("controller_mutation_rate", 1.0);
     assert_eq!(alter(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
-    // A client that was told to wait is not heard on its connection before.
+    // Use a new connection for each request, because a throttled connection is muted until its throttle time ends.
     let create = async |version: i16, name: &str, partitions: i32| {
         use api::create_topics::{CreatableTopic, Request};
         let topic = CreatableTopic {
@@ -93,21 +93,21 @@ async fn who_creates_too_many_partitions_is_refused_for_a_while() {
         let answer = Connection::to(&cluster, 0).await.ask(version, &request).await;
         (ErrorCode(answer.topics[0].error_code), answer.throttle_time_ms)
     };
-    // What is refused for another reason does not count.
+    // A request that is rejected for another reason does not count towards the quota.
     assert_eq!(create(7, "wrong/name", 500).await, (ErrorCode::INVALID_TOPIC_EXCEPTION, 0));
-    // More than the eleven that are saved up pass once.
+    // One request may exceed the burst allowance of eleven partitions.
     let (error, throttle_time_ms) = create(7, "first", 100).await;
     assert_eq!(error, ErrorCode::NONE);
     assert!(throttle_time_ms > 10_000, "{throttle_time_ms}");
     let (error, throttle_time_ms) = create(7, "second", 1).await;
     assert_eq!(error, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
     assert!(throttle_time_ms > 10_000, "{throttle_time_ms}");
-    // An older client does not know that error: it is served, and waits before its next request.
+    // Older API versions lack that error, so the request is served and the next one is delayed.
     let (error, throttle_time_ms) = create(5, "third", 1).await;
     assert_eq!(error, ErrorCode::NONE);
     assert!(throttle_time_ms > 10_000, "{throttle_time_ms}");
 
-    // The same by HTTP.
+    // The quota also applies over HTTP.
     let http = cluster.client(0);
     let quota = json!({ "user": "*", "controller_mutation_rate": 1 });
     assert_eq!(
@@ -142,7 +142,7 @@ async fn who_keeps_a_node_busy_or_connects_too_often_waits() {
     let limit = ("request_percentage", 1.0);
     assert_eq!(alter(&mut admin, ("client-id", None), limit).await.0, ErrorCode::NONE);
     let mut client = Connection::to(&cluster, 0).await;
-    eventually("the time of many requests is more than a hundredth", async || {
+    eventually("the requests exceed the quota of 1% of the time", async || {
         let metadata = api::metadata::Request { topics: None, ..Default::default() };
         for _ in 0..100 {
             if client.ask(9, &metadata).await.throttle_time_ms > 0 {
@@ -155,7 +155,7 @@ async fn who_keeps_a_node_busy_or_connects_too_often_waits() {
 
     let limit = ("connection_creation_rate", 1.0);
     assert_eq!(alter(&mut admin, ("ip", None), limit).await.0, ErrorCode::NONE);
-    eventually("a connection is closed that comes too early", async || {
+    eventually("a connection above the rate quota is closed", async || {
         let is_served = Connection::to(&cluster, 0).await.is_served().await;
         (!is_served).then_some(())
     })

@@ -1,4 +1,5 @@
-//! The integration tests of the server, its command line and its client: one program, so that the server is linked once.
+//! Integration tests of the server, the CLI and the client. They form one binary, so that the server is linked only
+//! once.
 //!
 //! `cargo test --test it NAME` runs the tests whose path contains `NAME`, for example `groups::`.
 #![allow(

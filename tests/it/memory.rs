@@ -1,4 +1,4 @@
-//! The memory of a node is explained: each part has a figure, a limit that it keeps, and a row in the documentation.
+//! Memory accounting: each component has a metric, stays within its limit, and has a row in the documentation.
 
 use crate::http_cluster::{Client, Cluster, eventually};
 use reqwest::{Method, StatusCode};
@@ -6,7 +6,7 @@ use serde_json::json;
 use server::config::Engine;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The values of a metric, by their part.
+/// Returns the values of a metric, keyed by the `part` label.
 fn parts(metrics: &str, name: &str) -> BTreeMap<String, u64> {
     let start = format!("{name}{{part=\"");
     let part = |line: &str| {
@@ -20,12 +20,12 @@ async fn metrics(client: &Client) -> String {
     client.get("/metrics").send().await.unwrap().text().await.unwrap()
 }
 
-/// What the request bodies take that a node has received and not yet answered.
+/// Returns the memory held by the bodies of in-flight requests, in bytes.
 pub async fn bodies_bytes(client: &Client) -> u64 {
     parts(&metrics(client).await, "ottla_memory_bytes")["http_bodies"]
 }
 
-/// The parts that the page about operation has a row for.
+/// Returns the memory components that the operations guide documents.
 fn documented() -> BTreeSet<String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operate.md");
     let page = std::fs::read_to_string(path).unwrap();
@@ -50,7 +50,7 @@ async fn each_part_of_a_nodes_memory_has_a_figure_a_limit_and_a_row_in_the_docum
         let join = json!({ "topics": ["t"], "member_id": "m" });
         let join = client.ask(Method::POST, "/v1/groups/g/members").json(&join);
         assert_eq!(join.send().await.unwrap().status(), StatusCode::CREATED);
-        // A record is applied a moment after it is acknowledged.
+        // A record is applied shortly after it is acknowledged.
         let (taken, limits) = eventually("the producers are known", async || {
             let text = metrics(&client).await;
             let taken = parts(&text, "ottla_memory_bytes");
@@ -85,11 +85,11 @@ async fn a_request_body_counts_while_it_comes() {
     let half = vec![7; 300 * 1024];
     chunks.send(Ok(half.clone())).await.unwrap();
     let comes = async || (bodies_bytes(&client).await >= 300 * 1024).then_some(());
-    eventually("half of it is there", comes).await;
+    eventually("the first half of the body is accounted for", comes).await;
     chunks.send(Ok(half)).await.unwrap();
     drop(chunks);
     assert_eq!(sending.await.unwrap().unwrap().status(), StatusCode::OK);
     let is_given_back = async || (bodies_bytes(&client).await == 0).then_some(());
-    eventually("it is given back", is_given_back).await;
+    eventually("the body's memory is released", is_given_back).await;
     cluster.stop().await;
 }

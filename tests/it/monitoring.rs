@@ -1,4 +1,5 @@
-//! What a cluster tells of itself: metrics, the alerts and pictures made of them, events, lag; and its setup as a file.
+//! Monitoring: metrics, the alerts and dashboard based on them, events and lag. Also covers exporting and applying a
+//! cluster's configuration file.
 
 use crate::harness::{Cluster, Options, eventually};
 use regex_lite::Regex;
@@ -12,7 +13,7 @@ async fn start() -> Cluster {
     Cluster::start(Options { nodes: 1, engine: "segment", flags: Vec::new() }).await
 }
 
-/// What a command prints.
+/// Runs a command that must succeed, and returns its standard output.
 async fn ottla(cluster: &Cluster, words: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.args(["--server", &cluster.nodes[0].http]).args(words);
@@ -25,8 +26,8 @@ async fn ottla(cluster: &Cluster, words: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_metric_of_the_alerts_and_the_dashboard_is_there_and_each_alert_is_explained() {
     let cluster = start().await;
-    // The leader of the metadata looks at the cluster's health at once, but not before it leads.
-    let metrics = eventually("the health of the cluster is told", async || {
+    // The health metrics appear only once the node has become the controller.
+    let metrics = eventually("the cluster health metric appears", async || {
         let answer = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
         let text = answer.text().await.unwrap();
         text.contains("ottla_cluster_healthy").then_some(text)
@@ -36,9 +37,9 @@ async fn each_metric_of_the_alerts_and_the_dashboard_is_there_and_each_alert_is_
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
         .collect();
-    // Without its last bucket Prometheus computes nothing of a histogram.
+    // Prometheus cannot compute quantiles of a histogram that lacks the `+Inf` bucket.
     assert!(metrics.contains("le=\"+Inf\"") && !metrics.contains("e308"), "{metrics}");
-    // Of nodes with certificates, and of those that clients of Kafka have asked something.
+    // These metrics exist only on nodes that have a certificate or have served a Kafka request, respectively.
     let elsewhere =
         ["ottla_certificate_expires_seconds", "ottla_kafka_request_duration_seconds_bucket"];
     let names = Regex::new("(ottla|process)_[a-z_]+").unwrap();
@@ -71,7 +72,7 @@ async fn traffic_lag_and_events_are_told() {
     let committed = json!({ "offsets": [{ "topic": "orders", "partition": 0, "offset": 2 }] });
     let commit = cluster.client.put(cluster.url(0, "/v1/groups/billing/offsets")).json(&committed);
     assert!(commit.send().await.unwrap().status().is_success());
-    eventually("the lag of the group is seen", async || {
+    eventually("the group's lag is reported", async || {
         let told =
             ottla(&cluster, &["top", "--once", "--interval", "10ms", "--format", "json"]).await;
         let told: Value = serde_json::from_str(&told).unwrap();
@@ -88,7 +89,7 @@ async fn traffic_lag_and_events_are_told() {
     ] {
         assert!(metrics.contains(line), "{line}");
     }
-    eventually("what happened is told", async || {
+    eventually("the events are reported", async || {
         let events = ottla(&cluster, &["events"]).await;
         let has = |words: &str| events.contains(words);
         (has("created: orders\n") && has(" node 1 leads ")).then_some(())
@@ -117,9 +118,9 @@ async fn a_cluster_becomes_what_its_file_says_and_then_stays_so() {
         + "\n[topics.new]\npartitions = 1\nreplication_factor = 1\nconfig = { \"retention.ms\" = \"60000\" }\n";
     std::fs::write(&file, more).unwrap();
     let shown = ottla(&cluster, &["cluster", "apply", path, "--dry-run"]).await;
-    assert!(shown.contains("+ topic new") && shown.contains("2 partitions become 3"), "{shown}");
+    assert!(shown.contains("+ topic new") && shown.contains("from 2 to 3 partitions"), "{shown}");
     assert!(shown.contains("log-level was warn, becomes info,raft=debug"), "{shown}");
-    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, shown, "it does what it showed");
+    assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, shown, "same as the dry run");
     assert_eq!(ottla(&cluster, &["cluster", "apply", path]).await, "");
     let topic = ottla(&cluster, &["cluster", "export"]).await;
     assert!(topic.contains("partitions = 3") && topic.contains("60000"), "{topic}");

@@ -1,4 +1,4 @@
-//! Replicas move while records come and nodes die: nothing is lost, and the old files go.
+//! Replica moves under load and node failures: no record is lost, and the old replicas are deleted.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options, eventually};
@@ -38,7 +38,7 @@ async fn replicas(cluster: &Cluster, topic: &str) -> Vec<Value> {
 }
 
 async fn until_nothing_moves(cluster: &Cluster, at: usize) {
-    eventually("nothing moves any more", async || {
+    eventually("all moves have finished", async || {
         let moves = cluster.get(at, "/v1/moves").await?;
         moves["moves"].as_array()?.is_empty().then_some(())
     })
@@ -70,7 +70,7 @@ async fn partitions_move_while_records_come_and_their_leader_dies() {
     load.until_more(200).await;
     cluster.start_node(leader);
     until_nothing_moves(&cluster, (leader + 1) % 5).await;
-    // The node that was away tells what it knew before, until it has caught up.
+    // The restarted node reports stale metadata until it has caught up.
     cluster.until_healthy().await;
     until_nothing_moves(&cluster, 0).await;
     assert_eq!(replicas(&cluster, "moving").await, to);
@@ -80,7 +80,7 @@ async fn partitions_move_while_records_come_and_their_leader_dies() {
     for partition in 0..2 {
         ledger.check(partition, &cluster.read_all(0, "moving", partition).await);
     }
-    // Only what the metadata places on a node is on its disk.
+    // Each node hosts only the replicas that the metadata assigns to it.
     eventually("the old replicas are gone", async || {
         for at in 0..5 {
             let id = cluster.nodes[at].id;
@@ -99,7 +99,7 @@ async fn partitions_move_while_records_come_and_their_leader_dies() {
             let open = groups.filter(|line| of.iter().any(|of| line.contains(of)));
             let open: usize =
                 open.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum();
-            // The metadata is one of them.
+            // The metadata group counts as one more.
             (open == here + 1).then_some(())?;
         }
         Some(())
@@ -114,7 +114,7 @@ async fn a_node_that_is_gone_is_replaced_and_never_comes_back() {
     let load = Load::start(&cluster, "kept", 4);
     load.until_more(200).await;
     cluster.kill(2);
-    eventually("nothing is placed on the node that is gone", async || {
+    eventually("no replica is assigned to the dead node", async || {
         let view = cluster.get(0, "/v1/topics/kept").await?;
         let moved = |it: &Value| {
             let all = it["replicas"].as_array().unwrap();
@@ -191,31 +191,31 @@ async fn moves_are_planned_shown_called_off_and_refused() {
     let planned = done(&cluster, 0, &["partition", "move", "t-0", "--to", &to, "--dry-run"]).await;
     assert_eq!((&planned[0]["name"], planned[0]["to"][2].as_u64()), (&json!("t-0"), Some(new)));
     assert_eq!(done(&cluster, 0, &["partition", "moves"]).await, json!([]));
-    for (to, why) in [("1,2", "1, 3 and 5"), ("1,2,9", "no broker 9"), ("1,1,2", "named twice")] {
+    for (to, why) in [("1,2", "1, 3 and 5"), ("1,2,9", "no broker 9"), ("1,1,2", "listed twice")] {
         let told = refused(&cluster, &["partition", "move", "t-0", "--to", to]).await;
         assert!(told.contains(why) && told.contains("t-0"), "{told}");
     }
     assert!(refused(&cluster, &["partition", "cancel", "t-0"]).await.contains("not moving"));
     let removal = ["broker", "remove", &new.to_string()];
     assert!(refused(&cluster, &removal).await.contains("stop it first"));
-    // What would move is shown, and stays.
+    // A dry run shows the moves without starting them.
     let away = ["broker", "decommission", &had[2].to_string(), "--dry-run"];
     assert_eq!(done(&cluster, 0, &away).await[0]["to"][2].as_u64(), Some(new));
     let fewer = ["topic", "alter", "t", "--replication-factor", "1", "--dry-run"];
     assert_eq!(done(&cluster, 0, &fewer).await[0]["to"], json!([had[0]]));
     assert_eq!(replicas(&cluster, "t").await, [json!(had)]);
-    // Each replica needs a broker of its own.
+    // Each replica needs a separate broker.
     done(&cluster, 0, &["broker", "drain", &new.to_string()]).await;
     let told = refused(&cluster, &["broker", "decommission", &had[0].to_string()]).await;
     assert!(told.contains("Start another node"), "{told}");
     done(&cluster, 0, &["broker", "undrain", &new.to_string()]).await;
 
-    // A newcomer that stops before it has anything holds its move up, which is told.
+    // A target broker that hangs before it has any data blocks the move, and the move's status reports that.
     let at = usize::try_from(new).unwrap() - 1;
     cluster.pause(at).await;
     let answer = done(&cluster, (at + 1) % 4, &["partition", "move", "t-0", "--to", &to]).await;
     assert_eq!(answer[0]["to"][2].as_u64(), Some(new));
-    let moves = eventually("what holds the move up is told", async || {
+    let moves = eventually("the move reports what it is waiting for", async || {
         let moves = done(&cluster, (at + 1) % 4, &["partition", "moves"]).await;
         moves[0]["waits_for"][0].as_str()?;
         Some(moves)
@@ -238,7 +238,7 @@ async fn moves_are_planned_shown_called_off_and_refused() {
     assert_eq!(replicas(&cluster, "t").await, [json!(had)]);
 
     done(&cluster, 0, &["partition", "move-leader", "t-0", "--to", &had[2].to_string()]).await;
-    eventually("the broker that was named leads", async || {
+    eventually("the requested broker is the leader", async || {
         let view = cluster.get(0, "/v1/topics/t").await?;
         (view["partitions"][0]["leader"].as_u64()? == had[2]).then_some(())
     })
@@ -256,9 +256,9 @@ async fn a_broker_that_has_little_gets_its_part_by_itself() {
     };
     assert_eq!(on_the_last().await, 0);
     let planned = done(&cluster, 0, &["cluster", "balance", "--dry-run"]).await;
-    assert_eq!(planned, json!([]), "a drained broker gets nothing");
+    assert_eq!(planned, json!([]), "a drained broker gets no replicas");
     done(&cluster, 0, &["broker", "undrain", "4"]).await;
-    eventually("the broker has its part", async || (on_the_last().await == 6).then_some(())).await;
+    eventually("the broker has its share", async || (on_the_last().await == 6).then_some(())).await;
     until_nothing_moves(&cluster, 0).await;
     assert_eq!(done(&cluster, 0, &["cluster", "balance"]).await, json!([]));
 }
@@ -274,7 +274,7 @@ async fn a_broker_is_stopped_only_if_the_others_are_enough() {
     let view = done(&cluster, 0, &["cluster", "safe-to-stop", &all[0].to_string(), "--wait"]).await;
     assert_eq!((&view["safe"], &view["unavailable"]), (&json!(true), &json!(["alone-0"])));
     cluster.kill(2);
-    eventually("the others are needed", async || {
+    eventually("broker 2 is not safe to stop", async || {
         let output = ottla(&cluster, 0, &["cluster", "safe-to-stop", "2"]).await;
         let view: Value = serde_json::from_slice(&output.stdout).ok()?;
         let in_the_way = view["in_the_way"].to_string();
@@ -305,7 +305,7 @@ async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
     assert!(
         refused(&cluster, &["recover", "metadata", "--data", &data, "--lost", "3"])
             .await
-            .contains("majority")
+            .contains("still form a quorum")
     );
     assert_eq!(done(&cluster, 0, &metadata).await["recovered"], json!(false));
     let confirmed = [&metadata[..], &["--cluster", &id]].concat();
@@ -330,7 +330,7 @@ async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
     let load = Load::start(&cluster, "kept", 2);
     load.until_more(50).await;
     drop(load.stop().await);
-    // Those that were lost come back with their disks: they are a majority of what there was.
+    // The lost brokers return with their disks, and form a quorum of the old membership.
     cluster.start_node(1);
     cluster.start_node(2);
     for at in [1, 2] {
@@ -341,7 +341,7 @@ async fn a_cluster_goes_on_from_one_disk_when_the_others_are_gone_for_good() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_names_what_is_wrong_and_what_to_do() {
-    // Nobody takes traces there.
+    // No trace collector listens on this port.
     let mut options = nodes(3).with_flag("--trace-every", 1);
     options.flags.extend(["--trace-url".to_owned(), "http://127.0.0.1:9".to_owned()]);
     let mut cluster = Cluster::start(options).await;
@@ -375,9 +375,9 @@ async fn the_doctor_names_what_is_wrong_and_what_to_do() {
     .await;
 }
 
-/// Waits until three replicas of each partition are in sync, and none is on these brokers.
+/// Waits until each partition has three in-sync replicas, and no replica on the brokers in `lost`.
 async fn until_repaired(cluster: &Cluster, topic: &str, lost: &[u64]) {
-    eventually("each partition has three living replicas", async || {
+    eventually("each partition has three live replicas", async || {
         let view: TopicView = serde_json::from_value(cluster.describe(topic).await?).unwrap();
         let mut all = view.partitions.iter();
         let is_lost = |broker| lost.contains(broker);
@@ -393,7 +393,7 @@ async fn a_lost_disk_of_three_needs_only_an_empty_node_and_so_does_the_next() {
     let load = Load::start(&cluster, "kept", 3);
     for lost in [&[3][..], &[2, 3]] {
         load.until_more(100).await;
-        // The metadata has found another voter as well.
+        // Wait until the metadata group has replaced its lost voter too.
         let gate = ["cluster", "safe-to-stop", &lost[0].to_string(), "--wait", "--timeout", "3m"];
         done(&cluster, 0, &gate).await;
         cluster.kill(3 - lost.len());
@@ -406,7 +406,7 @@ async fn a_lost_disk_of_three_needs_only_an_empty_node_and_so_does_the_next() {
         ledger.check(partition, &cluster.read_all(4, "kept", partition).await);
     }
 
-    // The dead ones have nothing left, and are taken out as Kafka's tools do it, or as ours does.
+    // The dead brokers have no replicas left. Remove one through the Kafka protocol and one with the CLI.
     until_nothing_moves(&cluster, 0).await;
     let mut kafka = Connection::dial(&cluster.nodes[0].kafka).await;
     let answer = kafka.ask(0, &unregister_broker::Request { broker_id: 3 }).await;
@@ -438,12 +438,12 @@ async fn all_three_replicas_move_at_once_and_producers_and_groups_go_on_where_th
     assert_eq!(replicas(&cluster, "t").await, [json!([4, 5, 6])]);
     done(&cluster, 0, &[&lead[..], &["--wait"]].concat()).await;
     assert_eq!(send(&cluster).await, json!({"partition": 0, "offset": 0, "duplicate": true}));
-    // The coordinators of groups go with their brokers.
+    // Replacing a broker also moves its group coordinators.
     for (old, new) in [("2", "5"), ("3", "6")] {
         done(&cluster, 0, &["broker", "replace", old, "--with", new, "--wait"]).await;
     }
     let asked = async || cluster.get(5, "/v1/groups/g/offsets").await;
-    assert_eq!(eventually("the group answers", asked).await["offsets"][0]["offset"], 1);
+    assert_eq!(eventually("the offsets are read", asked).await["offsets"][0]["offset"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -462,7 +462,7 @@ async fn a_move_to_a_replica_that_is_dead_waits_and_can_be_called_off() {
     let mut cluster = Cluster::start(nodes(3)).await;
     cluster.create_topic("t", 1, json!({})).await;
     cluster.kill(2);
-    eventually("the leader misses it", async || {
+    eventually("the dead replica is out of sync", async || {
         let view = cluster.get(0, "/v1/topics/t").await?;
         let in_sync = view["partitions"][0]["in_sync"].as_array()?;
         (in_sync.len() == 2 && !in_sync.contains(&json!(3))).then_some(())
@@ -472,7 +472,7 @@ async fn a_move_to_a_replica_that_is_dead_waits_and_can_be_called_off() {
     let load = Load::through(&cluster, &[0, 1], "t", 1);
     load.until_more(100).await;
     let moves = done(&cluster, 0, &["partition", "moves"]).await;
-    assert_eq!(moves[0]["waits_for"][0], "broker 3 does not answer");
+    assert_eq!(moves[0]["waits_for"][0], "broker 3 does not respond");
     done(&cluster, 0, &["partition", "cancel", "--all"]).await;
     until_nothing_moves(&cluster, 0).await;
     load.stop().await.check(0, &cluster.read_all(0, "t", 0).await);

@@ -1,5 +1,5 @@
-//! What is told when brokers are away: the loss of a quorum, where new partitions go, and what a node that has
-//! just started does not know yet.
+//! Behaviour while brokers are down: reporting a lost quorum, placing new partitions, and the responses of a node that
+//! has not loaded the metadata yet.
 
 use crate::http_cluster::{Client, Cluster, eventually};
 use futures::future::join_all;
@@ -7,7 +7,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-/// A metric's value.
+/// Returns the value of the metric `ottla_{name}`.
 async fn metric(client: &Client, name: &str) -> Option<u64> {
     let text = client.get("/metrics").send().await.unwrap().text().await.unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(&format!("ottla_{name} ")))?;
@@ -18,7 +18,7 @@ async fn status(client: &Client, path: &str) -> StatusCode {
     client.get(path).send().await.unwrap().status()
 }
 
-/// Whether a node says everywhere that the cluster can commit nothing, and that so many brokers answer.
+/// Returns whether a node reports the lost quorum in its probes, health report and metrics, with `alive` live brokers.
 async fn tells_of_a_lost_quorum(client: &Client, alive: u64) -> bool {
     let readiness = client.get("/readyz").send().await.unwrap();
     let is_ready = readiness.status() == StatusCode::OK;
@@ -43,10 +43,10 @@ async fn a_lost_quorum_is_told_by_every_node_that_is_left() {
     for gone in 0..3 {
         cluster.stop_node(gone).await;
     }
-    // One of the two may go on to hear the other, which leads without a majority.
+    // One of the two survivors may still receive heartbeats from the other, which leads without a quorum.
     for left in 3..5 {
         let client = cluster.client(left);
-        eventually("a node that is left tells that the quorum is lost", async || {
+        eventually("a surviving node reports that the quorum is lost", async || {
             tells_of_a_lost_quorum(&client, 2).await.then_some(())
         })
         .await;
@@ -60,7 +60,7 @@ async fn a_lost_quorum_is_told_by_every_node_that_is_left() {
     let words = String::from_utf8(health.stdout).unwrap();
     assert_eq!(health.status.code(), Some(7), "{words}");
     assert!(words.contains("not healthy") && words.contains("3 nodes down"), "{words}");
-    eventually("a leader without a majority stops to serve once its lease is over", async || {
+    eventually("a leader without a quorum stops serving when its lease expires", async || {
         let path = "/v1/topics/t/partitions/0/records?read=leader";
         let reading = client.get(path).send().await.unwrap();
         (reading.status() == StatusCode::SERVICE_UNAVAILABLE).then_some(())
@@ -72,7 +72,7 @@ async fn a_lost_quorum_is_told_by_every_node_that_is_left() {
     cluster.stop().await;
 }
 
-/// The replicas of all partitions of a topic.
+/// Returns the replicas of each partition of a topic.
 async fn replicas(client: &Client, topic: &str) -> Vec<Vec<u64>> {
     let topic = client.json(&format!("/v1/topics/{topic}")).await;
     let partitions = topic["partitions"].as_array().unwrap().clone();
@@ -105,7 +105,7 @@ async fn a_topic_is_refused_while_too_few_brokers_answer() {
     assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
     let why: Value = refused.json().await.unwrap();
     let message = why["message"].as_str().unwrap();
-    assert!(message.contains("broker 3 does not answer"), "{why}");
+    assert!(message.contains("broker 3 does not respond"), "{why}");
     assert_eq!(why["retriable"], true);
     cluster.stop().await;
 }
@@ -129,7 +129,7 @@ async fn more_replicas_than_a_broker_can_carry_are_refused_with_the_figure() {
     cluster.stop().await;
 }
 
-/// Every path that can be read, with names that nothing has.
+/// Returns every GET path of the API, with names of nonexistent resources as parameters.
 async fn readable_paths(client: &Client) -> Vec<String> {
     let description = client.json("/openapi.json").await;
     let paths = description["paths"].as_object().unwrap();
@@ -150,13 +150,13 @@ async fn readable_paths(client: &Client) -> Vec<String> {
     paths.collect()
 }
 
-/// One of three founders, alone on an empty disk: whatever it is asked for may exist.
+/// One of three initial members, running alone on an empty disk, cannot know whether a resource exists.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_node_does_not_know_yet_is_not_said_to_be_missing() {
     let mut cluster = Cluster::prepare(3, |_| {});
     cluster.start_node(0).await;
     let client = cluster.client(0);
-    // At once: some look for a leader as long as they may.
+    // Send the requests concurrently, because some wait for a leader until their timeout.
     let asked = readable_paths(&client).await.into_iter().map(|path| async {
         let response = client.get(&path).send().await.unwrap();
         assert_ne!(response.status(), StatusCode::NOT_FOUND, "{path}");

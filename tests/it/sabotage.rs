@@ -1,5 +1,5 @@
-//! Planted bugs are in no build that did not ask for them: the server's binary has neither their names nor
-//! the variable that wakes them; the one that `jepsen sabotage` builds has all of them.
+//! Planted bugs exist only in builds with the `sabotage` feature. A normal server binary contains neither their
+//! descriptions nor the variable that enables them; the binary that `jepsen sabotage` builds contains all of them.
 
 use storage::sabotage::{Bug, VARIABLE};
 
@@ -8,7 +8,7 @@ fn a_build_without_the_feature_has_no_planted_bug_in_it() {
     let binary = std::fs::read(env!("CARGO_BIN_EXE_ottla")).unwrap();
     let text = String::from_utf8_lossy(&binary);
     let has = |words: &str| text.contains(words);
-    assert!(has("high_watermark"), "strings are found at all");
+    assert!(has("high_watermark"), "the search finds strings in the binary");
     let asked_for = cfg!(feature = "sabotage");
     assert_eq!(has(VARIABLE), asked_for);
     for bug in Bug::ALL {

@@ -1,4 +1,4 @@
-//! Clusters that are closed to strangers: TLS between nodes and with clients, users, and what they may do.
+//! Secured clusters: TLS between nodes and with clients, users, and permissions.
 
 use crate::access_control::provider::Provider;
 use crate::harness::{Cluster, Options, eventually};
@@ -22,7 +22,7 @@ fn options(nodes: usize) -> Options {
     Options { nodes, engine: "segment", flags: Vec::new() }
 }
 
-/// The files of a cluster of so many nodes.
+/// Creates the security files for all nodes of the cluster, and returns their directory.
 pub fn folder(cluster: &Cluster, id: Uuid) -> PathBuf {
     let path = cluster.log_path(0).with_file_name("security");
     let folder = ClusterFolder::make(&path, id).unwrap();
@@ -36,21 +36,21 @@ fn host(address: &str) -> String {
     address.rsplit_once(':').unwrap().0.to_owned()
 }
 
-/// Starts a node with its files and more flags.
+/// Starts a node with its security files and additional flags.
 pub fn start(cluster: &mut Cluster, at: usize, path: &Path, flags: &[&str]) {
     let mut command = cluster.command(at);
     command.arg("--secure").arg(path.join(format!("node-{}", at + 1))).args(flags);
     cluster.start_node_as(at, command);
 }
 
-/// The name and the password of the first administrator.
+/// Returns the name and the password of the first administrator.
 pub fn admin(path: &Path) -> (String, String) {
     let line = std::fs::read_to_string(path.join("admin.password")).unwrap();
     let (name, password) = line.trim().split_once(':').unwrap();
     (name.to_owned(), password.to_owned())
 }
 
-/// A client that believes the cluster's authority, and may log in.
+/// Returns a client that trusts the cluster's CA and, if `user` is given, authenticates as that user.
 pub fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
     let authority = std::fs::read(path.join("ca.crt")).unwrap();
     let mut headers = reqwest::header::HeaderMap::new();
@@ -65,12 +65,12 @@ pub fn client(path: &Path, user: Option<(&str, &str)>) -> reqwest::Client {
         .unwrap()
 }
 
-/// A closed cluster whose administrator asks.
+/// Starts a secured cluster whose HTTP client authenticates as the administrator.
 pub async fn closed(nodes: usize) -> (Cluster, PathBuf) {
     closed_with(nodes, &[]).await
 }
 
-/// The same, with more flags for each node.
+/// Starts a secured cluster with additional flags for each node. Its HTTP client authenticates as the administrator.
 pub async fn closed_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(options(nodes));
     let path = folder(&cluster, Uuid::new_v4());
@@ -84,7 +84,7 @@ pub async fn closed_with(nodes: usize, flags: &[&str]) -> (Cluster, PathBuf) {
     (cluster, path)
 }
 
-/// The command as the administrator, or as whom a file names.
+/// Runs the CLI as the user in the `credentials` file.
 pub async fn ottla(cluster: &Cluster, path: &Path, credentials: &Path, words: &[&str]) -> Output {
     let server = format!("https://{}", cluster.nodes[0].http);
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -136,7 +136,7 @@ async fn who_logs_in_may_do_what_the_rules_say() {
         (answer.status().as_u16(), answer.text().await.unwrap())
     };
     let get = async |path: &str| status(Method::GET, path, None).await;
-    // What is not there and what must not be seen are the same.
+    // A missing topic is indistinguishable from one that the user may not describe.
     let (hidden, missing) = (get("/v1/topics/secrets").await, get("/v1/topics/missing").await);
     assert_eq!((hidden.0, missing.0), (403, 403));
     let words = |answer: &str| -> String {
@@ -158,14 +158,14 @@ async fn who_logs_in_may_do_what_the_rules_say() {
     assert_eq!(get(&records("orders")).await.0, 200);
     assert_eq!(get(&records("orders-eu")).await.0, 403);
     let topics: Value = serde_json::from_str(&get("/v1/topics").await.1).unwrap();
-    assert_eq!(topics["topics"].as_array().unwrap().len(), 2, "a denial to read hides nothing");
+    assert_eq!(topics["topics"].as_array().unwrap().len(), 2, "denying read hides no topic");
     let record = || Some(json!({"records": [{"value": "x"}]}));
     assert_eq!(status(Method::POST, "/v1/topics/orders/records", record()).await.0, 403);
     assert_eq!(status(Method::DELETE, "/v1/topics/orders", None).await.0, 403);
     let join = |wish: Value| status(Method::POST, "/v1/groups/billing/members", Some(wish));
     assert_eq!(join(json!({"topics": ["orders"]})).await.0, 201);
     assert_eq!(join(json!({"topics": ["orders", "secrets"]})).await.0, 403);
-    // The pattern also matches `orders-eu`, which she may describe and may not read.
+    // The pattern also matches `orders-eu`, which alice may describe but not read.
     assert_eq!(join(json!({"topic_pattern": ".*", "member_id": "all"})).await.0, 201);
     eventually("the poll is denied", async || {
         let polled = get("/v1/groups/billing/members/all/records?wait_ms=100").await;
@@ -184,7 +184,7 @@ async fn who_logs_in_may_do_what_the_rules_say() {
         (0, &json!(false), &json!("deny"))
     );
 
-    // A stream ends once its reader may no longer have it.
+    // A stream ends when its reader loses the permission to read.
     let tail = format!("{}&max_records=1000000", records("orders"));
     let mut stream =
         alice.get(url(&tail)).header("accept", "text/event-stream").send().await.unwrap();
@@ -204,12 +204,12 @@ async fn who_logs_in_may_do_what_the_rules_say() {
 }
 
 impl Cluster {
-    /// Sends a node SIGHUP, and waits until it has taken new certificates so many times since its start.
+    /// Sends SIGHUP to a node, and waits until its log shows `times` certificate reloads in total.
     pub async fn reload_certificates(&self, at: usize, times: usize) {
         let process = Pid::from_raw(self.process_id(at).try_into().unwrap()).unwrap();
         kill_process(process, Signal::HUP).unwrap();
-        let taken = || self.log_text(at).matches("the certificate was read anew").count();
-        eventually("the files are read", async || (taken() >= times).then_some(())).await;
+        let taken = || self.log_text(at).matches("the certificate was reloaded").count();
+        eventually("the certificate is reloaded", async || (taken() >= times).then_some(())).await;
     }
 
     pub async fn create_one(&self, topic: &str) {
@@ -238,17 +238,17 @@ async fn who_writes_more_than_his_quota_waits_and_others_do_not() {
     };
     assert_eq!(quota(Some(10)).await, StatusCode::BAD_REQUEST);
     assert_eq!(quota(Some(2048)).await, StatusCode::OK);
-    // What takes minutes passes once, and is waited for after.
+    // A request that uses several minutes of quota is accepted, and later requests are throttled.
     assert_eq!(send(900_000).await.status(), StatusCode::OK);
     let refused = send(1).await;
     assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
     let after: u64 = refused.headers()["retry-after"].to_str().unwrap().parse().unwrap();
     assert!(after > 100, "{after}");
     let read = cluster.client.get(cluster.url(0, "/v1/topics/t")).send().await.unwrap();
-    assert_eq!(read.status(), StatusCode::OK, "who writes too much may look");
+    assert_eq!(read.status(), StatusCode::OK, "a throttled producer can still describe the topic");
     assert_eq!(quota(None).await, StatusCode::OK);
     assert_eq!(send(1).await.status(), StatusCode::OK);
-    let lines = eventually("all is written down", async || {
+    let lines = eventually("the audit log has all changes", async || {
         let text = std::fs::read_to_string(&audit).ok()?;
         (text.lines().count() >= 4).then_some(text)
     });
@@ -289,7 +289,7 @@ async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
     assert_eq!(read(&provider.token("bob", -600)).await, 401);
     assert_eq!(read(&Provider::start().await.token("bob", 600)).await, 401);
 
-    // What goes on by a token ends with it.
+    // A stream that was opened with a token ends when the token is revoked.
     let follow = stranger.get(&url).bearer_auth(ours).header("accept", "text/event-stream");
     let mut stream = follow.send().await.unwrap();
     assert_eq!(stream.status(), StatusCode::OK);
@@ -299,11 +299,11 @@ async fn programs_log_in_with_tokens_of_ours_and_of_an_identity_provider() {
     assert_eq!(read(ours).await, 401);
     assert!(!cluster.log_text(0).contains(ours), "a token is in the log");
 
-    // The provider changes its key.
+    // The provider rotates its signing key.
     let old = provider.token("bob", 3600);
     provider.rotate_key();
     for (token, status) in [(provider.token("bob", 3600), 200), (old, 401)] {
-        eventually("only the new key counts", async || {
+        eventually("only the new key is accepted", async || {
             (read(&token).await == status).then_some(())
         })
         .await;
@@ -334,7 +334,7 @@ async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
     let (code, told) = run(&["--context", "test", "user", "list"]).await;
     assert!(code == 3 && told.contains("\"test\""), "{code} {told}");
 
-    // Whoever names the cluster wrongly is told what to write.
+    // A wrong scheme or CA produces an error that explains the fix.
     let http = cluster.nodes[0].http.as_str();
     let (code, told) = run(&["topic", "list", "--server", http]).await;
     assert!(code == 1 && told.contains("this port speaks https, not http"), "{code} {told}");
@@ -343,8 +343,8 @@ async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
     let another = another.join("ca.crt");
     let named = ["topic", "list", "--server", &server, "--ca", another.to_str().unwrap()];
     let (code, told) = run(&named).await;
-    assert!(code == 6 && told.contains("hint: name the certificate"), "{code} {told}");
-    assert!(told.starts_with("error: "), "nothing is told beside that: {told}");
+    assert!(code == 6 && told.contains("hint: pass the cluster's CA certificate"), "{code} {told}");
+    assert!(told.starts_with("error: "), "nothing is printed before the error: {told}");
     let plain = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("https://{}", plain.local_addr().unwrap());
     let answering = async {
@@ -356,7 +356,7 @@ async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
     let named = ["topic", "list", "--server", &server, files[0], files[1]];
     tokio::select! {
         (code, told) = run(&named) => {
-            assert!(code == 6 && told.contains("does not encrypt"), "{code} {told}");
+            assert!(code == 6 && told.contains("does not use TLS"), "{code} {told}");
         }
         () = answering => {}
     }
@@ -364,7 +364,7 @@ async fn a_cluster_that_is_noted_is_spoken_to_without_a_flag() {
     assert!(run(&["context", "list"]).await.1.lines().count() <= 1);
 }
 
-/// A peer that takes whoever answers for node 1, so that only node 1 can refuse.
+/// A peer that treats any certificate as that of node 1, so that only node 1 can reject the connection.
 #[derive(Debug)]
 struct Credulous(Arc<dyn PeerTls>);
 
@@ -397,7 +397,7 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
                 .unwrap(),
         )
     };
-    // With a certificate nobody asks for it.
+    // The cluster secret is not checked for a peer that has a certificate.
     let secret = ClusterSecret::new(b"another secret");
     let greet = async |tls: Option<Arc<dyn PeerTls>>, from: u64| {
         let hello = Hello {
@@ -420,11 +420,11 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
     greet(Some(tls(&path, 2)), 2).await.unwrap();
     greet(Some(tls(&path, 2)), 3).await.unwrap_err();
     greet(None, 2).await.unwrap_err();
-    // The certificates of another cluster.
+    // A certificate of another cluster is rejected.
     let other = path.with_file_name("other");
     ClusterFolder::make(&other, Uuid::new_v4()).unwrap().issue_node(NodeId(2), &[]).unwrap();
     greet(Some(tls(&other, 2)), 2).await.unwrap_err();
-    // The same where this node believes their authority, and they believe its one.
+    // A node of another cluster is rejected even if both sides trust both CAs.
     let both = [&path, &other].map(|it| std::fs::read(it.join("ca.crt")).unwrap()).concat();
     std::fs::write(other.join("node-2/ca.crt"), &both).unwrap();
     std::fs::write(path.join("node-1/ca.crt"), &both).unwrap();
@@ -432,7 +432,7 @@ async fn a_node_speaks_for_itself_and_for_no_other() {
     let stranger = Arc::new(Credulous(tls(&other, 2)));
     greet(Some(stranger), 2).await.unwrap_err();
     greet(Some(Arc::new(Credulous(tls(&path, 2)))), 2).await.unwrap();
-    // A user of this cluster is no node.
+    // A user certificate of this cluster is not valid as a node certificate.
     let user = server::security::UserName::new("eve").unwrap();
     let (certificate, key) = files.issue_user(&user).unwrap();
     std::fs::copy(certificate, path.join("node-2/node.crt")).unwrap();
@@ -451,7 +451,7 @@ async fn a_running_cluster_is_closed_without_an_outage() {
     let (name, password) = admin(&path);
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
 
-    // Two writers: one that knows nothing of all that, until there is no place for it, and one that logs in from then on.
+    // One writer uses plaintext without credentials while that is allowed; a second, authenticated writer takes over.
     let (old, new) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicBool::new(true)));
     let writer = |client: client::Client, goes_on: Arc<AtomicBool>, name: &'static str| async move {
         let mut count = 0_u32;
@@ -476,7 +476,7 @@ async fn a_running_cluster_is_closed_without_an_outage() {
         certificate: None,
     };
     let closed = client::Client::secured(&addresses, crate::harness::DEADLINE, &security).unwrap();
-    eventually("the first administrator is there", async || closed.users().await.ok()).await;
+    eventually("the first administrator exists", async || closed.users().await.ok()).await;
     let new_writer = tokio::spawn(writer(closed, Arc::clone(&new), "new"));
     old.store(false, Ordering::Relaxed);
     let old_count = (&mut old_writer).await.unwrap();

@@ -1,4 +1,4 @@
-//! The log of slow requests names what made them slow.
+//! The slow request log names the stage that made a request slow.
 
 use crate::harness::{Cluster, Options, eventually};
 use crate::kafka::{Connection, PRODUCE, producing};
@@ -6,23 +6,23 @@ use regex_lite::Regex;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The line about a slow request to `orders`, and its longest part.
+/// Waits for the log line of a slow request to `orders`, and returns the line and its longest stage.
 async fn told(cluster: &Cluster, at: usize, request: &str) -> (String, String) {
     let part = Regex::new(
         " (body|turn|leader|forward|confirm|read|log|replicate|apply|answer|other)_ms=([0-9]+)",
     )
     .unwrap();
-    let line = eventually("the log tells of the request", async || {
+    let line = eventually("the request is logged", async || {
         let log = cluster.log_text(at);
         let mut lines = log.lines().filter(|line| line.contains("slow request "));
         let line = lines.find(|line| line.contains(request) && line.contains("orders-0"))?;
-        // Without colours, which a log to a file has none of.
+        // A log that is written to a file has no colour codes.
         Some(line.to_owned())
     })
     .await;
     let parts = part.captures_iter(&line);
     let parts = parts.map(|part| (part[2].parse::<u64>().unwrap(), part[1].to_owned()));
-    let longest = parts.max().unwrap_or_else(|| panic!("no part: {line}")).1;
+    let longest = parts.max().unwrap_or_else(|| panic!("no stage: {line}")).1;
     (line, longest)
 }
 
@@ -35,7 +35,7 @@ async fn entries_written(cluster: &Cluster, at: usize) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_waits_for_stopped_followers_says_so() {
-    // The leader has to have its lease when the writes arrive, however long that takes on a busy machine.
+    // The leader must still hold its lease when the writes arrive, even on a busy machine.
     let options = Options::three("segment")
         .with_flag("--slow-request-ms", 0)
         .with_flag("--election-min-ms", 20_000)
@@ -47,7 +47,7 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
     let set = set.json(&json!({ "slow-request-ms": "200" })).send().await.unwrap();
     assert!(set.status().is_success(), "{set:?}");
     let leader = cluster.leader("orders", 0).await;
-    eventually("the leader follows the setting", async || {
+    eventually("the leader has applied the setting", async || {
         let settings = cluster.get(leader, "/v1/cluster/config").await?.to_string();
         settings.contains("\"200\"").then_some(())
     })
@@ -73,11 +73,11 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
         })
         .await;
         let slow_after = 2 * began.elapsed() + Duration::from_millis(500);
-        eventually("they have waited for the followers longest", async || {
+        eventually("replication is the longest stage of the writes", async || {
             (began.elapsed() > slow_after).then_some(())
         })
         .await;
-        // One client waits no longer: the log says all the same what he had waited for.
+        // One client disconnects, and the log still reports what its request was waiting for.
         given_up.abort();
         let (line, longest) = told(&cluster, leader, "id=\"given-up\"").await;
         assert_eq!(longest, "replicate", "{line}");
@@ -96,9 +96,9 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
     let (line, longest) = told(&cluster, leader, "\"Produce\"").await;
     assert_eq!(longest, "replicate", "{line}");
     assert!(line.contains("client=\"test\""), "{line}");
-    eventually("an event tells of them", async || {
+    eventually("an event reports the slow requests", async || {
         let events = cluster.get(leader, "/v1/events?since_ms=0").await?.to_string();
-        (events.contains("slow-requests") && events.contains("in its part replicate")).then_some(())
+        (events.contains("slow-requests") && events.contains("in the replicate stage")).then_some(())
     })
     .await;
 }

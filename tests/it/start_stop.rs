@@ -1,5 +1,5 @@
-//! Start and stop of a node: what is refused because it cannot be meant, nodes that have all moved, and an end
-//! that nobody notices.
+//! Starting and stopping nodes: rejecting invalid configurations, restarting after all addresses have changed, and
+//! shutting down without affecting clients.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options, eventually, free_addresses};
@@ -7,7 +7,7 @@ use serde_json::json;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// Starts a node that is to refuse.
+/// Starts a node that must exit with code 78, and returns the last line of its standard error.
 fn refused(data: &Path, flags: &[&str]) -> String {
     let Output { status, stderr, .. } = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["server", "--data", data.to_str().unwrap(), "--exit-with-parent", "--kafka=none"])
@@ -71,7 +71,7 @@ fn what_cannot_be_meant_is_refused_with_what_to_do() {
         .output()
         .unwrap();
     let why = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && why.contains("cluster's secret"), "{why}");
+    assert!(!output.status.success() && why.contains("cluster secret"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +88,7 @@ async fn a_node_of_one_cluster_does_not_join_another() {
         .unwrap();
     let why = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success(), "{why}");
-    assert!(why.contains("--join names") && why.contains("another cluster"), "{why}");
+    assert!(why.contains("the --join address") && why.contains("another cluster"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +101,7 @@ async fn nodes_that_have_all_moved_find_each_other() {
     for at in 0..3 {
         cluster.terminate(at).await;
     }
-    // As on other machines: copies of the data directories, and no address is the same.
+    // Simulate a move to other machines: copy the data directories and change every address.
     for (node, addresses) in cluster.nodes.iter_mut().zip(free_addresses(9).chunks(3)) {
         [node.http, node.peer, node.kafka] = [0, 1, 2].map(|at| addresses[at].clone());
         let copy = node.data.with_extension("copy");
@@ -109,9 +109,9 @@ async fn nodes_that_have_all_moved_find_each_other() {
         assert!(copied.unwrap().success());
         node.data = copy;
     }
-    // One alone says whom it misses, and where it looked.
+    // A node that starts alone logs the peers that it cannot reach, with their addresses.
     cluster.start_node(0);
-    eventually("it says whom it cannot reach", async || {
+    eventually("the node logs its unreachable peers", async || {
         let log = cluster.log_text(0);
         let line = log.lines().find(|line| line.contains("cannot reach node 2"))?;
         let missed = [&cluster.nodes[1].peer, &cluster.nodes[2].peer];
@@ -144,7 +144,7 @@ async fn nobody_who_asks_other_nodes_notices_that_one_stops() {
         let ledger = load.stop().await;
         assert_eq!(ledger.unknown(), 0, "node {} was stopped", at + 1);
         let log = cluster.log_text(at);
-        assert!(!log.contains(" ERROR "), "a clean stop is no error: {log}");
+        assert!(!log.contains(" ERROR "), "a clean stop logs no error: {log}");
         cluster.start_node(at);
         cluster.until_healthy().await;
         cluster.until_in_sync("t").await;
@@ -153,12 +153,12 @@ async fn nobody_who_asks_other_nodes_notices_that_one_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_drains_says_so_and_serves() {
-    // It drains longer than the test takes, and is killed at the end.
+    // The drain period outlasts the test, so the node is killed at the end.
     let options = Options::three("segment").with_flag("--drain-ms", 600_000);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("t", 3, json!({})).await;
     cluster.ask_to_stop(0);
-    eventually("load balancers see that it goes", async || {
+    eventually("the readiness probe fails", async || {
         let answer = cluster.client.get(cluster.url(0, "/readyz")).send().await.unwrap();
         (answer.status() == 503).then_some(())
     })

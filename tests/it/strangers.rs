@@ -1,6 +1,6 @@
-//! What somebody can do who reaches the peers' port: without the cluster's secret, with it but of no group,
-//! and as a node that is damaged. The right answer is always the same: his connection ends, the groups go on,
-//! and what was acknowledged is there, also after a restart.
+//! Misbehaving clients of the peer port: one without the cluster secret, one that has the secret but belongs to no Raft
+//! group, and a faulty member. In every case the request must be rejected, the groups must keep working, and
+//! acknowledged records must survive, also across a restart.
 
 use crate::http_cluster::{Cluster, DEADLINE, eventually};
 use protocol::batch::{Compression, Record, RecordBatch};
@@ -22,14 +22,14 @@ use uuid::Uuid;
 
 const SECRET: &str = "the secret of a cluster in a test";
 const P0: PartitionId = PartitionId(0);
-/// The group of the metadata, and of the first partition.
+/// The Raft group IDs of the metadata and of the first partition.
 const GROUPS: [u64; 2] = [0, 1];
-/// The requests of the groups, as their byte in a message.
+/// The message kind bytes of the Raft requests.
 const VOTE: u8 = 1;
 const APPEND: u8 = 4;
 const MARKER: u8 = 5;
 
-/// Three nodes that share [`SECRET`], with a topic.
+/// Starts three nodes that share [`SECRET`], and creates a topic.
 async fn three() -> (Cluster, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("secret");
@@ -57,7 +57,7 @@ fn batch(value: &str) -> RecordBatch {
 }
 
 async fn produce(cluster: &Cluster, at: usize, value: &str) -> u64 {
-    eventually("a record is taken", async || {
+    eventually("a record is accepted", async || {
         let produce = Produce {
             topic: topic(),
             partition: P0,
@@ -72,7 +72,7 @@ async fn produce(cluster: &Cluster, at: usize, value: &str) -> u64 {
     .base_offset
 }
 
-/// Every record there is, as a node gives it.
+/// Returns the values of all records, read through node `at`.
 async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
     let fetched = eventually("the records are read", async || {
         let fetch = Fetch {
@@ -91,7 +91,7 @@ async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
     records.map(|record| String::from_utf8(record.value.unwrap().to_vec()).unwrap()).collect()
 }
 
-/// The terms of the topic's leader and what leads the metadata.
+/// Returns the controller and the leader epoch of the topic's partition.
 async fn reign(cluster: &Cluster) -> (Option<u64>, u64) {
     let leader = cluster.broker(0).cluster().view().controller;
     let tail =
@@ -112,7 +112,7 @@ fn hello(from: u64, to: u64, disk: Uuid) -> Hello {
     }
 }
 
-/// A connection of one that has the secret.
+/// Opens a peer connection that authenticates with the cluster secret.
 async fn connect(cluster: &Cluster, at: usize, lane: Lane, from: (u64, Uuid)) -> Probe {
     let address = cluster.servers[at].as_ref().unwrap().peer_address().to_string();
     let hello = hello(from.0, at as u64 + 1, from.1);
@@ -120,7 +120,7 @@ async fn connect(cluster: &Cluster, at: usize, lane: Lane, from: (u64, Uuid)) ->
     Probe::greet(&address, lane, &hello, &secret).await.unwrap().unwrap()
 }
 
-/// A message to a replica that founded its group.
+/// Addresses a message to a replica that is an initial member of its group.
 fn addressed(message: &[u8]) -> bytes::Bytes {
     [&[0; 4], message].concat().into()
 }
@@ -129,13 +129,13 @@ fn encoded(value: impl Serialize) -> bytes::Bytes {
     storage::codec::encode(&value).into()
 }
 
-/// A candidate that says its leader wants it to lead.
+/// Encodes a vote request that claims to result from a leadership transfer.
 fn vote(term: u64, node: u64) -> bytes::Bytes {
     let last = Some((u64::MAX >> 1, u64::MAX >> 1));
     encoded((((term, Some(node)), false), last, true))
 }
 
-/// Entries of a leader: after `prev`, one blank entry, and what it says is committed.
+/// Encodes an `AppendEntries` request with one blank entry after `prev` and the commit position `committed`.
 fn append(term: u64, node: u64, prev: Option<(u64, u64)>, committed: (u64, u64)) -> bytes::Bytes {
     let mut bytes = vec![1];
     bytes.extend(term.to_le_bytes());
@@ -156,7 +156,7 @@ fn append(term: u64, node: u64, prev: Option<(u64, u64)>, committed: (u64, u64))
     bytes.into()
 }
 
-/// A state that stands for a million entries and no record.
+/// Encodes a snapshot marker that covers a million entries and no records.
 fn marker(term: u64, node: u64) -> bytes::Bytes {
     let membership = (None::<(u64, u64)>, (Vec::<Vec<u64>>::new(), Vec::<u64>::new()));
     let at = Some((term, 1_000_000_u64));
@@ -225,13 +225,14 @@ async fn who_is_of_no_group_moves_none() {
                 let mut probe = connect(&cluster, at, lane, stranger).await;
                 let answer =
                     timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
-                // Its connection ends; or, as the metadata may have members that are news here, it is refused in words.
+                // The connection is closed, or the request gets a rejection: the metadata group may have members that
+                // this node does not know yet.
                 let refused = answer.as_ref().map_or(true, |answer| answer.first() == Some(&1));
                 assert!(refused, "{kind} to {group} at {at}: {answer:?}");
             }
         }
     }
-    assert_eq!(reign(&cluster).await, before, "nobody was deposed");
+    assert_eq!(reign(&cluster).await, before, "no leader was deposed");
     restart(&mut cluster).await;
     for at in 0..3 {
         assert_eq!(records(&cluster, at).await, ["a", "b", "c"]);
@@ -240,7 +241,7 @@ async fn who_is_of_no_group_moves_none() {
     cluster.stop().await;
 }
 
-/// The disk of a node that is stopped.
+/// Returns the disk ID of a stopped node.
 async fn disk_of(cluster: &Cluster, at: usize) -> Uuid {
     let options = StoreOptions {
         dir: cluster.data(at).to_owned(),
@@ -263,7 +264,7 @@ async fn a_damaged_member_takes_nothing_back() {
     }
     cluster.stop_node(2).await;
     let member = (3, disk_of(&cluster, 2).await);
-    // Later than that of any group.
+    // This term is higher than that of any group.
     let term = reign(&cluster).await.1 + 1000;
     for at in 0..2 {
         for group in GROUPS.map(GroupId::new) {
@@ -271,7 +272,7 @@ async fn a_damaged_member_takes_nothing_back() {
                 (Lane::Control, VOTE, vote(u64::MAX, 3)),
                 (Lane::Control, VOTE, vote(term + 1, 1)),
                 (Lane::Data, APPEND, append(u64::MAX, 3, None, (0, 0))),
-                // The commit index would fall, and then what was committed be replaced.
+                // These would lower the commit index and then replace committed entries.
                 (Lane::Data, APPEND, append(term + 1, 3, None, (term + 1, 0))),
                 (Lane::Data, APPEND, append(term + 1, 3, Some((term + 1, 1)), (term + 1, 1))),
                 (Lane::Data, MARKER, marker(u64::MAX, 3)),
@@ -292,18 +293,18 @@ async fn a_damaged_member_takes_nothing_back() {
     cluster.stop().await;
 }
 
-/// The calls between brokers that are made here, as their byte in a message.
+/// The message kind bytes of the broker calls that these tests send.
 const APPEND_BATCH: u8 = 2;
 const REGISTER: u8 = 20;
 const CHANGE: u8 = 17;
 
-/// A call to a broker: its control part, how long its caller waits, whether he traces it, and what follows.
+/// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by the payload.
 fn ask(ask: impl Serialize, payload: &[u8]) -> bytes::Bytes {
     let control = storage::codec::encode(&(ask, (Duration::from_secs(5), false)));
     [&(control.len() as u32).to_le_bytes()[..], &control, payload].concat().into()
 }
 
-/// Whether a reply, after what it says of its time, is that the call was done.
+/// Returns whether a reply reports success, skipping its stage timings.
 fn is_done(reply: &[u8]) -> bool {
     let stages = u32::from_le_bytes(reply[..4].try_into().unwrap()) as usize;
     reply[4 + stages..].get(5) == Some(&0)
@@ -325,9 +326,9 @@ async fn where_a_node_is_only_that_node_says() {
         {
             let answer = probe.call(REGISTER, GroupId::ZERO, register(id, disk)).await.unwrap();
             let text = String::from_utf8_lossy(&answer).into_owned();
-            assert!(text.contains(&format!("node 9 says where node {id} is")), "{text}");
+            assert!(text.contains(&format!("node 9 tried to register node {id} with")), "{text}");
         }
-        // Nor does it learn or change anything before it has registered.
+        // An unregistered peer cannot delete a topic or append records either.
         let delete = ask((1_u32, "t"), b"");
         probe.call(CHANGE, GroupId::ZERO, delete).await.unwrap();
         let produce = ask((0_u32, None::<u64>), batch("x").bytes());
@@ -345,7 +346,7 @@ async fn a_batch_of_a_peer_is_checked_where_it_is_appended() {
     cluster.stop_node(2).await;
     let member = (3, disk_of(&cluster, 2).await);
     produce(&cluster, 0, "b").await;
-    // A sound frame and checksum over records that are none, and over counts that lie.
+    // Build batches with a valid length and checksum, but malformed records or false record counts.
     let sealed = |change: fn(&mut Vec<u8>)| {
         let mut bytes = batch("record").bytes().to_vec();
         change(&mut bytes);
@@ -363,7 +364,7 @@ async fn a_batch_of_a_peer_is_checked_where_it_is_appended() {
             let mut probe = connect(&cluster, at, Lane::Call, member).await;
             let produce = ask((0_u32, None::<u64>), &payload);
             let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
-            assert!(!is_done(&answer), "it was not refused: {answer:?}");
+            assert!(!is_done(&answer), "the batch was not rejected: {answer:?}");
         }
     }
     let mut taken = 0;
@@ -373,7 +374,7 @@ async fn a_batch_of_a_peer_is_checked_where_it_is_appended() {
         let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
         taken += usize::from(is_done(&answer));
     }
-    assert_eq!(taken, 1, "a sound one is taken by the leader");
+    assert_eq!(taken, 1, "the leader accepts a valid batch");
     assert_eq!(produce(&cluster, 0, "c").await, 3);
     assert_eq!(records(&cluster, 1).await, ["a", "b", "sound", "c"]);
     let beyond =

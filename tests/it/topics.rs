@@ -1,5 +1,4 @@
-//! What is set on a topic takes effect, seen through the interfaces; and compacted topics read well through
-//! each of them.
+//! Topic settings take effect as seen through the APIs, and compacted topics can be read through each API.
 
 use crate::http_cluster::{Client, Cluster, eventually, header};
 use bytes::Bytes;
@@ -24,7 +23,7 @@ async fn post_batch(client: &Client, topic: &str, batch: &RecordBatch) {
     assert_eq!(posted.status(), StatusCode::OK, "{}", posted.text().await.unwrap());
 }
 
-/// The batches of a topic as they are stored, and where the fetch ended.
+/// Returns the stored batches of partition 0 from `offset`, and the next offset to fetch.
 async fn raw(client: &Client, topic: &str, offset: &str) -> (Vec<RecordBatch>, String) {
     let request = client.get(&format!("{}?offset={offset}", records(topic)));
     let answer = request.header("accept", BATCHES).send().await.unwrap();
@@ -154,12 +153,13 @@ async fn a_record_without_a_key_refuses_the_request_where_the_topic_is_compacted
     cluster.stop().await;
 }
 
-/// How many records [`overwritten`] writes.
+/// The number of records that [`overwritten`] writes.
 const RECORDS: u64 = 400;
-/// The most of them that the segment holds that takes entries.
+/// The maximum number of those records in the active segment.
 const SEGMENT_RECORDS: u64 = 30;
 
-/// Of ten keys every one at first, then the odd ones again and again; two records a batch.
+/// Returns the key of the record at `offset`: each of ten keys once, then the odd keys repeatedly, one per batch of two
+/// records.
 fn key_of(offset: u64) -> u64 {
     if offset < 10 { offset } else { (offset / 2 % 5) * 2 + 1 }
 }
@@ -181,7 +181,7 @@ async fn overwritten(client: &Client) {
     }
 }
 
-/// What is left once that is compacted up to an offset.
+/// Returns the offsets that remain after compacting the log up to `upto`.
 fn left(upto: u64) -> Vec<u64> {
     let is_last = |offset: &u64| !(offset + 1..upto).any(|later| key_of(later) == key_of(*offset));
     (0..RECORDS).filter(|offset| *offset >= upto || is_last(offset)).collect()
@@ -192,9 +192,9 @@ fn offsets(page: &Value) -> Vec<u64> {
     records.iter().map(|record| record["offset"].as_u64().unwrap()).collect()
 }
 
-/// Waits until all segments but the last are compacted; gives what is left.
+/// Waits until all segments but the last are compacted, and returns the remaining offsets.
 async fn compacted(client: &Client) -> Vec<u64> {
-    eventually("it is compacted", async || {
+    eventually("the log is compacted", async || {
         let found = offsets(&client.json(&records("t")).await);
         let ends = RECORDS - SEGMENT_RECORDS..=RECORDS;
         ends.map(left).any(|left| left == found).then_some(found)
@@ -213,11 +213,11 @@ async fn every_interface_reads_a_compacted_log() {
     let page = client.json(&records("t")).await;
     assert_eq!((&page["next_offset"], &page["high_watermark"]), (&json!(400), &json!(400)));
 
-    // From an offset that is gone on comes the next one there is.
+    // A fetch from a removed offset starts at the next remaining record.
     let from = async |text: &str| client.json(&format!("{}?{text}", records("t"))).await;
     assert_eq!(offsets(&from("offset=5").await)[..2], [6, 8]);
     assert_eq!(offsets(&from("offset=9&max_records=1").await), kept[5..6]);
-    assert_eq!(from("offset=1&max_records=1").await["next_offset"], 4, "3 is gone");
+    assert_eq!(from("offset=1&max_records=1").await["next_offset"], 4, "offset 3 was removed");
     assert_eq!(offsets(&from("offset=@1005").await)[0], kept[5], "by time");
     assert_eq!(offsets(&from("offset=-1").await), [399]);
     assert_eq!(offsets(&from("offset=-390").await)[0], kept[5], "395 before the end");
@@ -240,16 +240,16 @@ async fn every_interface_reads_a_compacted_log() {
     let one = one.header("accept", "application/octet-stream").send().await.unwrap();
     assert_eq!(header(&one, "record-offset"), kept[5].to_string());
     assert_eq!(header(&one, "next-offset"), (kept[5] + 1).to_string());
-    assert_eq!(header(&one, "cache-control"), "no-store", "what is read may be compacted");
+    assert_eq!(header(&one, "cache-control"), "no-store", "compaction may remove the record");
 
-    // Raw batches keep their places.
+    // Raw batches keep their offset ranges.
     let (batches, next) = raw(&client, "t", "5").await;
     assert_eq!(next, "400");
     assert_eq!((batches[0].base_offset(), batches[0].record_count(), batches[0].span()), (6, 1, 2));
     let seen: usize = batches.iter().map(|batch| batch.record_count() as usize).sum();
     assert_eq!(seen, kept.len() - 3);
 
-    // A conditional append goes by offsets, not by records.
+    // A conditional append compares offsets, not record counts.
     let body = r#"{"records":[{"key":"0","value":"new"}]}"#;
     let append = |tag| client.post(&records("t"), JSON, body).header("if-match", tag);
     assert_eq!(append("\"57\"").send().await.unwrap().status(), 412);
@@ -266,7 +266,7 @@ async fn a_compacted_log_is_the_same_after_a_restart() {
     cluster.stop_node(0).await;
     cluster.start_node(0).await;
     let client = cluster.client(0);
-    eventually("it leads again", async || {
+    eventually("the node leads the partition again", async || {
         let answer = client.get(&records("t")).send().await.unwrap();
         (answer.status() == StatusCode::OK).then_some(())
     })

@@ -1,4 +1,4 @@
-//! Traces of requests, as a receiver of OpenTelemetry gets them.
+//! Request traces, as an OpenTelemetry collector receives them.
 
 use crate::harness::{Cluster, Options, eventually};
 use axum::Router;
@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
-/// The bodies that came.
+/// The request bodies that the collector has received.
 type Received = Arc<Mutex<Vec<Value>>>;
 
 async fn receive(State(received): State<Received>, body: String) -> &'static str {
@@ -20,7 +20,7 @@ async fn receive(State(received): State<Received>, body: String) -> &'static str
     "{}"
 }
 
-/// The spans of the trace that came so far, each with its node.
+/// Returns the spans of the trace that have been received so far, each with its node.
 fn spans(received: &Received) -> Vec<(String, Value)> {
     let mut found = Vec::new();
     for body in &*received.lock().unwrap() {
@@ -36,7 +36,7 @@ fn spans(received: &Received) -> Vec<(String, Value)> {
     found
 }
 
-/// A cluster that sends its traces to a receiver, and what that has got.
+/// Starts a cluster that exports traces to a mock collector. Returns the cluster and the collector's received bodies.
 async fn traced(nodes: usize) -> (Cluster, Received) {
     let received = Received::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -62,7 +62,7 @@ async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both
         answer["offsets"][0]["offset"].as_u64()
     };
     let parent = format!("00-{TRACE}-{CALLER}-01");
-    // Whoever leads meanwhile, two of three pass it on.
+    // Whichever node is the leader, the other two forward the write.
     let passed_on = async || {
         for at in 0..cluster.nodes.len() {
             produce(at, &parent).await?;
@@ -80,7 +80,7 @@ async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both
         let mut chains = logs.filter_map(|log| {
             let serve = above(log)?;
             let forward = above(serve)?;
-            // One of the followers may have it only after the write was answered.
+            // One follower may store the write only after the response was sent.
             let followers = of("store", &serve.1);
             (followers.len() == 2)
                 .then_some(([above(forward)?, forward, serve, log].map(Clone::clone), followers))
@@ -88,7 +88,7 @@ async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both
         chains.next()
     };
     let ([request, forward, serve, log], followers) =
-        eventually("a write is passed on, and stored by both followers", passed_on).await;
+        eventually("a write is forwarded, and stored by both followers", passed_on).await;
     assert!(!followers.contains(&log.0), "{followers:?} follow {}", log.0);
     assert_eq!(request.1["name"], "POST /v1/topics/{topic}/partitions/{partition}/records");
     assert_eq!(request.1["parentSpanId"], CALLER);
@@ -98,10 +98,10 @@ async fn a_trace_shows_a_write_through_the_node_that_took_it_the_leader_and_both
         "{request:?} {log:?}"
     );
 
-    // A consumer gets the trace with each record, also one that is not recorded.
+    // Each record carries the trace context to consumers, even if the trace is not sampled.
     let other = format!("00-{}-{CALLER}-00", TRACE.replace('4', "5"));
     for parent in [&parent, &other] {
-        let offset = eventually("a record is taken", async || produce(0, parent).await).await;
+        let offset = eventually("a record is accepted", async || produce(0, parent).await).await;
         let page = cluster.get(0, &format!("{path}?offset={offset}")).await.unwrap();
         let record = &page["records"][0];
         assert!(record["headers"].to_string().contains(parent.as_str()), "{record}");
@@ -132,7 +132,7 @@ async fn no_record_is_too_large_for_its_trace() {
             if let Some(key) = key { request.header("idempotency-key", key) } else { request };
         request.send().await.unwrap().status().as_u16()
     };
-    // Alone, and in a batch that cannot be split.
+    // Test a single record, and a batch that cannot be split.
     for (others, key) in [(0, None), (5, Some("k"))] {
         let records = |bytes: usize| {
             let others = (0..others).map(|_| json!({ "value": "other" }));

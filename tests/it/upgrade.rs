@@ -1,4 +1,4 @@
-//! An upgrade by rolling restart. The later version is this one with a higher feature level.
+//! An upgrade by rolling restart. The newer version is simulated by this binary with a higher feature level.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, eventually};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const EARLIER: &str = "2";
 const LATER: &str = "3";
 
-/// Restarts a node with another version, as `docs/moves.md` has it: drained, and once the others are enough.
+/// Restarts a node with another version, following `docs/moves.md`: drain it, then wait until it is safe to stop.
 async fn restart(cluster: &mut Cluster, at: usize, version: &str) {
     let (id, other) = (cluster.nodes[at].id.to_string(), (at + 1) % cluster.nodes.len());
     done(cluster, other, &["broker", "drain", &id, "--wait"]).await;
@@ -31,7 +31,7 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
     let mut cluster = Cluster::start(nodes(5)).await;
     cluster.create_topic("t", 2, json!({})).await;
     let load = Load::start(&cluster, "t", 2);
-    // Until the upgrade is finalized a node may go back.
+    // Until the upgrade is finalized, a node can be downgraded.
     for (at, version) in [(2, LATER), (0, LATER), (2, EARLIER), (1, LATER), (3, LATER), (4, LATER)]
     {
         restart(&mut cluster, at, version).await;
@@ -46,7 +46,7 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
     let (status, view) = finalize(&cluster).await;
     assert_eq!((status, &view["feature_level"]), (200, &json!(3)), "{view}");
     let ledger = load.stop().await;
-    assert_eq!(ledger.unknown(), 0, "each write has a definite answer");
+    assert_eq!(ledger.unknown(), 0, "each write has a definite outcome");
     for partition in 0..2 {
         ledger.check(partition, &cluster.read_all(1, "t", partition).await);
     }
@@ -57,5 +57,5 @@ async fn a_cluster_is_upgraded_under_load_and_refuses_older_versions_afterwards(
     assert!(!status.success(), "{status}");
     let log = cluster.log_text(2);
     assert!(log.contains("feature level 3") && log.contains("install version"), "{log}");
-    eventually("the others go on", async || cluster.get(0, "/v1/topics/t").await).await;
+    eventually("the other nodes still serve", async || cluster.get(0, "/v1/topics/t").await).await;
 }

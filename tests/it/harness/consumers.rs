@@ -1,9 +1,8 @@
-//! Members of consumer groups over HTTP that remember everything they were given, and a book for each
-//! group that holds it against what must be true at every moment:
+//! HTTP consumer group members that record every delivery, and a per-group history that checks these invariants:
 //!
-//! - a partition has one reader in a generation;
-//! - nobody is given a record before somebody of the group was given every one before it;
-//! - what is committed was given before, and never goes back.
+//! - a partition has one reader in each generation;
+//! - a record is delivered only after all earlier records of its partition were delivered to the group;
+//! - a committed offset covers only delivered records and never decreases.
 
 use super::Cluster;
 use serde_json::{Value, json};
@@ -14,13 +13,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// How long a request may hang, as at a node that is stopped.
+/// The request timeout, which bounds the wait for a paused node.
 pub const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two tries, and two heartbeats of a member that fetches by itself.
+/// The interval between retries, and between heartbeats of a member that fetches records itself.
 const PACE: Duration = Duration::from_millis(100);
 const SESSION_MS: u64 = 2500;
 
-/// The nodes, asked in turn.
+/// An HTTP client that fails over between the nodes in round-robin order.
 #[derive(Clone)]
 pub struct Nodes {
     http: reqwest::Client,
@@ -28,7 +27,7 @@ pub struct Nodes {
     turn: usize,
 }
 
-/// What a request came to.
+/// The status and JSON body of a response.
 pub struct Told {
     pub status: u16,
     pub body: Value,
@@ -42,7 +41,8 @@ impl Nodes {
         Self { http, addresses, turn }
     }
 
-    /// Asks one node; the next one is asked next, if this one has no answer.
+    /// Sends a request to the current node. If it does not respond, or responds with 429 or 5xx, returns `None` and
+    /// switches to the next node.
     pub async fn ask(
         &mut self,
         method: reqwest::Method,
@@ -74,7 +74,7 @@ impl Nodes {
     }
 }
 
-/// What a group was given and has committed.
+/// The history of a group's deliveries and commits.
 #[derive(Default)]
 pub struct Book {
     rows: Mutex<Rows>,
@@ -82,19 +82,19 @@ pub struct Book {
 
 #[derive(Default)]
 struct Rows {
-    /// By partition: the values, in order, without a gap.
+    /// The delivered values of each partition, in offset order and without gaps.
     given: BTreeMap<u64, Vec<String>>,
-    /// Who read a partition in which generation.
+    /// The member that read each (partition, generation).
     readers: BTreeMap<(u64, u64), String>,
-    /// How often a record came that had come before.
+    /// The number of redelivered records.
     repeated: usize,
-    /// The largest offset a member was told is committed.
+    /// The highest acknowledged commit of each partition.
     committed: BTreeMap<u64, u64>,
     fenced: usize,
 }
 
 impl Book {
-    /// A member was given a record in a generation.
+    /// Records a delivery to a member, and checks the delivery invariants.
     fn note(&self, member: &str, generation: u64, partition: u64, record: &Value) {
         let (offset, value) =
             (record["offset"].as_u64().unwrap(), record["value"].as_str().unwrap());
@@ -108,7 +108,7 @@ impl Book {
         let offset = usize::try_from(offset).unwrap();
         assert!(
             offset <= given.len(),
-            "{member} was given offset {offset} of partition {partition}, and nobody {}",
+            "{member} received offset {offset} of partition {partition} before any member received offset {}",
             given.len()
         );
         match given.get(offset) {
@@ -130,29 +130,29 @@ impl Book {
         self.rows.lock().unwrap().fenced += 1;
     }
 
-    /// Commits that were refused to members that had been replaced.
+    /// Returns the number of commits that were rejected because the member was fenced.
     pub fn fenced(&self) -> usize {
         self.rows.lock().unwrap().fenced
     }
 
-    /// How many different records were given.
+    /// Returns the number of distinct records delivered.
     pub fn given(&self) -> usize {
         self.rows.lock().unwrap().given.values().map(Vec::len).sum()
     }
 
-    /// How many came more than once.
+    /// Returns the number of redeliveries.
     pub fn repeated(&self) -> usize {
         self.rows.lock().unwrap().repeated
     }
 
-    /// Everything that was given of a partition.
+    /// Returns the delivered values of a partition.
     pub fn values(&self, partition: u64) -> Vec<String> {
         self.rows.lock().unwrap().given.get(&partition).cloned().unwrap_or_default()
     }
 }
 
-/// Reads what a group has committed, again and again, through all nodes: it never goes back, is never
-/// less than a member was told, and never more than members were given.
+/// A task that polls a group's committed offsets through all nodes. It checks that an offset never decreases, is never
+/// below an acknowledged commit, and never exceeds the delivered records.
 pub struct Watcher {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -186,7 +186,7 @@ impl Watcher {
                     let given = book.values(*partition).len() as u64;
                     assert!(
                         *offset <= given,
-                        "{group}: {offset} of partition {partition} is committed, {given} given"
+                        "{group}: offset {offset} of partition {partition} is committed, but only {given} records were delivered"
                     );
                 }
                 last = now;
@@ -202,25 +202,25 @@ impl Watcher {
     }
 }
 
-/// What a member is to do.
+/// A command for a member's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
     Run,
-    /// Stand still wherever it is, as a stopped process does.
+    /// Pause at the current step, like a process that received SIGSTOP.
     Pause,
-    /// Leave in order.
+    /// Leave the group gracefully.
     Leave,
 }
 
-/// A member of a group, in the background.
+/// A group member that runs as a background task.
 pub struct Member {
     wish: watch::Sender<Wish>,
-    /// What it is called by its coordinator, once it has joined.
+    /// The member ID assigned by the coordinator; empty until the member has joined.
     pub id: watch::Receiver<String>,
     task: JoinHandle<()>,
 }
 
-/// What a member's task works with.
+/// The state of a member's task.
 struct Life {
     nodes: Nodes,
     group: &'static str,
@@ -230,11 +230,11 @@ struct Life {
     name: watch::Sender<String>,
 }
 
-/// A member's membership is over: it has to join anew.
+/// An error indicating that the membership has ended and the member must rejoin.
 struct Over;
 
 impl Member {
-    /// A member that fetches by itself, commits each page, and heartbeats.
+    /// Starts a member that fetches records itself, commits each page, and sends heartbeats.
     pub fn fetching(
         cluster: &Cluster,
         group: &'static str,
@@ -244,7 +244,7 @@ impl Member {
         Self::start(cluster, group, topic, book, Life::fetch)
     }
 
-    /// A member that polls, and whose records are committed for it.
+    /// Starts a member that polls, and whose offsets the server commits.
     pub fn polling(
         cluster: &Cluster,
         group: &'static str,
@@ -273,7 +273,7 @@ impl Member {
         self.wish.send_replace(wish);
     }
 
-    /// Ends it as `kill -9` ends a process: wherever it is.
+    /// Aborts the member without leaving the group, like `kill -9`.
     pub async fn crash(self) {
         self.task.abort();
         if let Err(ended) = self.task.await {
@@ -281,7 +281,7 @@ impl Member {
         }
     }
 
-    /// Waits until it has left.
+    /// Makes the member leave the group, and waits until it has left.
     pub async fn leave(self) {
         self.wish(Wish::Leave);
         self.task.await.unwrap();
@@ -293,7 +293,7 @@ impl Life {
         format!("/v1/groups/{}/members/{id}{rest}", self.group)
     }
 
-    /// Stands still while it is to; false once it is to leave.
+    /// Waits while the member is paused. Returns false if the member should leave.
     async fn goes_on(&mut self) -> bool {
         let mut wish = self.wish.clone();
         // An error means that the test is over.
@@ -359,9 +359,9 @@ impl Life {
         }
     }
 
-    /// Fetches as one member, until it is to leave or is no member any more.
+    /// Fetches under one member ID until the member should leave or its membership ends.
     async fn fetch_as(&mut self, id: &str, mut generation: u64) -> Result<(), Over> {
-        // The generation that it has acknowledged for certain.
+        // The latest generation that the member is known to have acknowledged.
         let mut epoch = generation;
         let mut next: BTreeMap<u64, u64> = BTreeMap::new();
         while self.goes_on().await {
@@ -403,7 +403,7 @@ impl Life {
         Ok(())
     }
 
-    /// Where the group is in a partition.
+    /// Returns the group's committed offset in a partition, or 0 if it has none.
     async fn begin(&mut self, partition: u64) -> Option<u64> {
         let (group, topic) = (self.group, self.topic);
         let path = format!("/v1/groups/{group}/offsets?partitions={topic}:{partition}");
@@ -420,7 +420,7 @@ impl Life {
         page["records"].as_array().cloned()
     }
 
-    /// Commits, and asks again until it knows.
+    /// Commits an offset, and retries until the outcome is known.
     async fn commit(
         &mut self,
         id: &str,
@@ -444,7 +444,7 @@ impl Life {
     }
 }
 
-/// The body of an answer; the end of the membership, if it says that.
+/// Returns the body of a successful response, or `Over` if the status indicates that the membership has ended.
 fn checked(told: Told) -> Result<Value, Over> {
     match told.status {
         200 => Ok(told.body),

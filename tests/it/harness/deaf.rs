@@ -1,17 +1,17 @@
-//! A way to a node on which requests arrive and answers are lost.
+//! A TCP proxy that delivers requests to a node and drops the responses.
 
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// Forwards what is sent to a node, waits until the node answers, and breaks the connection.
+/// A proxy that forwards a request to a node and closes the connection as soon as the node responds.
 pub struct Deaf {
     pub address: String,
     _tasks: JoinSet<()>,
 }
 
 impl Deaf {
-    /// In front of the node with this address.
+    /// Starts a proxy in front of the node at `target`.
     pub async fn before(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! A cluster that the command started itself, and the command against it.
+//! A cluster started by `ottla demo`, and helpers that run the CLI against it.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -23,7 +23,7 @@ impl Demo {
         Self::start_with(data, &[])
     }
 
-    /// With further flags of `ottla demo`.
+    /// Starts the demo with additional `ottla demo` flags.
     pub fn start_with(data: TempDir, flags: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_ottla"))
             .args(["demo", "--any-port", "--format", "json", "--data"])
@@ -36,14 +36,14 @@ impl Demo {
         let mut ready = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         let ready: Value = serde_json::from_str(&ready)
-            .unwrap_or_else(|error| panic!("the demo said {ready:?}: {error}"));
+            .unwrap_or_else(|error| panic!("the demo printed {ready:?}: {error}"));
         let nodes = ready["nodes"].as_array().unwrap().clone();
         let http: Vec<&str> = nodes.iter().map(|node| node["http"].as_str().unwrap()).collect();
         let servers = http.join(",");
         Self { process, nodes, servers, data }
     }
 
-    /// The command, with this cluster as its server.
+    /// Returns an `ottla` command that is configured to use this cluster.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
         command.args(args).env("OTTLA_SERVER", &self.servers).env_remove("OTTLA_FORMAT");
@@ -54,7 +54,7 @@ impl Demo {
         self.command(args).stdin(Stdio::null()).output().unwrap()
     }
 
-    /// Standard output of a command that succeeds.
+    /// Runs a command that must succeed, and returns its standard output.
     pub fn said(&self, args: &[&str]) -> String {
         let output = self.ottla(args);
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -67,7 +67,7 @@ impl Demo {
         serde_json::from_str(&said).unwrap_or_else(|error| panic!("{args:?}: {said}: {error}"))
     }
 
-    /// Sends lines through standard input.
+    /// Runs `ottla produce` with `lines` on standard input.
     pub fn produce(&self, args: &[&str], lines: &str) -> Output {
         let mut producer = self
             .command(&[&["produce"], args].concat())
@@ -90,7 +90,7 @@ impl Demo {
         kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
     }
 
-    /// Asks it to stop; its directory stays.
+    /// Stops the demo with SIGINT, and returns its data directory.
     pub fn stop(mut self) -> TempDir {
         self.signal(Signal::INT);
         let status = self.process.wait().unwrap();
@@ -101,7 +101,7 @@ impl Demo {
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        // It may have been stopped before.
+        // The process may already have exited.
         if self.process.try_wait().unwrap().is_none() {
             self.signal(Signal::TERM);
             self.process.wait().unwrap();

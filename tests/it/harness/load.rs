@@ -1,4 +1,4 @@
-//! Producers that remember exactly what they were told, and the comparison with what is in the log.
+//! Producers that record the outcome of every write, and a check of those outcomes against the log.
 
 use super::Cluster;
 use serde_json::{Value, json};
@@ -9,18 +9,18 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// What a producer was told of one value.
+/// The outcome that a producer observed for one value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Told {
     /// Appended at this offset.
     Acknowledged(u64),
-    /// Certainly not appended.
+    /// Definitely not appended.
     Refused,
     /// Possibly appended: the outcome is unknown.
     Unknown,
 }
 
-/// Every value ever sent, with what was said of it.
+/// Every value that was sent, with its outcome.
 #[derive(Default)]
 pub struct Ledger {
     told: Mutex<BTreeMap<(u32, String), Told>>,
@@ -28,7 +28,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// What may be there or not.
+    /// Returns the number of values with an unknown outcome.
     pub fn unknown(&self) -> usize {
         let told = self.told.lock().unwrap();
         told.values().filter(|told| **told == Told::Unknown).count()
@@ -43,7 +43,7 @@ impl Ledger {
             .count()
     }
 
-    /// The longest time that any partition acknowledged nothing between two acknowledgements.
+    /// Returns the longest gap between two consecutive acknowledgements in any partition.
     pub fn longest_gap(&self) -> Duration {
         let times = self.acknowledged_at.lock().unwrap();
         let gaps = times.values().flat_map(|times| times.windows(2).map(|pair| pair[1] - pair[0]));
@@ -59,16 +59,16 @@ impl Ledger {
         assert_eq!(before, None, "a value is sent once");
     }
 
-    /// Compares with the log: acknowledged records are where they were said to be, refused ones are
-    /// nowhere, nothing is there twice, nothing was invented, and offsets are dense.
+    /// Checks the log: acknowledged records are at their acknowledged offsets, rejected records are absent, no record
+    /// is duplicated, every record was sent, and offsets are contiguous.
     pub fn check(&self, partition: u32, log: &[(u64, String)]) {
         let told = self.told.lock().unwrap();
         for (expected, (offset, _)) in log.iter().enumerate() {
-            assert_eq!(*offset, expected as u64, "offsets of partition {partition} are dense");
+            assert_eq!(*offset, expected as u64, "offsets of partition {partition} are contiguous");
         }
         let at: HashMap<&str, u64> =
             log.iter().map(|(offset, value)| (&**value, *offset)).collect();
-        assert_eq!(at.len(), log.len(), "no record of partition {partition} is there twice");
+        assert_eq!(at.len(), log.len(), "no record of partition {partition} is duplicated");
         let mut sent = HashSet::new();
         for ((_, value), told) in told.iter().filter(|((p, _), _)| *p == partition) {
             sent.insert(&**value);
@@ -76,10 +76,10 @@ impl Ledger {
                 Told::Acknowledged(offset) => assert_eq!(
                     at.get(&**value),
                     Some(offset),
-                    "acknowledged record {value} of partition {partition} is where it was said to be"
+                    "record {value} of partition {partition} is at its acknowledged offset"
                 ),
                 Told::Refused => {
-                    assert_eq!(at.get(&**value), None, "refused record {value} is not in the log");
+                    assert_eq!(at.get(&**value), None, "rejected record {value} is not in the log");
                 }
                 Told::Unknown => {}
             }
@@ -90,7 +90,7 @@ impl Ledger {
     }
 }
 
-/// Producers in the background, until stopped.
+/// Producers that run in the background until they are stopped.
 pub struct Load {
     pub ledger: Arc<Ledger>,
     stop: Arc<AtomicBool>,
@@ -98,14 +98,14 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts one producer a partition, each sending single records as fast as they are answered,
-    /// through any node that answers.
+    /// Starts one producer per partition. Each sends one record at a time without throttling, and switches to the next
+    /// node after a failure.
     pub fn start(cluster: &Cluster, topic: &str, partitions: u32) -> Self {
         let all: Vec<usize> = (0..cluster.nodes.len()).collect();
         Self::through(cluster, &all, topic, partitions)
     }
 
-    /// The same through some of the nodes.
+    /// Starts one producer per partition that sends only to the given nodes.
     pub fn through(cluster: &Cluster, nodes: &[usize], topic: &str, partitions: u32) -> Self {
         let ledger = Arc::new(Ledger::default());
         let stop = Arc::new(AtomicBool::new(false));
@@ -145,7 +145,7 @@ impl Load {
         .await;
     }
 
-    /// Stops the producers and returns what they were told.
+    /// Stops the producers and returns the recorded outcomes.
     pub async fn stop(self) -> Arc<Ledger> {
         self.stop.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -170,6 +170,6 @@ async fn send(client: &reqwest::Client, url: &str, value: &str) -> Told {
     match said["outcome"].as_str() {
         Some("not_appended") => Told::Refused,
         Some("unknown") => Told::Unknown,
-        _ => panic!("{status}: {said}: an error says what became of the record"),
+        _ => panic!("{status}: {said}: an error must report the outcome of the write"),
     }
 }

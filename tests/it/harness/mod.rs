@@ -1,7 +1,7 @@
 //! A cluster of real `ottla` processes on loopback, for tests that kill them.
 //!
-//! Every wait has a deadline and a condition; a node is ended by its own process id only, and all are
-//! gone when the cluster is dropped.
+//! Every wait has a deadline and a condition. A node is killed only by its own process ID, and all nodes are killed
+//! when the cluster is dropped.
 #![allow(dead_code, unused_imports, unused_macros, reason = "each test file uses a part of it")]
 
 pub mod consumers;
@@ -18,12 +18,12 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The longest any wait of a test takes before it fails: long enough for a machine that is busy with other things.
+/// The timeout of every wait in a test. It is long enough for a heavily loaded machine.
 pub const DEADLINE: Duration = Duration::from_mins(5);
-/// Between two looks at a condition that has no event to wait for.
+/// The polling interval for conditions that have no event to wait for.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Waits until `condition` gives a value; panics with `what` at the deadline.
+/// Waits until `condition` returns a value. Panics with `what` at the deadline.
 pub async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
     let waiting = async {
         loop {
@@ -36,7 +36,7 @@ pub async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Optio
     timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {what}"))
 }
 
-/// Every test runs on every engine that can pass it.
+/// Generates one test for each listed function and storage engine.
 macro_rules! on_engines {
     ($($name:ident: $($engine:ident)*;)*) => {
         $(mod $name {
@@ -52,11 +52,11 @@ pub(crate) use on_engines;
 /// How a cluster is started.
 #[derive(Clone)]
 pub struct Options {
-    /// How many nodes.
+    /// The number of initial members.
     pub nodes: usize,
     /// `segment` or `sled`.
     pub engine: &'static str,
-    /// More flags for every node.
+    /// Additional flags for every node.
     pub flags: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ impl Options {
     }
 }
 
-/// One node: its addresses outlive its process.
+/// A node, whose addresses stay the same across restarts.
 pub struct Node {
     pub id: u64,
     pub http: String,
@@ -85,18 +85,18 @@ pub struct Node {
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub client: reqwest::Client,
-    /// How its nodes are reached.
+    /// The URL scheme of the nodes.
     pub scheme: &'static str,
     options: Options,
     dir: TempDir,
 }
 
-/// Addresses that are free and stay so: a node that is killed finds its own again. They are on a loopback
-/// address that is this cluster's alone, so that no connection's own port, nor another test, takes one meanwhile.
+/// Returns free addresses that stay free, so that a killed node can bind them again. They use a random loopback IP
+/// address, so that neither another test nor the ephemeral port of a connection occupies them in the meantime.
 pub fn free_addresses(count: usize) -> Vec<String> {
     let [a, b, c] = rand::random::<[u8; 3]>();
     let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
-    // All are held until all are known, so no two are the same.
+    // Hold all listeners until all ports are known, so that the ports are distinct.
     let held: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind((host, 0)).unwrap()).collect();
     held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
@@ -110,7 +110,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Starts the nodes and waits until the cluster says that it is healthy.
+    /// Starts the nodes and waits until the cluster reports that it is healthy.
     pub async fn start(options: Options) -> Self {
         let mut cluster = Self::prepare(options);
         for at in 0..cluster.nodes.len() {
@@ -120,7 +120,7 @@ impl Cluster {
         cluster
     }
 
-    /// Chooses addresses and directories; starts nothing.
+    /// Chooses addresses and directories without starting any node.
     pub fn prepare(options: Options) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let addresses = free_addresses(options.nodes * 3);
@@ -148,7 +148,7 @@ impl Cluster {
         list
     }
 
-    /// The command that starts a node, for tests that expect it to refuse.
+    /// Returns the command that starts a node, for tests that modify it or expect it to fail.
     pub fn command(&self, at: usize) -> Command {
         let node = &self.nodes[at];
         let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -166,7 +166,7 @@ impl Cluster {
             })
             .args(["--engine", self.options.engine])
             .args(&self.options.flags)
-            // Replicas stay where a test has them, unless it says otherwise.
+            // Disable replica balancing unless a test enables it with a flag.
             .env("OTTLA_BALANCE_EVERY_MS", "0")
             .stdin(Stdio::null());
         command
@@ -177,13 +177,13 @@ impl Cluster {
         self.start_node_as(at, command);
     }
 
-    /// Starts a node with a command of the test's own.
+    /// Starts a node with a custom command.
     pub fn start_node_as(&mut self, at: usize, mut command: Command) {
         std::fs::create_dir_all(&self.nodes[at].data).unwrap();
         let log =
             std::fs::OpenOptions::new().create(true).append(true).open(self.log_path(at)).unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        assert!(self.nodes[at].child.is_none(), "node {} runs already", at + 1);
+        assert!(self.nodes[at].child.is_none(), "node {} is already running", at + 1);
         self.nodes[at].child = Some(command.spawn().unwrap());
     }
 
@@ -191,24 +191,24 @@ impl Cluster {
         self.dir.path().join(format!("node-{}.log", at + 1))
     }
 
-    /// What a node wrote to its log so far.
+    /// Returns the current contents of a node's log file.
     pub fn log_text(&self, at: usize) -> String {
         std::fs::read_to_string(self.log_path(at)).unwrap_or_default()
     }
 
-    /// `kill -9`.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, at: usize) {
         let mut child = self.nodes[at].child.take().expect("the node runs");
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// SIGSTOP: the node hangs, its connections stay. Returns once no thread of it runs any more.
+    /// Pauses a node with SIGSTOP, which leaves its connections open. Returns once all its threads have stopped.
     pub async fn pause(&self, at: usize) {
         self.signal(at, rustix::process::Signal::STOP);
         let child = self.nodes[at].child.as_ref().expect("the node runs");
         let threads = format!("/proc/{}/task", child.id());
-        eventually("every thread stands still", async || {
+        eventually("every thread has stopped", async || {
             let states = std::fs::read_dir(&threads).ok()?.map(|thread| {
                 let stat = std::fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
                 stat.rsplit_once(") ")?.1.chars().next()
@@ -218,7 +218,7 @@ impl Cluster {
         .await;
     }
 
-    /// Lets the process go on (SIGCONT).
+    /// Resumes a paused node with SIGCONT.
     pub fn resume(&self, at: usize) {
         self.signal(at, rustix::process::Signal::CONT);
     }
@@ -228,31 +228,31 @@ impl Cluster {
         rustix::process::kill_process(rustix::process::Pid::from_child(child), signal).unwrap();
     }
 
-    /// Sends SIGTERM and waits for nothing.
+    /// Sends SIGTERM without waiting for the node to exit.
     pub fn ask_to_stop(&self, at: usize) {
         self.signal(at, rustix::process::Signal::TERM);
     }
 
-    /// SIGTERM, and waits for a clean end.
+    /// Sends SIGTERM and waits for a clean exit.
     pub async fn terminate(&mut self, at: usize) {
         self.ask_to_stop(at);
         let mut child = self.nodes[at].child.take().expect("the node runs");
         let status =
-            eventually("a node ends after SIGTERM", async || child.try_wait().unwrap()).await;
-        assert!(status.success(), "node {} ended with {status}:\n{}", at + 1, self.log_text(at));
+            eventually("a node exits after SIGTERM", async || child.try_wait().unwrap()).await;
+        assert!(status.success(), "node {} exited with {status}:\n{}", at + 1, self.log_text(at));
     }
 
-    /// Waits until a node has ended by itself.
+    /// Waits until a node exits on its own.
     pub async fn until_ended(&mut self, at: usize) -> std::process::ExitStatus {
         let mut child = self.nodes[at].child.take().expect("the node runs");
-        eventually("the node ends", async || child.try_wait().unwrap()).await
+        eventually("the node exits", async || child.try_wait().unwrap()).await
     }
 
     pub fn runs(&self, at: usize) -> bool {
         self.nodes[at].child.is_some()
     }
 
-    /// The process of a node that runs.
+    /// Returns the process ID of a running node.
     pub fn process_id(&self, at: usize) -> u32 {
         self.nodes[at].child.as_ref().expect("the node runs").id()
     }
@@ -269,7 +269,7 @@ impl Cluster {
         answer.json().await.ok()
     }
 
-    /// Waits until every running node finds the cluster healthy.
+    /// Waits until every running node reports that the cluster is healthy.
     pub async fn until_healthy(&self) {
         for at in (0..self.nodes.len()).filter(|at| self.runs(*at)) {
             let mut last = Value::Null;
@@ -304,7 +304,7 @@ impl Cluster {
         assert_eq!(status, 201, "{text}");
     }
 
-    /// The topic as a running node describes it.
+    /// Returns the topic description from the first running node that provides it.
     pub async fn describe(&self, topic: &str) -> Option<Value> {
         for at in (0..self.nodes.len()).filter(|at| self.runs(*at)) {
             if let Some(view) = self.get(at, &format!("/v1/topics/{topic}")).await {
@@ -314,7 +314,7 @@ impl Cluster {
         None
     }
 
-    /// Which node (position) leads the partition, once one does.
+    /// Waits until the partition has a leader, and returns the index of that node.
     pub async fn leader(&self, topic: &str, partition: usize) -> usize {
         eventually("the partition has a leader", async || {
             let view = self.describe(topic).await?;
@@ -324,10 +324,10 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every node that runs serves and every replica of every partition of the topic is in sync. The
-    /// second alone may be of a second ago, from before a node was killed.
+    /// Waits until every running node is ready and every replica of the topic is in sync. The in-sync state alone is
+    /// not enough: it can be a second old, and so predate the kill of a node.
     pub async fn until_in_sync(&self, topic: &str) {
-        eventually("every node serves and every replica is in sync", async || {
+        eventually("every node is ready and every replica is in sync", async || {
             let running = (0..self.nodes.len()).filter(|at| self.runs(*at));
             for at in running {
                 let answer = self.client.get(self.url(at, "/readyz")).send().await.ok()?;
@@ -345,7 +345,7 @@ impl Cluster {
         .await;
     }
 
-    /// Every record of a partition from `offset` on, as (offset, value), read through node `at`.
+    /// Reads all records of a partition through node `at`, as (offset, value).
     pub async fn read_all(&self, at: usize, topic: &str, partition: u32) -> Vec<(u64, String)> {
         let mut records = Vec::new();
         let mut from = "earliest".to_owned();
@@ -382,12 +382,12 @@ impl Cluster {
         }
     }
 
-    /// Bytes on disk (allocated) below a node's data directory.
+    /// Returns the disk space allocated under a node's data directory, in bytes.
     pub fn disk_bytes(&self, at: usize) -> u64 {
         allocated(&self.nodes[at].data)
     }
 
-    /// Everything about the cluster a failed test needs.
+    /// Returns the logs of all nodes, for diagnosing a failed test.
     pub fn logs(&self) -> String {
         let logs =
             (0..self.nodes.len()).map(|at| format!("--- node {}\n{}\n", at + 1, self.log_text(at)));

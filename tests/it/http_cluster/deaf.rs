@@ -1,4 +1,4 @@
-//! Ways between nodes on which answers can be lost: requests arrive, and what comes back is dropped.
+//! TCP proxies between nodes that deliver requests and can drop the responses.
 
 use super::Cluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -6,14 +6,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The way to each node.
+/// One proxy in front of each node's peer port.
 pub struct Ways {
     deaf: Vec<watch::Sender<bool>>,
     _tasks: JoinSet<()>,
 }
 
 impl Ways {
-    /// Leads all that the nodes say to each other through here; before they are started.
+    /// Routes all peer traffic through proxies. Must be called before the nodes start.
     pub async fn between(cluster: &mut Cluster) -> Self {
         let (mut deaf, mut addresses, mut tasks) = (Vec::new(), Vec::new(), JoinSet::new());
         for config in &cluster.configs {
@@ -32,12 +32,12 @@ impl Ways {
         Self { deaf, _tasks: tasks }
     }
 
-    /// From now on no answer of the node arrives anywhere.
+    /// Starts dropping all responses of the node.
     pub fn lose_answers_of(&self, node: usize) {
         self.deaf[node].send_replace(true);
     }
 
-    /// From now on they do.
+    /// Stops dropping the responses of the node.
     pub fn heal(&self, node: usize) {
         self.deaf[node].send_replace(false);
     }
@@ -50,7 +50,7 @@ async fn lead(listener: TcpListener, target: String, is_deaf: watch::Receiver<bo
     }
 }
 
-/// Until one side closes, or something was lost and the way is good again.
+/// Forwards a connection until one side closes it, or until the link is healed after bytes were dropped.
 async fn forward(mut near: TcpStream, target: String, mut is_deaf: watch::Receiver<bool>) {
     let Ok(mut far) = TcpStream::connect(target).await else { return };
     let (mut asks, mut answered) = near.split();

@@ -1,4 +1,4 @@
-//! Reads server-sent events as the standard describes it.
+//! A reader for server-sent events, following the standard.
 
 use super::{DEADLINE, header};
 use futures::StreamExt;
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 pub const EVENTS: &str = "text/event-stream";
 
-/// One block of a stream of events.
+/// One block of an event stream.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Block {
     pub id: Option<String>,
@@ -19,7 +19,7 @@ pub struct Block {
     pub data: Option<Value>,
 }
 
-/// A reader as the standard describes it.
+/// A reader of an event stream.
 pub struct Events {
     chunks: BoxStream<'static, reqwest::Result<bytes::Bytes>>,
     text: String,
@@ -38,7 +38,7 @@ impl Events {
         Self { chunks: response.bytes_stream().boxed(), text: String::new() }
     }
 
-    /// The next block; none at the end.
+    /// Returns the next block, or `None` at the end of the stream.
     pub async fn next(&mut self) -> Option<Block> {
         loop {
             if let Some((block, rest)) = self.text.split_once("\n\n") {
@@ -46,15 +46,15 @@ impl Events {
                 self.text.drain(..self.text.len() - rest.len());
                 return Some(block);
             }
-            let chunk = timeout(DEADLINE, self.chunks.next()).await.expect("something comes")?;
+            let chunk = timeout(DEADLINE, self.chunks.next()).await.expect("a chunk arrives")?;
             self.text += std::str::from_utf8(&chunk.unwrap()).unwrap();
         }
     }
 
-    /// The next record: its id and its value.
+    /// Returns the event ID and the value of the next record.
     pub async fn record(&mut self) -> (String, String) {
         loop {
-            let block = self.next().await.expect("a record comes");
+            let block = self.next().await.expect("a record arrives");
             if let Some(data) = block.data {
                 assert_eq!(block.event, None, "{data}");
                 return (block.id.unwrap(), data["value"].as_str().unwrap().to_owned());
@@ -82,7 +82,7 @@ fn read(block: &str) -> Block {
             "event" => read.event = Some(value),
             "retry" => read.retry = Some(value),
             "data" => read.data = Some(serde_json::from_str(&value).unwrap()),
-            other => panic!("no field of the standard: {other}"),
+            other => panic!("unknown event field: {other}"),
         }
     }
     read

@@ -1,4 +1,4 @@
-//! Nodes of a cluster inside the test's own process, and interfaces over them with other limits.
+//! An in-process cluster, and additional HTTP servers with custom limits in front of its brokers.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses a part of it")]
 
 pub mod deaf;
@@ -28,12 +28,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts so many nodes and waits until all are ready.
+    /// Starts `nodes` nodes and waits until all are ready.
     pub async fn start(nodes: u64) -> Self {
         Self::start_with(nodes, |_| {}).await
     }
 
-    /// The same, each with a changed configuration.
+    /// Starts `nodes` nodes with `change` applied to each configuration, and waits until all are ready.
     pub async fn start_with(nodes: u64, change: impl Fn(&mut Config)) -> Self {
         let mut cluster = Self::prepare(nodes, change);
         for at in 0..cluster.configs.len() {
@@ -43,7 +43,7 @@ impl Cluster {
         cluster
     }
 
-    /// Says what each is to be and starts none.
+    /// Creates the node configurations without starting any node.
     pub fn prepare(nodes: u64, change: impl Fn(&mut Config)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let peers = free_addresses(usize::try_from(nodes).unwrap());
@@ -64,8 +64,8 @@ impl Cluster {
         Self { servers: configs.iter().map(|_| None).collect(), configs, dir }
     }
 
-    /// Waits until every node that runs is ready, knows all others and has an answer of each that runs: partitions
-    /// are placed on these only.
+    /// Waits until every running node is ready, knows all other nodes, and considers all running nodes alive.
+    /// Partitions are placed only on live brokers.
     pub async fn until_ready(&self) {
         let running = self.running().count();
         for broker in self.running() {
@@ -114,7 +114,7 @@ impl Cluster {
     }
 }
 
-/// A interface of its own over a broker.
+/// An additional HTTP server in front of a broker.
 pub struct Interface {
     pub address: SocketAddr,
     pub shutdown: CancellationToken,
@@ -126,7 +126,7 @@ impl Interface {
         Self::open_to(broker, limits, Access::default()).await
     }
 
-    /// A interface with other names and for other origins.
+    /// Starts an HTTP server with custom host names and allowed origins.
     pub async fn open_to(broker: &Broker, limits: Limits, access: Access) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -148,7 +148,7 @@ impl Interface {
     }
 }
 
-/// Requests to one node, without following redirects.
+/// An HTTP client for one node that does not follow redirects.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -178,9 +178,9 @@ impl Client {
         self.ask(Method::POST, path).header("content-type", media).body(body)
     }
 
-    /// What is at a path, asked for again while the node says that this may help.
+    /// Returns the JSON at `path`, and retries while the node responds with 503 or 504.
     pub async fn json(&self, path: &str) -> Value {
-        let response = eventually("the node answers", async || {
+        let response = eventually("the node responds", async || {
             let response = self.get(path).send().await.unwrap();
             let may_pass = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
             (!may_pass.contains(&response.status())).then_some(response)
@@ -190,7 +190,7 @@ impl Client {
         response.json().await.unwrap()
     }
 
-    /// Makes a topic; its leaders are there once it is.
+    /// Creates a topic. Its partitions have leaders when this returns.
     pub async fn topic(&self, name: &str, wanted: Value) {
         let request = self.ask(Method::PUT, &format!("/v1/topics/{name}"));
         let response = request.json(&wanted).send().await.unwrap();

@@ -1,4 +1,4 @@
-//! What Kafka's tools read about brokers and groups, and requests that contradict themselves.
+//! The broker and group settings that Kafka's tools read, and requests with conflicting entries.
 
 use super::requests::topic;
 use crate::consumers::{Member, at, create, joining, produce, topics};

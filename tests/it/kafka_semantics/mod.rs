@@ -1,4 +1,4 @@
-//! Topics, records and administration behave as those of Kafka do.
+//! Checks that topics, records and administration behave as in Kafka.
 
 mod administration;
 mod assignments;

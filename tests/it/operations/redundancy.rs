@@ -63,7 +63,7 @@ async fn a_cluster_that_grew_from_one_node_survives_its_loss() {
 async fn a_recovered_cluster_survives_the_loss_of_its_survivor() {
     let mut cluster = Cluster::start(nodes(3).with_flag("--coordinators", 4)).await;
     commit(&cluster).await;
-    // The first node has everything once both others are dispensable.
+    // Once both other nodes are safe to stop, the first node has all data.
     for id in ["2", "3"] {
         done(&cluster, 0, &["cluster", "safe-to-stop", id, "--wait", "--timeout", "3m"]).await;
     }
@@ -94,12 +94,12 @@ async fn a_recovered_cluster_survives_the_loss_of_its_survivor() {
 async fn a_recovery_does_not_ignore_a_broker_that_is_only_down() {
     let mut cluster = Cluster::start(nodes(7)).await;
     done(&cluster, 0, &["topic", "create", "t", "--replication-factor", "3"]).await;
-    // Brokers 6 and 7 do not vote on the metadata, which so keeps its majority.
+    // Brokers 6 and 7 are not metadata voters, so the metadata group keeps its quorum.
     done(&cluster, 0, &["partition", "move", "t-0", "--to", "5,6,7", "--wait"]).await;
     for at in 4..7 {
         cluster.kill(at);
     }
-    eventually("the plan is refused", async || {
+    eventually("the plan is rejected", async || {
         let mut plan = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
         plan.args(["--server", &cluster.nodes[0].http, "recover", "plan", "--lost", "6,7"]);
         let output = tokio::task::spawn_blocking(move || plan.output().unwrap()).await.unwrap();

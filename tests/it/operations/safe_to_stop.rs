@@ -11,7 +11,7 @@ async fn start(options: Options) -> Cluster {
     cluster
 }
 
-/// Asks the node at position `at` about the broker at position `about`.
+/// Queries node `at` for whether the broker at index `about` is safe to stop.
 async fn ask(cluster: &Cluster, at: usize, about: usize) -> Option<Value> {
     cluster.get(at, &format!("/v1/brokers/{}/safe-to-stop", cluster.nodes[about].id)).await
 }
@@ -76,7 +76,7 @@ async fn a_topic_keeps_its_minimum_of_in_sync_replicas() {
     assert_eq!(created.unwrap().status(), 201);
     until_safe(&cluster, 0).await;
     cluster.kill(4);
-    eventually("only the topic is in the way", async || {
+    eventually("the topic is the only obstacle", async || {
         let view = ask(&cluster, 0, 0).await?;
         assert_eq!(view["safe"], false, "{view}");
         (view["in_the_way"] == json!(["t-0 would have 3 of 5 replicas in sync"])).then_some(())
