@@ -1,5 +1,6 @@
-//! Each route of HTTP and each request of Kafka's protocol against the tables of `docs/security.md`, in both directions: a user who
-//! has only what a row names gets through, and one who has everything else does not.
+//! Checks every HTTP route and every Kafka API against the permission tables in `docs/security.md`, in both directions:
+//! a user with only the documented permissions is allowed, and a user with all permissions except one of them is
+//! denied.
 
 use crate::certificates::{believing, connect};
 use crate::harness::{Cluster, eventually};
@@ -20,16 +21,16 @@ use tokio::io::AsyncWriteExt;
 const PAGE: &str = include_str!("../../docs/security.md");
 const PASSWORD: &str = "a-planted-password";
 
-/// An operation and a kind of resource, as REST Proxy v3 spells them.
+/// A permission: an operation and a resource type, spelled as in REST Proxy v3.
 type Right = (String, String);
 
-/// The two cells of each row of the table with this head.
+/// Returns the two cells of each row of the documentation table whose header row is `head`.
 fn table(head: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = PAGE.split_once(head).unwrap().1.lines().skip(2);
     rows.map_while(|row| row.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "))
 }
 
-/// The rights that a cell such as "Read on the group and Read on the topic" names.
+/// Parses the permissions in a cell such as "Read on the group and Read on the topic".
 fn rights(cell: &str) -> Vec<Right> {
     let right = |text: &str| match text.split([' ', ';']).collect::<Vec<_>>()[..] {
         [operation, "on", _, resource, ..] => {
@@ -48,11 +49,11 @@ fn acl(user: &str, permission: &str, (operation, resource): (&str, &str), name: 
     })
 }
 
-/// A closed node with the topic `t`.
+/// A secured node with the topic `t`.
 struct Node {
     cluster: Cluster,
     path: PathBuf,
-    /// The path of its cluster in REST Proxy v3.
+    /// The cluster's path in REST Proxy v3.
     v3: String,
     users: BTreeSet<String>,
 }
@@ -66,14 +67,14 @@ impl Node {
         Self { cluster, path, v3, users: BTreeSet::new() }
     }
 
-    /// Sends a request such as `GET /v1/topics`; null is no body.
+    /// Sends a request such as `GET /v1/topics`. A null `body` is not sent.
     async fn send(&self, client: &Client, line: &str, body: &Value) -> reqwest::Response {
         let (method, path) = line.split_once(' ').unwrap();
         let request = client.request(method.parse().unwrap(), self.cluster.url(0, path));
         if body.is_null() { request } else { request.json(body) }.send().await.unwrap()
     }
 
-    /// The answer to a request that has to succeed.
+    /// Sends a request that must succeed, and returns the JSON body of the response.
     async fn ok(&self, client: &Client, line: &str, body: &Value) -> Value {
         let answer = self.send(client, line, body).await;
         let (status, text) = (answer.status(), answer.text().await.unwrap());
@@ -92,14 +93,15 @@ impl Node {
         }
     }
 
-    /// A user who has these rights alone, and for each of them one who has all but that; with whether each is to get through.
+    /// Creates a user with exactly the `needed` permissions and, for each of them, a user that lacks that permission.
+    /// Returns each user name and whether that user should be allowed.
     async fn users_for(&mut self, needed: &[Right]) -> Vec<(String, bool)> {
         let named = |(operation, resource): &Right| format!("-{operation}-{resource}");
         let mut users = Vec::new();
         for right in needed {
             let name = format!("without{}", named(right));
             let all = ["TOPIC", "GROUP", "CLUSTER"].map(|it| acl(&name, "ALLOW", ("ALL", it), "*"));
-            // These two on the cluster stand in for rights on topics.
+            // Also deny the two cluster permissions that can substitute for topic permissions.
             let denied =
                 [(&*right.0, &*right.1), ("CREATE", "CLUSTER"), ("IDEMPOTENT_WRITE", "CLUSTER")];
             self.add_user(&name, [all, denied.map(|it| acl(&name, "DENY", it, "*"))].concat())
@@ -143,7 +145,7 @@ async fn each_route_needs_what_its_row_says() {
                 methods.contains(&method.replace("HEAD", "GET")) && (path == route || is_below)
             };
             let (_, need) = table("| requests | need |").find(fits).unwrap();
-            // A number is a name, a partition and a broker.
+            // A number is valid as a name, a partition and a broker id.
             let name = rand::random_range(100..1_000_000).to_string();
             let path = route.replace("/v3/clusters/{cluster}", &node.v3);
             let parts = path.split('/').map(|it| if it.starts_with('{') { &name } else { it });
@@ -162,25 +164,26 @@ async fn each_route_needs_what_its_row_says() {
     assert!(tried > 100, "only {tried} routes");
 }
 
-/// Adds an element to a list of a request, and returns it.
+/// Appends a default element to a list in a request, and returns it.
 fn one<T: Default>(list: &mut Vec<T>) -> &mut T {
     list.push_mut(T::default())
 }
 
-/// The requests of Kafka's protocol that were tried against their rows.
+/// A node and the Kafka APIs that have been checked against their rows of the table.
 struct Trial {
     node: Node,
     tried: BTreeSet<&'static str>,
 }
 
 impl Trial {
-    /// Sends a request in its oldest version, which names topics and groups by their names.
+    /// Checks one API against its row. Uses the oldest version where possible, because it identifies topics and groups
+    /// by name.
     async fn of<R: Request<Response: Debug> + Default>(&mut self, fill: impl FnOnce(&mut R)) {
         let mut request = R::default();
         fill(&mut request);
         let names_it = |(requests, _): &(&str, &str)| requests.contains(&format!("`{}`", R::NAME));
         let (_, need) = table("| requests of Kafka | need |").find(names_it).expect(R::NAME);
-        // The oldest answers of some about the cluster have no place for an error.
+        // The oldest response versions of some cluster-level APIs have no error code field.
         let version =
             if need.ends_with("cluster") { *R::VERSIONS.end() } else { *R::VERSIONS.start() };
         for (user, gets_through) in self.node.users_for(&rights(need)).await {
@@ -194,7 +197,7 @@ impl Trial {
     }
 }
 
-/// Tries requests, each filled in by its statements.
+/// Checks several APIs. The statements in braces fill in each request.
 macro_rules! try_each {
     ($trial:ident, $request:ident; $($api:ident { $($fill:stmt);* })*) => {
         $( Box::pin($trial.of(|$request: &mut api::$api::Request| { $($fill)* _ = $request; })).await; )*
@@ -268,7 +271,7 @@ async fn a_consumer_group_opens_no_topic_that_its_caller_may_not_read() {
     let streamed = stream.text().await.unwrap();
     assert!(streamed.contains("not allowed") && !streamed.contains("hidden"), "{streamed}");
 
-    // The administrator's member is assigned the topic, and she may use its group.
+    // The administrator's member is assigned the topic, and `eve` is allowed to use its group.
     let join = json!({"topic_pattern": ".*", "auto_offset_reset": "earliest"});
     let member = node.administer("POST /v1/groups/p/members", &join).await["member_id"].take();
     let member = member.as_str().unwrap();
@@ -300,7 +303,7 @@ async fn a_consumer_group_opens_no_topic_that_its_caller_may_not_read() {
     let mut nobody = node.kafka("nobody", PASSWORD).await.unwrap();
     assert_eq!(nobody.ask(0, &api::list_groups::Request::default()).await.groups, []);
 
-    // Nothing was lost over the refusals.
+    // The denied requests must not have caused the member to skip the record.
     let denials =
         format!("{acls}?resource_type=ANY&pattern_type=ANY&operation=ANY&permission=DENY");
     let listed = node.administer(&format!("GET {denials}"), &empty).await;
@@ -329,9 +332,9 @@ async fn refusals_are_audited_and_no_secret_is_written_anywhere() {
         api::delete_topics::Request { topic_names: vec!["t".into()], ..Default::default() };
     eve.ask(1, &delete).await;
     node.administer("DELETE /v1/users/eve", &Value::Null).await;
-    assert!(!eve.is_served().await, "her connection outlives her");
+    assert!(!eve.is_served().await, "the connection outlived its deleted user");
 
-    let audit = eventually("file and topic have the same lines", async || {
+    let audit = eventually("the audit file and topic have the same lines", async || {
         let lines =
             std::fs::read_to_string(&file).ok().filter(|it| it.contains("DELETE /v1/users"))?;
         node.cluster.describe("__audit").await?;
@@ -372,17 +375,17 @@ async fn a_node_that_may_have_missed_changes_of_the_rules_allows_nothing_but_dia
         cluster.terminate(at).await;
     }
     start(&mut cluster, 0, &path, &[]);
-    eventually("it tells of the cluster", async || cluster.get(0, "/v1/cluster").await).await;
+    eventually("the node describes the cluster", async || cluster.get(0, "/v1/cluster").await).await;
     let status = async |client: &Client, path: &str| {
         client.get(cluster.url(0, path)).send().await.unwrap().status()
     };
     assert_eq!(status(&cluster.client, "/v1/topics/t/config").await, 503);
     let unknown = client(&path, Some(("added-meanwhile", PASSWORD)));
-    assert_eq!(status(&unknown, "/v1/cluster").await, 503, "he may try again");
+    assert_eq!(status(&unknown, "/v1/cluster").await, 503, "the login is retriable");
     let kafka = connect(believing(&path, None), "localhost", &cluster.nodes[0].kafka).await;
     assert!(!Connection::over(kafka.unwrap()).is_served().await);
     start(&mut cluster, 1, &path, &[]);
-    eventually("it has caught up", async || cluster.get(0, "/v1/topics/t/config").await).await;
+    eventually("the node catches up", async || cluster.get(0, "/v1/topics/t/config").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -391,7 +394,7 @@ async fn strangers_on_a_full_port_make_room_and_users_do_not() {
     node.add_user("eve", Vec::new()).await;
     let mut user = node.kafka("eve", PASSWORD).await.unwrap();
     let ports = &node.cluster.nodes[0];
-    // They go on asking what needs no login, so that they never time out.
+    // The unauthenticated clients keep sending requests that need no login, so that they never time out.
     let mut strangers = tokio::task::JoinSet::new();
     for number in 1..=16 {
         for (port, request) in [
@@ -408,10 +411,10 @@ async fn strangers_on_a_full_port_make_room_and_users_do_not() {
     assert!(node.kafka("eve", PASSWORD).await.unwrap().is_served().await);
     let anew = client(&node.path, Some(("eve", PASSWORD)));
     assert_eq!(node.send(&anew, "GET /v1/topics", &Value::Null).await.status(), 200);
-    assert!(user.is_served().await, "the oldest connection is that of a user");
+    assert!(user.is_served().await, "the oldest connection is authenticated and must stay open");
 }
 
-/// Sends a request every second, until the connection ends.
+/// Sends `request` every second until the connection closes.
 async fn linger(
     socket: tokio::net::TcpStream,
     config: rustls::ClientConfig,

@@ -1,4 +1,4 @@
-//! Backups and mirrors: the records of one cluster in another, with their offsets, times, keys and headers.
+//! Backups and mirrors copy records to another cluster, and preserve their offsets, timestamps, keys and headers.
 
 use crate::harness::{Cluster, Options, eventually};
 use reqwest::StatusCode;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// Everything that is compared of a topic is in its pages.
+/// The maximum size of a fetch response when topics are read for comparison.
 const PAGE_BYTES: u64 = 4 << 20;
 
 async fn start(nodes: usize) -> Cluster {
@@ -25,7 +25,7 @@ async fn run(cluster: &Cluster, words: &[&str]) -> Output {
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
-/// The last line that a command prints.
+/// Runs a command that must succeed, and returns its last output line as JSON.
 async fn done(cluster: &Cluster, words: &[&str]) -> Value {
     let output = run(cluster, words).await;
     let error = String::from_utf8_lossy(&output.stderr);
@@ -34,7 +34,7 @@ async fn done(cluster: &Cluster, words: &[&str]) -> Value {
     text.lines().last().map_or(Value::Null, |line| serde_json::from_str(line).unwrap())
 }
 
-/// The exit code and the error of a command that is refused.
+/// Runs a command that is expected to fail, and returns its exit code and standard error.
 async fn refused(cluster: &Cluster, words: &[&str]) -> (i32, String) {
     let output = run(cluster, words).await;
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
@@ -54,7 +54,7 @@ async fn produce(cluster: &Cluster, topic: &str, numbers: std::ops::Range<u32>) 
     }
 }
 
-/// All records of a partition with all that belongs to them, and its ends.
+/// Returns the log start offset, the high watermark and all records of a partition.
 async fn content(cluster: &Cluster, topic: &str, partition: u32) -> (u64, u64, Vec<Value>) {
     let (mut records, mut next) = (Vec::new(), "earliest".to_owned());
     loop {
@@ -79,7 +79,7 @@ async fn assert_same(one: &Cluster, other: &Cluster, topic: &str, partitions: u3
     for partition in 0..partitions {
         let (original, copy) =
             (content(one, topic, partition).await, content(other, topic, partition).await);
-        assert_eq!((original.0, original.1), (copy.0, copy.1), "{topic}-{partition}: its ends");
+        assert_eq!((original.0, original.1), (copy.0, copy.1), "{topic}-{partition}: offset range");
         assert!(original.2 == copy.2, "{topic}-{partition}: {} records", original.2.len());
     }
 }
@@ -108,17 +108,17 @@ async fn a_backup_is_restored_with_the_same_offsets_though_a_broker_dies() {
     let place = place.to_str().unwrap();
     let first = done(&one, &["backup", "create", place]).await;
     produce(&one, "orders", 4000..5000).await;
-    eventually("the second has another name", async || {
+    eventually("the second snapshot has a new name", async || {
         let second = done(&one, &["backup", "create", place]).await;
         let (all, new) = (second["bytes"].as_u64()?, second["bytes_written"].as_u64()?);
-        assert!(new < all / 2, "only what is new is written: {second}");
+        assert!(new < all / 2, "only new data is written: {second}");
         (second["snapshot"] != first["snapshot"]).then_some(())
     })
     .await;
     let listed = done(&one, &["backup", "list", place]).await;
     assert!(listed.as_array().unwrap().len() >= 2, "{listed}");
     assert!(done(&one, &["backup", "verify", place]).await["records"].as_u64().unwrap() >= 4700);
-    // Somebody cleans up where nobody should.
+    // Simulate the accidental deletion of a backup file.
     std::fs::remove_file(some_file(Path::new(place))).unwrap();
     assert_eq!(refused(&one, &["backup", "verify", place]).await.0, 3);
     done(&one, &["backup", "create", place]).await;
@@ -129,14 +129,14 @@ async fn a_backup_is_restored_with_the_same_offsets_though_a_broker_dies() {
 
     let mut restore = command(&other, &["backup", "restore", place]);
     let restore = restore.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    eventually("some is there", async || {
+    eventually("the restore is in progress", async || {
         let view = other.get(0, "/v1/topics/orders").await?;
         view["partitions"][0]["high_watermark"].as_u64().filter(|end| *end > 300).map(drop)
     })
     .await;
     other.kill(2);
     let ended = tokio::task::spawn_blocking(|| restore.wait_with_output().unwrap()).await.unwrap();
-    // It may have given up on the broker; then it goes on where it was.
+    // The restore may have failed because of the killed broker. A second run resumes where the first stopped.
     if !ended.status.success() {
         other.start_node(2);
         other.until_healthy().await;
@@ -180,8 +180,7 @@ async fn offsets_go_on_where_retention_took_the_last_records() {
     assert_same(&one, &other, "orders", 1).await;
 }
 
-/// Changes a byte of some file with records.
-/// A file with records.
+/// Returns the path of one record file in the backup at `place`.
 fn some_file(place: &Path) -> PathBuf {
     let mut at = place.join("records");
     while at.is_dir() {
@@ -213,7 +212,7 @@ async fn a_mirror_follows_topics_records_and_groups() {
     let mut following = command(&other, &mirror[..5]);
     let mut following = following.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     produce(&one, "orders", 1000..1500).await;
-    eventually("what comes is copied", async || {
+    eventually("new records are mirrored", async || {
         let mut ends = [0, 0];
         for (end, cluster) in ends.iter_mut().zip([&one, &other]) {
             let view = cluster.get(0, "/v1/topics/orders").await?;

@@ -1,4 +1,4 @@
-//! Three brokers in one process: they form a cluster, and any of them does what it is asked.
+//! Three brokers in one process form a cluster, and each of them can serve any request.
 
 use crate::http_cluster::{Cluster, DEADLINE, eventually};
 use protocol::batch::{Compression, Record, RecordBatch};
@@ -111,7 +111,7 @@ async fn any_broker_creates_produces_and_fetches() {
         let mut leaders: Vec<u64> =
             view.partitions.iter().filter_map(|partition| partition.leader).collect();
         leaders.sort_unstable();
-        assert_eq!(leaders, [1, 1, 2, 2, 3, 3], "leaders are where they were placed");
+        assert_eq!(leaders, [1, 1, 2, 2, 3, 3], "the preferred replicas lead");
         cluster.stop().await;
     }
 }
@@ -147,7 +147,7 @@ async fn a_create_again_is_the_same_topic_or_a_conflict() {
     let Created::New(first) =
         broker.cluster().create_topic(new_topic("t", 2, 3), deadline()).await.unwrap()
     else {
-        panic!("not new")
+        panic!("the topic already existed")
     };
     let again =
         cluster.broker(1).cluster().create_topic(new_topic("t", 2, 3), deadline()).await.unwrap();
@@ -174,13 +174,13 @@ async fn a_topic_made_while_a_node_still_starts_has_all_its_replicas() {
     cluster.start_node(0).await;
     cluster.start_node(1).await;
     let broker = cluster.broker(0).clone();
-    let made = eventually("the topic is made", async || {
+    let made = eventually("the topic is created", async || {
         let plain = NewTopic { replication_factor: None, ..new_topic("t", 1, 3) };
         broker.cluster().create_topic(plain, deadline()).await.ok()
     });
     let (made, ()) = tokio::join!(made, cluster.start_node(2));
     let (Created::New(topic) | Created::Existed(topic)) = made;
-    assert_eq!(topic.replication_factor, 3, "as many as the cluster will have brokers for");
+    assert_eq!(topic.replication_factor, 3, "the default includes the starting node");
     cluster.stop().await;
 }
 
@@ -216,14 +216,14 @@ async fn a_long_poll_returns_with_the_first_record() {
     cluster.broker(0).cluster().create_topic(new_topic("t", 1, 3), deadline()).await.unwrap();
     for waiting in 0..3 {
         let poll = Fetch {
-            // Longer than the test may take: only a record ends it.
+            // The wait exceeds the test's deadline, so only a new record can end the poll.
             wait: 2 * DEADLINE,
             bytes_min: 1,
             ..from("t", P0, FetchFrom::Offset(waiting as u64))
         };
         let broker = cluster.broker(waiting).clone();
         let polled = async {
-            timeout(DEADLINE, broker.replicas().fetch(poll)).await.expect("a record ends it")
+            timeout(DEADLINE, broker.replicas().fetch(poll)).await.expect("a record ends the poll")
         };
         let produced = async { cluster.broker(0).replicas().produce(to("t", P0, &["x"])).await };
         let (polled, produced) = tokio::join!(polled, produced);
@@ -303,7 +303,7 @@ async fn a_deleted_topic_is_gone_everywhere_also_where_a_node_slept() {
     })
     .await;
     let segments = cluster.configs[2].data.join("segments");
-    eventually("its files are gone", async || {
+    eventually("the topic's files are deleted", async || {
         let left = std::fs::read_dir(&segments).unwrap().flatten().map(|entry| entry.file_name());
         (!left.into_iter().any(|name| name == "1" || name == "2")).then_some(())
     })
@@ -331,7 +331,7 @@ async fn a_stopped_leader_is_replaced_and_gets_its_place_back() {
     assert_eq!(health.nodes_down, [1]);
     cluster.start_node(0).await;
     cluster.until_ready().await;
-    eventually("leaders are back where they were placed", async || {
+    eventually("leadership returns to the preferred replicas", async || {
         let view = cluster.broker(1).cluster().describe(&topic("t")).await.ok()?;
         view.partitions.iter().all(|p| p.leader == p.replicas.first().copied()).then_some(())
     })
@@ -380,7 +380,7 @@ async fn a_node_alone_is_joined_by_two_and_then_survives_losing_one() {
     cluster.until_ready().await;
     cluster.broker(2).cluster().create_topic(new_topic("t", 3, 3), deadline()).await.unwrap();
     cluster.broker(1).replicas().produce(to("t", P0, &["x"])).await.unwrap();
-    // Not before all three vote on the metadata can one be lost.
+    // The cluster can survive the loss of a node only once all three are metadata voters.
     eventually("healthy", async || {
         cluster.broker(1).cluster().health().await.healthy.then_some(())
     })
@@ -401,7 +401,7 @@ async fn a_cluster_is_not_healthy_before_every_founder_has_registered() {
         cluster.start_node(at).await;
     }
     for at in 0..2 {
-        eventually("two have registered", async || {
+        eventually("two brokers have registered", async || {
             (cluster.broker(at).cluster().view().brokers.len() == 2).then_some(())
         })
         .await;
@@ -427,7 +427,7 @@ async fn a_wiped_disk_under_a_used_id_is_refused_with_both_disks() {
     let wiped = cluster.servers[2].as_ref().unwrap();
     let why = timeout(DEADLINE, wiped.failed()).await.unwrap();
     assert!(why.contains("node 3") && why.contains("disk"), "{why}");
-    // The others go on: none of them took it for the node it was.
+    // The other nodes keep working, and neither has accepted the wiped node as the original node 3.
     cluster.broker(0).cluster().create_topic(new_topic("t", 1, 1), deadline()).await.unwrap();
     assert_eq!(cluster.broker(1).cluster().health().await.broken, [""; 0]);
     cluster.stop().await;
@@ -438,7 +438,7 @@ async fn a_data_directory_serves_one_node_only() {
     let mut cluster = Cluster::start(1).await;
     cluster.stop_node(0).await;
     let other = Config { node_id: 9, initial: Vec::new(), ..cluster.configs[0].clone() };
-    let Err(error) = Server::start(other).await else { panic!("it started") };
+    let Err(error) = Server::start(other).await else { panic!("node 9 started") };
     let error = error.to_string();
     assert!(error.contains("node 1") && error.contains("node 9"), "{error}");
 }
@@ -454,13 +454,13 @@ async fn trimmed_records_are_out_of_range() {
         let below = broker.replicas().fetch(from("t", P0, FetchFrom::Offset(1))).await.unwrap_err();
         assert_eq!((below.kind, below.range), (ErrorKind::OffsetOutOfRange, Some((2, 3))));
     }
-    // In a batch of which the first two are trimmed.
+    // Look up timestamps in a batch whose first two records are trimmed.
     for (timestamp, expected) in [(0, 2), (1001, 2), (1002, 2), (1003, 3)] {
         let at = FetchFrom::Timestamp(timestamp);
         let fetched = cluster.broker(0).replicas().fetch(from("t", P0, at)).await.unwrap();
-        assert_eq!(fetched.from, expected, "the first record from {timestamp} on that is left");
+        assert_eq!(fetched.from, expected, "the first remaining record at or after {timestamp}");
     }
-    // And one that is trimmed whole, but still on disk.
+    // Look up timestamps in a batch that is fully trimmed but still on disk.
     cluster.broker(0).replicas().produce(to("t", P0, &["d"])).await.unwrap();
     cluster.broker(0).replicas().trim(&topic("t"), P0, 3, deadline()).await.unwrap();
     for timestamp in [0, 1000] {
@@ -482,13 +482,13 @@ async fn a_request_through_a_broker_that_left_for_good_goes_to_another_one() {
     let leaving = serde_json::json!({ "state": "leaving" });
     let asked = stays.ask(Method::PATCH, "/v1/brokers/4").json(&leaving).send().await.unwrap();
     assert!(asked.status().is_success(), "{}", asked.text().await.unwrap());
-    eventually("it has left", async || {
+    eventually("broker 4 is removed", async || {
         let brokers = stays.json("/v1/brokers").await;
         let is_there = brokers["brokers"].as_array()?.iter().any(|broker| broker["id"] == 4);
         (!is_there).then_some(())
     })
     .await;
-    // Its process is told to end; here it goes on, as one does that has not heard of it yet.
+    // A removed broker normally exits. This one keeps running, like a broker that has not yet learned of its removal.
     let refused = left.produce("t", &["a"]).await;
     assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
     let error: serde_json::Value = refused.json().await.unwrap();

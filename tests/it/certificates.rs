@@ -1,4 +1,4 @@
-//! Certificates over their life: as logins, when they expire or are revoked, and when their authority is replaced.
+//! The certificate life cycle: authentication, expiry, revocation and CA rotation.
 
 use crate::harness::{Cluster, DEADLINE, eventually};
 use crate::kafka::{Connection, PRODUCE, producing};
@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 const DAY: u64 = 86_400;
 
-/// A client's side of TLS with the cluster of that folder, perhaps with a certificate, whose key lies beside it.
+/// Returns a client TLS configuration that trusts the CA in `path`. The key of the optional client `certificate` must
+/// be next to it, with the extension `key`.
 pub fn believing(path: &Path, certificate: Option<&Path>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path.join("ca.crt")).unwrap()).unwrap();
@@ -45,7 +46,7 @@ pub async fn connect(
     Secured::connect(Arc::new(config).into(), name.try_into().unwrap(), socket).await
 }
 
-/// The answer to a request that only an administrator may make.
+/// Sends a request that only an administrator may make, and returns the raw response.
 async fn list_users(cluster: &Cluster, config: ClientConfig) -> io::Result<String> {
     let mut stream = connect(config, "localhost", &cluster.nodes[0].http).await?;
     let request = "GET /v1/users HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
@@ -55,7 +56,7 @@ async fn list_users(cluster: &Cluster, config: ClientConfig) -> io::Result<Strin
     Ok(answer)
 }
 
-/// A certificate of the administrator that is valid for a day, from so many seconds after 1970 on.
+/// Issues an administrator certificate that is valid for one day from the Unix time `second`, and returns its path.
 fn valid_from(path: &Path, second: u64) -> PathBuf {
     let read = |name: &str| fs::read_to_string(path.join(name)).unwrap();
     let key = KeyPair::from_pem(&read("ca.key")).unwrap();
@@ -77,14 +78,14 @@ async fn a_certificate_counts_for_its_name_and_its_time_only() {
     let from = |second| believing(&path, Some(&valid_from(&path, second)));
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert!(list_users(&cluster, from(now - 60)).await.unwrap().starts_with("HTTP/1.1 200"));
-    list_users(&cluster, from(now - 2 * DAY)).await.expect_err("it has expired");
-    list_users(&cluster, from(now + DAY)).await.expect_err("its issuer's clock is a day ahead");
+    list_users(&cluster, from(now - 2 * DAY)).await.expect_err("the certificate has expired");
+    list_users(&cluster, from(now + DAY)).await.expect_err("the certificate is not valid yet");
     let misnamed = connect(believing(&path, None), "other.example", &node.http).await.unwrap_err();
     assert!(misnamed.to_string().contains("not valid for name"), "{misnamed}");
 
     let ends_soon = connect(from(now - DAY + 3), "localhost", &node.kafka).await.unwrap();
     Connection::over(ends_soon).until_closed().await;
-    eventually("it was closed for its certificate", async || {
+    eventually("the log reports the expired certificate", async || {
         cluster.log_text(0).contains("certificate expired").then_some(())
     })
     .await;
@@ -105,13 +106,13 @@ async fn a_certificate_can_be_required_and_its_connections_end_when_it_is_revoke
     let (certificate, _) = files.issue_user(&user).unwrap();
     cluster.terminate(0).await;
     start(&mut cluster, 0, &path, &["--require-client-certificates"]);
-    eventually("the command line gets in with the certificate", async || {
+    eventually("the CLI authenticates with the certificate", async || {
         let health = ottla(&cluster, &path, &certificate, &["cluster", "health"]).await;
         let topic = ottla(&cluster, &path, &certificate, &["topic", "describe", "t"]).await;
         (health.status.success() && topic.status.success()).then_some(())
     })
     .await;
-    cluster.client.get(cluster.url(0, "/v1/topics")).send().await.expect_err("a password alone");
+    cluster.client.get(cluster.url(0, "/v1/topics")).send().await.expect_err("no certificate");
 
     let (node, config) = (&cluster.nodes[0], believing(&path, Some(&certificate)));
     let mut kafka =
@@ -129,8 +130,8 @@ async fn a_certificate_can_be_required_and_its_connections_end_when_it_is_revoke
     cluster.reload_certificates(0, 1).await;
     kafka.until_closed().await;
     let ended = tokio::time::timeout(DEADLINE, http.read_to_end(&mut Vec::new())).await;
-    assert!(ended.is_ok(), "the stream goes on");
-    list_users(&cluster, config).await.expect_err("it is revoked");
+    assert!(ended.is_ok(), "the stream is still open");
+    list_users(&cluster, config).await.expect_err("the certificate is revoked");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +153,7 @@ async fn the_authority_is_replaced_while_records_come() {
     let writing = async {
         let mut count = 0;
         while !replaced.is_cancelled() {
-            // Each record has a handshake of its own.
+            // Use a new client for each record, so that each one needs a TLS handshake.
             let client = client::Client::secured(&servers, DEADLINE, &security).unwrap();
             let call = client::Call::new(reqwest::Method::POST, "/v1/topics/t/records");
             let record = json!({"records": [{"value": count.to_string()}]});
@@ -182,10 +183,10 @@ async fn the_authority_is_replaced_while_records_come() {
 
     connect(believing(&old, None), "localhost", &servers[0])
         .await
-        .expect_err("of the old authority");
+        .expect_err("the client trusts only the old CA");
     let (name, password) = admin(&old);
     cluster.client = client(&new, Some((&name, &password)));
-    // The nodes take each other's new certificates.
+    // Restart a node to check that the nodes accept each other's new certificates.
     cluster.terminate(1).await;
     start(&mut cluster, 1, &old, &[]);
     cluster.until_healthy().await;
@@ -201,12 +202,12 @@ async fn a_node_whose_certificate_is_revoked_is_cut_off_until_it_has_another_one
     files.revoke_node(NodeId(3)).unwrap();
     for at in 0..2 {
         cluster.reload_certificates(at, 1).await;
-        eventually("the others do not talk to it", async || {
+        eventually("the other nodes disconnect from node 3", async || {
             (cluster.get(at, "/v1/cluster/health").await?["nodes_down"] == json!([3])).then_some(())
         })
         .await;
     }
-    eventually("and do not hear it", async || {
+    eventually("node 3 cannot reach the other nodes", async || {
         (cluster.get(2, "/v1/cluster/health").await?["nodes_down"] == json!([1, 2])).then_some(())
     })
     .await;

@@ -1,21 +1,22 @@
-//! Modules of one folder must not use each other in a circle: whoever reads one would have to know them all.
+//! Modules in one directory must not form a dependency cycle, because a reader would need all of them to understand
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Circles that are there on purpose: a member of each, and why. At most [`ALLOWED_MAX`].
+/// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`] are allowed.
 const ALLOWED: &[(&str, &str)] = &[
     ("protocol/src/batch/record_batch", "a batch, its header and its builder are one format"),
-    ("raft/src/group", "a group's proposals, pulse and supervision work on one shared state"),
-    ("storage/src/backing", "logs and the thread that commits them share what they write to"),
+    ("raft/src/group", "a group's proposals, heartbeats and supervision share one state"),
+    ("storage/src/backing", "the logs and their commit thread share the backing storage"),
 ];
 const ALLOWED_MAX: usize = 3;
 
-/// A module by its names, from the crate's root on.
+/// A module path, as its segments from the crate root.
 type Module = Vec<String>;
 
-/// A crate's modules, with the names that each gives its users from modules within it.
+/// The modules of a crate, and the names that each module re-exports from its submodules.
 #[derive(Default)]
 struct Crate {
     sources: BTreeMap<Module, String>,
@@ -53,7 +54,8 @@ impl Crate {
         found
     }
 
-    /// The module that a path leads to, as far as it is one of this crate.
+    /// Resolves `path`, as written in the module `from`, to a module of this crate. Returns `None` if it cannot be
+    /// resolved.
     fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
         let mut at: Module = match path.first()?.as_str() {
             "crate" => Module::new(),
@@ -74,7 +76,7 @@ impl Crate {
         Some(at)
     }
 
-    /// For each folder: which of its modules use which others.
+    /// Returns, for each directory, the dependency graph between its modules.
     fn uses(&self) -> BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> {
         let mut uses: BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
         for (from, text) in &self.sources {
@@ -99,19 +101,19 @@ fn module_of(src: &Path, path: &Path) -> Module {
     names
 }
 
-/// Whether a file holds unit tests, or what they share.
+/// Returns whether a file contains unit tests or their fixtures.
 fn is_for_tests(path: &Path) -> bool {
     let stem = path.file_stem().unwrap().to_str().unwrap();
     stem.ends_with("tests") || stem == "fixtures"
 }
 
-/// The code without comments and unit tests.
+/// Returns `text` without its comment lines and unit tests.
 fn code(text: &str) -> String {
     let lines = text.lines().take_while(|line| !line.starts_with("#[cfg(test)]"));
     lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// Every path that the code names, those of grouped imports one by one.
+/// Returns every path in `code`, with grouped imports expanded.
 fn paths(code: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     let mut groups: Vec<Vec<String>> = Vec::new();
@@ -151,7 +153,7 @@ fn paths(code: &str) -> Vec<Vec<String>> {
     found
 }
 
-/// The modules that can be reached from one of a folder.
+/// Returns the sibling modules that `from` depends on, directly or transitively.
 fn reached(uses: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     let mut next = vec![from.to_owned()];
@@ -167,7 +169,7 @@ fn reached(uses: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<St
 
 #[test]
 fn modules_do_not_use_each_other_in_circles() {
-    assert!(ALLOWED.len() <= ALLOWED_MAX, "a circle is the exception");
+    assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut circles = BTreeSet::new();
     for src in
@@ -189,7 +191,7 @@ fn modules_do_not_use_each_other_in_circles() {
             }
         }
     }
-    assert!(circles.is_empty(), "circles:\n  {}", Vec::from_iter(circles).join("\n  "));
+    assert!(circles.is_empty(), "cycles:\n  {}", Vec::from_iter(circles).join("\n  "));
 }
 
 #[test]

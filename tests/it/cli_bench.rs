@@ -1,5 +1,5 @@
-//! `ottla bench` with nodes of its own: what it says is sane, and what was acknowledged was consumed.
-//! How fast it was is nobody's business here.
+//! `ottla bench` on temporary nodes: the reports are plausible, and all acknowledged records are consumed. These tests
+//! do not check performance.
 
 use crate::harness::{Cluster, Options};
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 use tokio::task::block_in_place;
 
-/// One cluster at a time: a run of two seconds beside four others may see nothing at all.
+/// Serializes the runs, because a two-second run that competes with four other clusters may complete no requests.
 static ONE: Mutex<()> = Mutex::new(());
 
 fn command(line: &str) -> Command {
@@ -24,13 +24,13 @@ fn ottla(line: &str) -> Output {
     command(line).output().unwrap()
 }
 
-/// Starts a run, and sends it a signal once it has said this; gives its exit code.
+/// Starts a run, sends it `signal` once its standard error contains `said`, and returns its exit code.
 fn ottla_until(said: &str, line: &str, signal: Signal) -> Option<i32> {
     let _one = ONE.lock();
     let mut child = command(line).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let mut told = lines.map(Result::unwrap).inspect(|line| eprintln!("{line}"));
-    assert!(told.any(|line| line.contains(said)), "it never said {said:?}");
+    assert!(told.any(|line| line.contains(said)), "the command never printed {said:?}");
     kill_process(Pid::from_child(&child), signal).unwrap();
     assert_eq!(told.find(|line| line.contains("left behind")), None);
     child.wait().unwrap().code()
@@ -43,7 +43,7 @@ fn report(line: &str) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// What every run that compares must say.
+/// Asserts that the report's consumed records match its acknowledged records.
 fn assert_compared(report: &Value) {
     let comparison = &report["comparison"];
     assert_eq!(comparison["equal"], true, "{comparison}");
@@ -51,7 +51,8 @@ fn assert_compared(report: &Value) {
     assert!(comparison["acknowledged"]["records"].as_u64().unwrap() > 0, "{comparison}");
 }
 
-/// Of what was seen within the window, which on a slow machine may be nothing.
+/// Asserts that the figures of a flow are consistent. On a slow machine, the measurement window may contain no
+/// requests.
 fn assert_flow(flow: &Value) {
     let number = |name: &str| flow[name].as_f64().unwrap();
     assert!(!flow["timeline"].as_array().unwrap().is_empty(), "{flow}");
@@ -64,7 +65,7 @@ fn assert_flow(flow: &Value) {
     }
 }
 
-/// A file with the result of an earlier run.
+/// Writes the result of an earlier run to a temporary file.
 fn earlier(result: &Value) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), result.to_string()).unwrap();
@@ -124,18 +125,18 @@ fn producing_says_what_was_written_and_what_it_cost() {
 #[test]
 fn a_wrong_option_is_named_with_its_bounds_before_anything_is_started() {
     for (line, told) in [
-        ("bench produce --demo --record-size 8", "--record-size 8: 32 to 1048576"),
+        ("bench produce --demo --record-size 8", "--record-size 8: must be 32 to 1048576"),
         ("bench produce --demo --batch 5MiB", "at most 4194304"),
         ("bench produce --demo --duration 0s", "--duration"),
         ("bench produce --demo --path single --batch 9", "--batch 9"),
         ("bench produce --engine sled", "--demo"),
-        ("bench produce --demo --keep 4", "no size"),
+        ("bench produce --demo --keep 4", "not a size"),
         ("bench produce --demo --rate 0%", "1% to 100%"),
-        ("bench produce --demo -p 4,4", "--partitions: each number once"),
-        ("bench produce --demo -p 1,4 --html page.html", "--html: a page is of one run"),
-        ("bench consume --demo --rate 50%", "say a number"),
+        ("bench produce --demo -p 4,4", "--partitions: each number may appear only once"),
+        ("bench produce --demo -p 1,4 --html page.html", "--html requires a single run"),
+        ("bench consume --demo --rate 50%", "specify records per second"),
         ("bench e2e --demo --subscribers 5", "--rate"),
-        ("bench idle --demo --compare Cargo.toml", "not one JSON value"),
+        ("bench idle --demo --compare Cargo.toml", "not a single JSON value"),
     ] {
         let output = ottla(line);
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -188,8 +189,8 @@ fn several_runs_have_a_line_each_and_stand_beside_earlier_ones() {
         "\n1 partition, at 50 %  ",
         "\n2 partitions  ",
         "\n2 partitions, at 50 %  ",
-        "read back, and is the same",
-        r#"runs[2 partitions].engine was "sled", and is "segment""#,
+        "All acknowledged records were read back and verified",
+        r#"runs[2 partitions].engine was "sled", and is now "segment""#,
         "\nruns[2 partitions].written.records_per_second  ",
     ] {
         assert!(said.contains(told), "{told:?} is not in {said}");
@@ -212,7 +213,7 @@ fn leaders_go_and_nothing_is_lost() {
     }
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.starts_with("<!doctype html>") && page.contains("<svg"), "{page}");
-    assert!(!page.contains("src=") && !page.contains("href="), "one page that needs no other");
+    assert!(!page.contains("src=") && !page.contains("href="), "the page is self-contained");
 }
 
 #[test]
@@ -262,12 +263,12 @@ async fn a_cluster_that_is_somebody_elses_is_left_as_it_was() {
     );
     let done = block_in_place(|| report(&format!("{run} --duration 1s")));
     assert_compared(&done);
-    assert!(done["engine"].is_null(), "nobody said which it is: {done}");
+    assert!(done["engine"].is_null(), "the engine of an existing cluster is unknown: {done}");
     assert_eq!(topics().await, before, "after a run");
     for (said, signal) in [
         ("records/s", Signal::INT),
         ("records/s", Signal::HUP),
-        // The topic is about to be made, or just is.
+        // This signal arrives just before or just after the topic is created.
         ("deleted afterwards", Signal::TERM),
     ] {
         let code = block_in_place(|| ottla_until(said, &format!("{run} --duration 1m"), signal));
@@ -276,5 +277,5 @@ async fn a_cluster_that_is_somebody_elses_is_left_as_it_was() {
     }
     let refused = block_in_place(|| ottla(&format!("{run} --replication-factor 5")));
     assert!(!refused.status.success());
-    assert_eq!(topics().await, before, "after a refusal");
+    assert_eq!(topics().await, before, "after a rejected run");
 }

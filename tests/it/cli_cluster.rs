@@ -1,4 +1,4 @@
-//! The command against a cluster that it started itself.
+//! CLI commands against a cluster started with `ottla demo`.
 
 use crate::harness::DEADLINE;
 use crate::harness::demo::Demo;
@@ -97,7 +97,7 @@ fn consuming_begins_and_ends_where_it_is_told() {
     assert_eq!(consume(&["--no-follow", "-o", "1"]), "1b 2c 3d ");
     assert_eq!(consume(&["--no-follow", "-o", "latest"]), "");
     assert_eq!(consume(&["--no-follow", "-o", "@-1h"]), "0a 1b 2c 3d ");
-    assert_eq!(consume(&["-n", "2"]), "0a 1b ", "a count ends it without --no-follow");
+    assert_eq!(consume(&["-n", "2"]), "0a 1b ", "-n ends the command without --no-follow");
     assert_eq!(demo.ottla(&["consume", "one", "-p", "7"]).status.code(), Some(3));
     assert_eq!(demo.ottla(&["consume", "none-such"]).status.code(), Some(3));
     let beyond = demo.ottla(&["consume", "one", "--no-follow", "-o", "99"]);
@@ -201,16 +201,16 @@ fn nodes_die_with_a_demo_that_is_killed() {
     demo.process.kill().unwrap();
     demo.process.wait().unwrap();
     for node in &demo.nodes {
-        // The port is free once the node has gone; a deadline bounds the wait.
+        // The port closes when the node exits. A deadline bounds the wait.
         let begun = std::time::Instant::now();
         while std::net::TcpStream::connect(node["http"].as_str().unwrap()).is_ok() {
-            assert!(begun.elapsed() < DEADLINE, "node {} lives on", node["id"]);
+            assert!(begun.elapsed() < DEADLINE, "node {} is still running", node["id"]);
             std::thread::yield_now();
         }
     }
 }
 
-/// The exit code and standard error of a command.
+/// Runs a command, and returns its exit code and standard error.
 fn refused(demo: &Demo, args: &[&str]) -> (i32, String) {
     let output = demo.ottla(args);
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
@@ -248,7 +248,7 @@ fn what_is_named_wrongly_is_told_with_what_may_have_been_meant() {
     assert_eq!(refused(&demo, &["quota", "remove", "--user", "nobody"]).0, 3);
     let kafka = demo.nodes[0]["kafka"].as_str().unwrap();
     let (code, told) = refused(&demo, &["topic", "list", "--server", kafka]);
-    assert!(code == 6 && told.contains("port for HTTP"), "{code} {told}");
+    assert!(code == 6 && told.contains("the broker's HTTP port"), "{code} {told}");
 
     let wanted = ["topic", "create", "orders", "-p", "6", "--if-not-exists"];
     let (code, told) = refused(&demo, &wanted);
@@ -266,16 +266,16 @@ fn replicas_and_leaders_are_told_as_they_become() {
     let (before, next) = (had[0].as_u64().unwrap(), had[1].as_u64().unwrap());
     let told = demo.said(&["partition", "move-leader", "t-0"]);
     let expected =
-        format!("broker {next} is the preferred leader of t-0 now, instead of {before}\n");
+        format!("broker {next} is now the preferred leader of t-0, instead of broker {before}\n");
     assert_eq!(told, expected);
     let told = demo.said(&["topic", "alter", "t", "--replication-factor", "1", "--wait"]);
     assert_eq!(told, "t has 1 replica of each partition\n");
 
     demo.kill_node(3);
     let begun = std::time::Instant::now();
-    while !demo.said(&["top", "--once", "-i", "10ms"]).contains("broker 3 does not answer") {
-        assert!(begun.elapsed() < DEADLINE, "broker 3 is left out without a word");
+    while !demo.said(&["top", "--once", "-i", "10ms"]).contains("broker 3 does not respond") {
+        assert!(begun.elapsed() < DEADLINE, "top does not report that broker 3 is down");
     }
     let (code, told) = refused(&demo, &["topic", "create", "u", "-r", "3", "--timeout", "10s"]);
-    assert!(code == 6 && told.contains("broker 3 does not answer"), "{code} {told}");
+    assert!(code == 6 && told.contains("broker 3 does not respond"), "{code} {told}");
 }

@@ -1,4 +1,4 @@
-//! Settings of all brokers that change while they run, and a file of settings that is read again.
+//! Changing cluster-wide settings at runtime, and reloading a node's configuration file.
 
 use crate::harness::demo::Demo;
 use crate::harness::eventually;
@@ -7,7 +7,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 use uuid::Uuid;
 
-/// What the nodes of a demo have logged.
+/// Returns the log of each node of a demo cluster.
 fn logs(demo: &Demo) -> Vec<String> {
     let log = |node: &serde_json::Value| std::fs::read_to_string(node["log"].as_str().unwrap());
     demo.nodes.iter().map(|node| log(node).unwrap()).collect()
@@ -19,8 +19,8 @@ async fn a_setting_of_the_cluster_takes_effect_on_each_broker_and_stays() {
     let own = demo.said(&["config", "get", "log-level"]);
     demo.said(&["config", "set", "log-level", "debug"]);
     assert_eq!(demo.said(&["config", "get", "log-level"]).trim(), "debug");
-    eventually("every broker follows", async || {
-        logs(&demo).iter().all(|log| log.contains("another log level")).then_some(())
+    eventually("every broker applies the setting", async || {
+        logs(&demo).iter().all(|log| log.contains("the log level setting changed")).then_some(())
     })
     .await;
     let refused = demo.ottla(&["config", "set", "segment-bytes", "100000"]);
@@ -32,7 +32,7 @@ async fn a_setting_of_the_cluster_takes_effect_on_each_broker_and_stays() {
     assert!(!wrong.status.success() && why.contains("retention.ms"), "{why}");
     demo.said(&["config", "set", "new-topic-settings", "retention.ms=86400000"]);
     demo.said(&["config", "set", "new-topic-partitions", "5"]);
-    eventually("new topics get them", async || {
+    eventually("new topics get the new defaults", async || {
         let name = format!("new-{}", Uuid::new_v4());
         demo.said(&["topic", "create", &name, "-c", "retention.bytes=1000000"]);
         let topic = demo.json(&["topic", "describe", &name]);
@@ -45,7 +45,7 @@ async fn a_setting_of_the_cluster_takes_effect_on_each_broker_and_stays() {
     })
     .await;
 
-    // It is part of the metadata: nodes that come back know it.
+    // The setting is stored in the metadata, so it survives a restart.
     let demo = Demo::start_in(demo.stop());
     let listed = demo.json(&["config", "list"]);
     let level = listed.as_array().unwrap().iter().find(|it| it["name"] == "log-level").unwrap();
@@ -81,11 +81,11 @@ async fn a_node_reads_its_file_again_at_sighup() {
     logged("started").await;
     std::fs::write(&file, "log-level = \"debug\"\nnode-id = 1\n").unwrap();
     kill_process(pid, Signal::HUP).unwrap();
-    logged("another log level").await;
-    // What is wrong changes nothing, and ends nothing.
+    logged("the log level setting changed").await;
+    // An invalid file neither changes the settings nor stops the node.
     std::fs::write(&file, "log-level = 5 5\n").unwrap();
     kill_process(pid, Signal::HUP).unwrap();
-    logged("the settings stay as they are").await;
+    logged("reload failed, so the settings are unchanged").await;
     kill_process(pid, Signal::TERM).unwrap();
     assert!(node.wait().await.unwrap().success());
 }

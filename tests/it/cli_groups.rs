@@ -1,5 +1,5 @@
-//! Consumer groups by the command: `ottla consume -g` as a process that is stopped, beside brokers that are
-//! killed, and `ottla group`.
+//! Consumer groups from the CLI: `ottla group`, and `ottla consume -g` while consumers are stopped and brokers are
+//! killed.
 
 use crate::harness::{Cluster, DEADLINE, Options, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// The command, with all nodes as its servers.
+/// Builds an `ottla` command that uses all nodes as its servers.
 fn command(cluster: &Cluster, args: &[&str]) -> Command {
     let servers: Vec<&str> = cluster.nodes.iter().map(|node| node.http.as_str()).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -24,7 +24,7 @@ async fn ottla(cluster: &Cluster, args: &[&str]) -> Output {
     timeout(DEADLINE, running).await.unwrap_or_else(|_| panic!("{args:?} hangs")).unwrap()
 }
 
-/// Standard output of a command that succeeds.
+/// Runs a command that must succeed, and returns its standard output.
 async fn said(cluster: &Cluster, args: &[&str]) -> String {
     let output = ottla(cluster, args).await;
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -37,7 +37,7 @@ async fn json_of(cluster: &Cluster, args: &[&str]) -> Value {
     serde_json::from_str(&said).unwrap_or_else(|error| panic!("{args:?}: {said}: {error}"))
 }
 
-/// A consumer that runs.
+/// A running `ottla consume` process.
 struct Consumer {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -52,15 +52,15 @@ impl Consumer {
     }
 
     async fn line(&mut self) -> String {
-        let line = timeout(DEADLINE, self.lines.next_line()).await.expect("a record comes");
-        line.unwrap().expect("it goes on")
+        let line = timeout(DEADLINE, self.lines.next_line()).await.expect("a record arrives");
+        line.unwrap().expect("the consumer is still running")
     }
 
-    /// Asks it to stop; gives its exit code.
+    /// Sends `signal` to the consumer, and returns its exit code.
     async fn stop(mut self, signal: Signal) -> Option<i32> {
         let pid = i32::try_from(self.process.id().unwrap()).unwrap();
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
-        let status = timeout(DEADLINE, self.process.wait()).await.expect("it stops").unwrap();
+        let status = timeout(DEADLINE, self.process.wait()).await.expect("exits in time").unwrap();
         status.code()
     }
 }
@@ -70,7 +70,7 @@ async fn produce(cluster: &Cluster, at: usize, topic: &str, values: std::ops::Ra
         values.map(|value| json!({ "partition": value % 4, "value": value.to_string() })).collect();
     let body = json!({ "records": records });
     let url = cluster.url(at, &format!("/v1/topics/{topic}/records"));
-    eventually("the records are taken", async || {
+    eventually("the records are accepted", async || {
         let answer = cluster.client.post(&url).json(&body).send().await.ok()?;
         (answer.status() == 200).then_some(())
     })
@@ -89,7 +89,7 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     produce(&cluster, 0, "t", 0..100).await;
     assert!(said(&cluster, &["group", "list"]).await.is_empty());
 
-    // What one run printed the next one does not, and together it is everything.
+    // The second run resumes where the first stopped, so together they print each record once.
     let first = said(&cluster, &["consume", "t", "-g", "g", "-n", "60"]).await;
     let second = said(&cluster, &["consume", "t", "-g", "g", "-n", "40"]).await;
     assert_eq!((first.lines().count(), second.lines().count()), (60, 40));
@@ -104,10 +104,10 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     let list = said(&cluster, &["group", "list"]).await;
     assert!(list.lines().nth(1).unwrap().starts_with("g      empty"), "{list}");
 
-    // A reset is shown first.
+    // Without `--execute`, a reset is only previewed.
     let plan = ottla(&cluster, &["group", "reset", "g", "--to", "earliest"]).await;
     let (shown, note) = (plan.stdout, String::from_utf8(plan.stderr).unwrap());
-    assert_eq!(String::from_utf8(shown).unwrap().lines().count(), 5, "a row a partition");
+    assert_eq!(String::from_utf8(shown).unwrap().lines().count(), 5, "one row per partition");
     assert!(note.contains("--execute"), "{note}");
     assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 0, "nothing changed");
     let done = json_of(&cluster, &["group", "reset", "g", "--by", "-5", "--execute"]).await;
@@ -115,17 +115,17 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     assert_eq!(done["offsets"][0], json!({ "topic": "t", "partition": 0, "from": 25, "to": 20 }));
     assert_eq!(json_of(&cluster, &["group", "describe", "g"]).await["lag"], 20);
 
-    // Every form of a place is taken; one that the log does not have is told.
+    // `--to` accepts relative and absolute offsets. An out-of-range offset is clamped and reported.
     let back = json_of(&cluster, &["group", "reset", "g", "--to", "-2"]).await;
     assert_eq!(back["offsets"][0]["to"], 23);
     let beyond = ottla(&cluster, &["group", "reset", "g", "--to", "99"]).await;
     assert_eq!(beyond.status.code(), Some(0));
     let note = String::from_utf8(beyond.stderr).unwrap();
-    assert!(note.contains("t partition 0 has no offset 99: 25 is the nearest there is"), "{note}");
+    assert!(note.contains("t partition 0 has no offset 99: the nearest valid offset is 25"), "{note}");
     let nobody = ottla(&cluster, &["group", "reset", "nobody", "--to", "earliest"]).await;
     assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
 
-    // With a member it cannot be moved; the member leaves at once when it is told to stop.
+    // A group with a member cannot be reset or deleted. The member leaves immediately on SIGTERM.
     let mut consumer = Consumer::start(&cluster, &["t", "-g", "g"]);
     for _ in 0..20 {
         consumer.line().await;
@@ -154,7 +154,7 @@ async fn a_group_is_drained_by_a_command_that_ends() {
     let cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", 4, json!({})).await;
     let drain = ["consume", "t", "-g", "g", "--no-follow"];
-    assert_eq!(said(&cluster, &drain).await, "", "there is nothing yet");
+    assert_eq!(said(&cluster, &drain).await, "", "the topic is empty");
     for round in 0..3 {
         produce(&cluster, 0, "t", round * 700..(round + 1) * 700).await;
         let read = said(&cluster, &drain).await;
@@ -188,7 +188,7 @@ async fn members_go_on_when_a_broker_is_killed_and_take_over_from_each_other() {
     let pattern = ["-g", "g", "--topic-pattern", "[ab]"];
     let mut one = Consumer::start(&cluster, &pattern);
     let two = Consumer::start(&cluster, &pattern);
-    eventually("both are in, and have their share", async || {
+    eventually("both members have half of the partitions", async || {
         let group = cluster.get(0, "/v1/groups/g").await?;
         let members = group["members"].as_array()?;
         let halves = members.iter().all(|each| each["assigned"].as_array().unwrap().len() == 4);
@@ -196,7 +196,7 @@ async fn members_go_on_when_a_broker_is_killed_and_take_over_from_each_other() {
     })
     .await;
     assert_eq!(two.stop(Signal::INT).await, Some(130));
-    eventually("the one that stopped has left", async || {
+    eventually("the stopped member has left", async || {
         (members(&cluster, 0).await == 1).then_some(())
     })
     .await;
@@ -214,7 +214,7 @@ async fn members_go_on_when_a_broker_is_killed_and_take_over_from_each_other() {
     }
     assert!(seen.contains("a 15") && seen.contains("b 7"), "{seen:?}");
     assert_eq!(one.stop(Signal::TERM).await, Some(130));
-    eventually("it has left, and committed what it printed", async || {
+    eventually("the member has left and committed the printed records", async || {
         let group = cluster.get(1, "/v1/groups/g").await?;
         (group["state"] == "empty" && group["lag"] == 0).then_some(())
     })

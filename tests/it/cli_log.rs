@@ -1,4 +1,4 @@
-//! What the command says of the logs on a disk.
+//! `ottla log dump`, which reads the logs in a node's data directory.
 
 use crate::harness::demo::Demo;
 use serde_json::Value;
@@ -11,7 +11,7 @@ fn dump(data: &Path, args: &[&str]) -> Output {
     command.args(["log", "dump", "--data"]).arg(data).args(args).output().unwrap()
 }
 
-/// The lines of a dump that succeeds.
+/// Runs a dump that must succeed, and parses each output line as JSON.
 fn lines(data: &Path, args: &[&str]) -> Vec<Value> {
     let output = dump(data, args);
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -45,10 +45,10 @@ fn a_disk_is_read_as_it_is_and_stays_so() {
     let consumed: Vec<Value> =
         consumed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
 
-    // Whoever leads has them on its disk, and it runs.
+    // The leader is certain to have the records on disk. Dump its log while it is running.
     let leader = demo.json(&["topic", "describe", "orders"])["partitions"][0]["leader"].clone();
     let node = |id: &Value| format!("node-{id}");
-    // A log of a topic that was created after many other changes is found too.
+    // The dump must also find the log of a topic that is created after other metadata changes.
     demo.said(&["topic", "alter", "orders", "--set", "retention.ms=1000000000"]);
     demo.said(&["topic", "create", "late"]);
     let running = demo.data.path().join(node(&leader));
@@ -60,7 +60,7 @@ fn a_disk_is_read_as_it_is_and_stays_so() {
         let node = data.path().join(format!("node-{id}"));
         let before = files(&node);
         let logs = lines(&node, &["--format", "json"]);
-        assert!(files(&node) == before, "{}: a dump changed it", node.display());
+        assert!(files(&node) == before, "{}: the dump modified the files", node.display());
         let orders = logs.iter().find(|log| log["log"] == "orders-0").unwrap();
         assert_eq!(orders["end"], 3, "{orders}");
         assert_eq!(orders["terms"][0]["offset"], 0, "{orders}");
@@ -81,7 +81,7 @@ fn what_is_no_data_of_a_node_is_said_so() {
     let output = dump(&node, &["--log", "orders-9"]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     let why = String::from_utf8(output.stderr).unwrap();
-    assert!(why.contains("there is no log of orders-9"), "{why}");
+    assert!(why.contains("there is no log orders-9"), "{why}");
     let output = dump(&node, &["--engine", "sled"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
 }

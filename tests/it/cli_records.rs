@@ -1,16 +1,17 @@
-//! Records through the command: from files as people have them, with their keys and nulls, out and in again.
+//! Producing and consuming with the CLI: file encodings, line endings, keys, nulls and JSON round trips.
 
 use crate::harness::demo::Demo;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
-/// The values of a topic of one partition, one a line.
+/// Returns the values of a single-partition topic, in order.
 fn values(demo: &Demo, topic: &str) -> Vec<String> {
     let read = demo.said(&["consume", topic, "--no-follow"]);
     read.lines().map(str::to_owned).collect()
 }
 
-/// The records of a topic, by partition and offset, without what a copy has of its own.
+/// Returns the records of a topic, sorted by partition and offset. The topic name is removed so that copies compare
+/// equal.
 fn records(demo: &Demo, topic: &str) -> Vec<Value> {
     let read = demo.said(&["consume", topic, "--no-follow", "--format", "json"]);
     let mut records: Vec<Value> =
@@ -88,7 +89,7 @@ fn what_was_read_can_be_sent_again() {
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!(records(&demo, "second"), sent);
 
-    // As plain lines they would be values; that is told.
+    // Without `--input json`, the lines are sent as plain values and the command prints a note.
     let output = demo.produce(&["third"], &read);
     let note = String::from_utf8(output.stderr).unwrap();
     assert!(note.contains("--input json"), "{note}");
@@ -140,9 +141,9 @@ fn quiet_commands_say_what_was_asked_for_and_no_more() {
     assert_eq!(demo.said(&["-q", "consume", "quiet", "--no-follow"]), "x\ny\nz\n");
     assert!(demo.said(&["-q", "topic", "list"]).contains("quiet"));
     let altered = demo.json(&["-q", "topic", "alter", "quiet", "-c", "retention.ms=5"]);
-    assert_eq!(altered[0]["value"], "5", "programs asked for all of it");
+    assert_eq!(altered[0]["value"], "5", "-q does not suppress JSON output");
 
-    // Places are written the same way everywhere.
+    // All commands accept the same syntax for positions.
     assert_eq!(demo.said(&["-q", "topic", "trim", "quiet", "-p", "0", "--before", "-2"]), "");
     assert_eq!(demo.said(&["consume", "quiet", "--no-follow", "-p", "-1"]), "y\nz\n");
     assert_eq!(demo.said(&["consume", "quiet", "--no-follow", "-o", "@2020-01-01"]), "y\nz\n");

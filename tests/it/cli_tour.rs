@@ -1,4 +1,4 @@
-//! `ottla tour`: the first command of a new user, run as it is.
+//! End-to-end tests of `ottla tour`, the first command that a new user runs.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-/// The tour, with its data in a directory of its own.
+/// Returns the tour command and the temporary directory that it uses for its data.
 fn tour() -> (Command, TempDir) {
     let temporary = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -20,11 +20,11 @@ fn assert_nothing_is_left(temporary: &TempDir, nodes: &[String]) {
     let left: Vec<_> = std::fs::read_dir(temporary.path()).unwrap().collect();
     assert!(left.is_empty(), "{left:?}");
     for node in nodes {
-        assert!(TcpStream::connect(node).is_err(), "{node} still runs");
+        assert!(TcpStream::connect(node).is_err(), "{node} is still running");
     }
 }
 
-/// `host:port` of the nodes that lines of the tour name.
+/// Extracts the `host:port` of each node from the tour's output.
 fn nodes<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
     let address = |line: &'a str| line.split_once("http://")?.1.split_once(',');
     lines.filter_map(address).map(|(address, _)| address.to_owned()).collect()
@@ -40,7 +40,7 @@ fn it_shows_its_steps_holds_and_leaves_nothing() {
     assert_eq!(result["holds"], true);
     assert_eq!((&result["records"], &result["keys"]), (&json!(26_446), &json!(12)));
     assert!(!result["killed"]["led"].as_array().unwrap().is_empty(), "{result}");
-    for step in ["1. Start", "2. Create", "3. Write", "kill -9 of node", "4. Read", "ottla demo"] {
+    for step in ["1. Start", "2. Create", "3. Write", "kill -9 to node", "4. Read", "ottla demo"] {
         assert!(steps.contains(step), "{step}: {steps}");
     }
     let nodes = nodes(steps.lines());

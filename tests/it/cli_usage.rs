@@ -1,9 +1,9 @@
-//! The command without a cluster: help, mistakes, and what it says when nobody answers.
+//! The CLI without a cluster: help, usage errors, and errors for unreachable brokers.
 
 use serde_json::Value;
 use std::process::{Command, Output};
 
-/// Nothing listens there.
+/// An address on which nothing listens.
 const NOBODY: &str = "127.0.0.1:1";
 
 fn ottla(args: &[&str]) -> Output {
@@ -72,7 +72,7 @@ fn nobody_answering_is_exit_6_with_a_hint() {
         let output = ottla(&[args, &["--server", NOBODY]].concat());
         assert_eq!(output.status.code(), Some(6), "{args:?}");
         let said = text(&output.stderr);
-        assert!(said.starts_with("error: no broker answers at 127.0.0.1:1 "), "{args:?}: {said}");
+        assert!(said.starts_with("error: no broker is reachable at 127.0.0.1:1 "), "{args:?}: {said}");
         assert!(
             said.contains("hint: start a cluster with `") && said.contains("ottla demo`"),
             "{args:?}: {said}"
@@ -90,7 +90,7 @@ fn a_password_is_not_sent_over_plain_http_by_mistake() {
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{said}");
     assert!(said.contains("the password would go to a.invalid:8080"), "{said}");
-    assert!(said.contains("hint: write https://"), "{said}");
+    assert!(said.contains("hint: prefix the broker address with https://"), "{said}");
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_mistake_is_json_too() {
     for (args, message, hint) in [
         (&["topic", "crate", "t"][..], "unrecognized subcommand 'crate'", "'create'"),
         (&["topic", "create"], "the following required arguments", "ottla topic create"),
-        (&["topic", "list", "--server", "kafka://a:1"], "brokers speak http", "Usage: "),
-        (&["consume", "t", "-f", "%v"], "-f says how records are printed as text", "OTTLA_FORMAT"),
+        (&["topic", "list", "--server", "kafka://a:1"], "brokers use http", "Usage: "),
+        (&["consume", "t", "-f", "%v"], "-f formats text output", "OTTLA_FORMAT"),
         (&["server", "--election-min-ms", "9", "--election-max-ms", "1"], "election", ""),
         (&[], "a command is missing", "Usage: ottla"),
     ] {

@@ -1,4 +1,4 @@
-//! The consumer of the client library with partitions of its own, against clusters in this process.
+//! The client library's consumer with manually assigned partitions, against in-process clusters.
 
 use crate::http_cluster::{Cluster, DEADLINE, eventually};
 use client::consumer::{Begin, ConsumerBuilder, Place, Record};
@@ -17,7 +17,7 @@ fn builder(cluster: &Cluster) -> ConsumerBuilder {
     Consumer::builder([cluster.address(0).to_string()])
 }
 
-/// A node with a topic of so many partitions, the first with these values.
+/// Starts one node with the topic `t`, and produces `values` to partition 0.
 async fn with_values(partitions: u32, values: &[&str]) -> Cluster {
     let cluster = Cluster::start(1).await;
     cluster.client(0).topic("t", json!({ "partitions": partitions })).await;
@@ -31,7 +31,7 @@ fn texts(records: &[Record]) -> Vec<String> {
     records.iter().map(|record| record.text().into_owned()).collect()
 }
 
-/// Polls until so many records came.
+/// Polls until at least `count` records have arrived, and returns them.
 async fn take(consumer: &mut Consumer, count: usize) -> Vec<Record> {
     let taking = async {
         let mut taken = Vec::new();
@@ -63,7 +63,7 @@ async fn every_place_is_found() {
     }
     let mut consumer = builder(&cluster).build().unwrap();
     assert_eq!(consumer.assign_topic("t", Place::Latest).await, Ok(1));
-    eventually("it knows where the end is", async || {
+    eventually("the consumer resolves the latest offset", async || {
         assert_eq!(consumer.poll(Duration::from_millis(50)).await.unwrap(), []);
         consumer.position(&at(0))
     })
@@ -79,7 +79,7 @@ async fn a_poll_may_wait_or_not() {
     let cluster = with_values(1, &[]).await;
     let mut consumer = builder(&cluster).build().unwrap();
     consumer.assign([(at(0), Place::Earliest)]).unwrap();
-    // Nothing comes: one that waited would wait for ever.
+    // The partition is empty, so a poll that waited for records would never return.
     assert_eq!(timeout(DEADLINE, consumer.poll(Duration::ZERO)).await.unwrap().unwrap(), []);
     let producer = cluster.client(0);
     let waiting = tokio::spawn(async move { take(&mut consumer, 1).await });

@@ -1,4 +1,4 @@
-//! The client library while brokers are killed: nothing is lost, nothing is there twice, order is kept.
+//! The client library loses no records, duplicates none and preserves their order while brokers are killed.
 
 use crate::harness::{Cluster, DEADLINE, Options};
 use client::consumer::Place;
@@ -10,14 +10,14 @@ use tokio::time::timeout;
 
 const PARTITIONS: u32 = 3;
 const RECORDS: u32 = 6000;
-/// So many records are sent between a look at the acknowledgements and the next.
+/// The number of records sent between two waits for an acknowledgement.
 const STEP: u32 = 50;
 
 fn servers(cluster: &Cluster) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.http.clone()).collect()
 }
 
-/// Sends records in their order, so that each partition gets rising numbers.
+/// Sends numbered records in order, so that the numbers increase within each partition.
 async fn send(producer: &Producer, numbers: std::ops::Range<u32>) -> Vec<(u32, Delivery)> {
     let mut deliveries = Vec::new();
     for number in numbers {
@@ -27,7 +27,7 @@ async fn send(producer: &Producer, numbers: std::ops::Range<u32>) -> Vec<(u32, D
     deliveries
 }
 
-/// Everything in the topic by partition, as a consumer gives it.
+/// Consumes `count` records, and returns the offset and number of each, grouped by partition.
 async fn consume(consumer: &mut Consumer, count: usize) -> BTreeMap<u32, Vec<(u64, u32)>> {
     let consuming = async {
         let mut found = BTreeMap::<u32, Vec<(u64, u32)>>::new();
@@ -47,7 +47,7 @@ async fn an_idempotent_producer_and_a_consumer_live_through_killed_leaders() {
     let mut cluster = Cluster::start(Options::three("segment")).await;
     cluster.create_topic("t", PARTITIONS, json!({})).await;
     cluster.until_in_sync("t").await;
-    // Small batches, so that several of each partition are under way when its leader dies.
+    // Use small batches, so that each partition has several in flight when its leader is killed.
     let builder = Producer::builder(servers(&cluster)).batch_bytes(1000);
     let producer = builder.delivery_timeout(DEADLINE).build().unwrap();
     let mut consumer = Consumer::builder(servers(&cluster)).build().unwrap();
@@ -70,7 +70,7 @@ async fn an_idempotent_producer_and_a_consumer_live_through_killed_leaders() {
             _ => {}
         }
         let sent = send(&producer, first..first + STEP).await;
-        // Not too far ahead of the acknowledgements, so that kills come in the middle.
+        // Stay close to the acknowledgements, so that leaders are killed while records are in flight.
         sent[0].1.clone().await.unwrap();
         deliveries.extend(sent);
     }
@@ -83,7 +83,7 @@ async fn an_idempotent_producer_and_a_consumer_live_through_killed_leaders() {
     }
     for (partition, rows) in &told {
         let dense = rows.iter().zip(0..).all(|((offset, _), expected)| *offset == expected);
-        assert!(dense, "partition {partition}: in order, none lost, none twice: {rows:?}");
+        assert!(dense, "partition {partition}: records lost, duplicated or reordered: {rows:?}");
     }
     let (mut consumer, found) = reading.await.unwrap();
     assert_eq!(found, told);

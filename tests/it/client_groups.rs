@@ -1,4 +1,4 @@
-//! Members of groups in the client library, against clusters in this process.
+//! Consumer group membership in the client library, against in-process clusters.
 
 use crate::http_cluster::{Cluster, DEADLINE};
 use client::consumer::{Begin, Commits, ConsumerBuilder, OnRebalance, Rebalance, Record};
@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const PARTITIONS: u32 = 4;
-/// Less than it takes to read what is there.
+/// A short poll timeout. Reading all available records may take several polls.
 const SHORT: Duration = Duration::from_millis(50);
 
-/// What a consumer was told.
+/// The rebalance events that a consumer's listener has received.
 type Told = Arc<Mutex<Vec<Rebalance>>>;
 
 fn at(partition: u32) -> TopicPartition {
@@ -49,7 +49,7 @@ async fn produce(cluster: &Cluster, numbers: std::ops::Range<u32>) {
     producer.close().await.unwrap();
 }
 
-/// Polls all consumers in turn until `done`, keeping what came.
+/// Polls all consumers round-robin until `done` returns true, and returns the records received.
 async fn poll_until(
     consumers: &mut [&mut Consumer],
     mut done: impl FnMut(&[&mut Consumer], &[Record]) -> bool,
@@ -90,7 +90,7 @@ async fn two_members_share_and_what_moves_is_told_and_committed_first() {
 
     let (mut second, second_told) = with_told(builder(&cluster));
     poll_until(&mut [&mut first, &mut second], |consumers, records| {
-        assert!(records.is_empty(), "what was given out before was committed: {records:?}");
+        assert!(records.is_empty(), "delivered records were not committed: {records:?}");
         held(consumers[0]).len() == 2 && held(consumers[1]).len() == 2
     })
     .await;
@@ -102,14 +102,14 @@ async fn two_members_share_and_what_moves_is_told_and_committed_first() {
         }
         other => panic!("{other:?}"),
     };
-    assert_eq!(moved, held(&second), "only what moves pauses");
+    assert_eq!(moved, held(&second), "only the reassigned partitions are revoked");
     assert!(second_told.lock().unwrap().iter().all(|e| matches!(e, Rebalance::Assigned(_))));
 
     produce(&cluster, 200..400).await;
     let after = poll_until(&mut [&mut first, &mut second], |_, r| r.len() == 200).await;
     assert_eq!(numbers(&[before, after].concat()), (0..400).collect::<Vec<_>>());
 
-    // Who leaves gives back what it had.
+    // When a member leaves, its partitions return to the remaining member.
     second.close().await.unwrap();
     poll_until(&mut [&mut first], |consumers, _| held(consumers[0]) == all()).await;
     first.close().await.unwrap();
@@ -133,12 +133,12 @@ async fn who_comes_later_goes_on_at_what_was_committed() {
     produce(&cluster, 100..120).await;
     let seen = poll_until(&mut [&mut first], |_, records| records.len() == 20).await;
     assert_eq!(numbers(&seen), (100..120).collect::<Vec<_>>());
-    // These 20 are not committed, so they come again.
+    // These 20 records are not committed, so they are redelivered.
     first.close().await.unwrap();
     let mut second = builder(&cluster).build().unwrap();
     let again = poll_until(&mut [&mut second], |_, records| records.len() >= 20).await;
     assert_eq!(numbers(&again), (100..120).collect::<Vec<_>>());
-    // Closed with automatic commits, so nothing comes again.
+    // Closing with auto-commit enabled commits the records, so they are not redelivered.
     second.close().await.unwrap();
     produce(&cluster, 120..121).await;
     let mut third = builder(&cluster).build().unwrap();
@@ -183,13 +183,13 @@ async fn a_member_with_a_name_of_its_own_comes_back_without_a_rebalance() {
     named.close().await.unwrap();
     let mut again = builder(&cluster).instance_id("one").build().unwrap();
     poll_until(&mut [&mut again, &mut other], |consumers, _| held(consumers[0]) == had).await;
-    assert_eq!(told.lock().unwrap().len(), heard, "the other one heard nothing of it");
+    assert_eq!(told.lock().unwrap().len(), heard, "the other member saw no rebalance");
     again.close().await.unwrap();
     other.close().await.unwrap();
     cluster.stop().await;
 }
 
-/// Commits by itself what goes.
+/// A rebalance listener that commits offsets for revoked partitions.
 struct CommitsItself {
     done: Arc<Mutex<Option<Result<(), client::Error>>>>,
 }
@@ -227,7 +227,7 @@ async fn who_gives_partitions_up_can_still_commit_them() {
     assert_eq!(*done.lock().unwrap(), Some(Ok(())));
     let begin = |partition| records.iter().find(|r| r.partition().0 == partition).unwrap().offset;
     let partition = records[0].partition().0;
-    assert_eq!(begin(partition), 1, "from what the listener committed");
+    assert_eq!(begin(partition), 1, "reading starts at the listener's committed offset");
     first.close().await.unwrap();
     second.close().await.unwrap();
     cluster.stop().await;

@@ -1,4 +1,4 @@
-//! The producer of the client library, against clusters in this process.
+//! The client library's producer, against in-process clusters.
 
 use crate::http_cluster::Cluster;
 use client::producer::{NewRecord, ProducerBuilder, SendError};
@@ -11,21 +11,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Longer than any test: what waits for it waits for ever.
+/// A duration that is longer than any test, so it never elapses.
 const NEVER: Duration = Duration::from_hours(1);
 
 fn builder(cluster: &Cluster) -> ProducerBuilder {
     Producer::builder([cluster.address(0).to_string()])
 }
 
-/// The records of a partition as JSON.
+/// Returns the records of a partition as JSON.
 async fn records(cluster: &Cluster, topic: &str, partition: u32) -> Vec<Value> {
     let path = format!("/v1/topics/{topic}/partitions/{partition}/records?offset=0");
     let page = cluster.client(0).json(&path).await;
     page["records"].as_array().unwrap().clone()
 }
 
-/// How many batches a partition's records came in.
+/// Returns the stored record batches of partition 0.
 async fn batches(cluster: &Cluster, topic: &str) -> Vec<protocol::batch::RecordBatch> {
     let path = format!("/v1/topics/{topic}/partitions/0/records?offset=0");
     let request = cluster.client(0).get(&path);
@@ -67,7 +67,7 @@ async fn batches_are_cut_by_size_by_time_and_by_a_flush() {
         batches.iter().map(protocol::batch::RecordBatch::record_count).collect()
     };
 
-    // A batch of 1000 bytes takes four records of 200 bytes.
+    // A batch of 1000 bytes holds four records of 200 bytes.
     let by_size = builder().linger(NEVER).batch_bytes(1000).build().unwrap();
     let value = "v".repeat(200);
     let mut deliveries = Vec::new();
@@ -111,7 +111,7 @@ async fn a_full_buffer_makes_send_wait_until_something_is_acknowledged() {
     producer.send("t", "k", &value).await.unwrap();
     let mut third = Box::pin(producer.send("t", "k", &value));
     let waited = timeout(Duration::from_millis(100), &mut third).await;
-    assert!(waited.is_err(), "the third does not fit");
+    assert!(waited.is_err(), "the third record does not fit in the buffer");
     producer.flush().await.unwrap();
     assert_eq!(first.await.unwrap().offset, 0);
     let third = timeout(crate::http_cluster::DEADLINE, third).await.unwrap().unwrap();
@@ -143,7 +143,7 @@ async fn a_closure_chooses_partitions_and_records_without_a_key_take_turns() {
     }
     assert_eq!(turns, BTreeMap::from([(0, 3), (1, 3), (2, 3)]));
     producer.flush().await.unwrap();
-    // A batch that was sent before it was full is one too.
+    // The round-robin also advances when a batch is sent before it is full.
     for _ in 0..9 {
         let delivery = producer.send_record(NewRecord::to("t").value("v")).await.unwrap();
         *turns.entry(delivery.await.unwrap().partition.0).or_default() += 1;
@@ -169,7 +169,7 @@ async fn a_failure_says_what_became_of_the_record_and_those_behind_it_go_on() {
         let value = "v".repeat(bytes);
         let builder = producer.send("small", "k", &value).await;
         deliveries.push(builder.unwrap());
-        // Each in a batch of its own.
+        // Flush so that the later records do not share a batch with the oversized one.
         if bytes == 5000 {
             producer.flush().await.unwrap_err();
         }

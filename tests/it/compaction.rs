@@ -1,5 +1,5 @@
-//! Compaction with real processes, on both engines: of each key the last record stays, whoever is killed
-//! meanwhile; replicas come to hold the same; the disk does not fill.
+//! Compaction with real processes, on both engines: the latest record of each key survives even if nodes are killed,
+//! the replicas converge, and disk usage stays bounded.
 
 use crate::harness::{Cluster, DEADLINE, Options, eventually};
 use serde_json::{Value, json};
@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// The smallest there are, so that a few records fill one.
+/// The minimum segment size, so that a few records fill a segment.
 const SEGMENT_BYTES: u64 = 65_536;
 const KEYS: u64 = 40;
 const VALUE_BYTES: usize = 1_000;
-/// Records of one write.
+/// The number of records per produce request.
 const WRITE_RECORDS: u64 = 20;
-/// Records that are never compacted: the segment that takes entries, and one that is about to be.
+/// An allowance for records that are too recent to be compacted: those in the active segment and in just-sealed ones.
 const YOUNG_RECORDS: u64 = 4 * SEGMENT_BYTES / VALUE_BYTES as u64;
 
-/// Every test runs on every engine that can pass it.
+/// Generates one test for each listed engine of each test function.
 macro_rules! on_engines {
     ($($name:ident: $($engine:ident)*;)*) => {
         $(mod $name {
@@ -34,16 +34,16 @@ on_engines! {
     readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree: segment sled;
     tombstones_go_once_they_were_kept_long_enough: segment sled;
     a_node_killed_while_it_compacts_loses_nothing: segment sled;
-    // sled gives space back to its own free list first, to the file system late.
+    // sled keeps freed space in its own free list, and returns it to the file system only later.
     disk_usage_is_bounded_under_constant_overwriting: segment;
 }
 
-/// A record as it is read.
+/// A record read back from the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Found {
     offset: u64,
     key: String,
-    /// The number that its writer gave it; none of a tombstone.
+    /// The sequence number in the record's value, or `None` for a tombstone.
     number: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ async fn cluster(engine: &'static str) -> Cluster {
     Cluster::start(options).await
 }
 
-/// A topic that is compacted as soon as a segment is sealed.
+/// Creates a topic that is compacted as soon as a segment is sealed.
 async fn compacted_topic(cluster: &Cluster, name: &str) {
     let config = json!({"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"});
     cluster.create_topic(name, 1, config).await;
@@ -70,7 +70,7 @@ async fn set(cluster: &Cluster, topic: &str, name: &str, value: &str) {
     .await;
 }
 
-/// Partition 0 from the earliest record to the end, through any node that answers.
+/// Reads partition 0 from the log start offset to the high watermark, through any node that responds.
 async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<Found> {
     let mut found: Vec<Found> = Vec::new();
     let mut from = "earliest".to_owned();
@@ -99,7 +99,7 @@ async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<Fo
                 key: record["key"].as_str().unwrap().to_owned(),
                 number: value.map(|value| value.split('.').next().unwrap().parse().unwrap()),
             };
-            assert!(found.last().is_none_or(|last| last.offset < record.offset), "in order, once");
+            assert!(found.last().is_none_or(|last| last.offset < record.offset), "offsets increase");
             found.push(record);
         }
         let next = page["next_offset"].as_u64().unwrap();
@@ -114,12 +114,12 @@ fn value(number: u64) -> String {
     format!("{number}.{}", "x".repeat(VALUE_BYTES))
 }
 
-/// What a writer was told.
+/// The records that a writer has sent and that the cluster has acknowledged.
 #[derive(Default)]
 struct Ledger {
-    /// By offset: key and number.
+    /// The key and number of each acknowledged record, by offset.
     acknowledged: Mutex<BTreeMap<u64, (String, u64)>>,
-    /// By key, the last number that is certainly in the log.
+    /// The last acknowledged number of each key.
     last: Mutex<BTreeMap<String, u64>>,
     /// The highest number that was sent.
     sent: AtomicU64,
@@ -130,13 +130,13 @@ impl Ledger {
         self.last.lock().unwrap().clone()
     }
 
-    /// Compares with what was read: of each key the last acknowledged record is there, or a later one;
-    /// every record that was acknowledged is where it was said to be, or gone.
+    /// Checks the records in `found`. Each key in `before` must have its last acknowledged record or a later one, and
+    /// each acknowledged offset that survived compaction must hold the record that was acknowledged there.
     fn check(&self, before: &BTreeMap<String, u64>, found: &[Found]) {
         let acknowledged = self.acknowledged.lock().unwrap();
         let mut table = BTreeMap::new();
         for Found { offset, key, number } in found {
-            let number = number.expect("nobody wrote a tombstone");
+            let number = number.expect("the writer sends no tombstones");
             if let Some(said) = acknowledged.get(offset) {
                 assert_eq!(said, &(key.clone(), number), "offset {offset}");
             }
@@ -144,13 +144,13 @@ impl Ledger {
         }
         let sent = self.sent.load(Ordering::Relaxed);
         for (key, number) in before {
-            let read = table.get(key).unwrap_or_else(|| panic!("key {key} is gone"));
+            let read = table.get(key).unwrap_or_else(|| panic!("key {key} is missing"));
             assert!((number..=&sent).contains(&read), "key {key}: {read}, after {number}");
         }
     }
 }
 
-/// A writer that overwrites the same keys again and again, until it is stopped.
+/// A writer that repeatedly overwrites the same keys until it is stopped.
 struct Writer {
     ledger: Arc<Ledger>,
     stop: Arc<AtomicBool>,
@@ -178,7 +178,7 @@ impl Writer {
                 let url = format!("http://{}{path}", nodes[round % nodes.len()]);
                 let sent = client.post(url).json(&json!({"records": records})).send().await;
                 let Some(answer) = sent.ok().filter(|answer| answer.status() == 200) else {
-                    // It may be in the log or not; the next numbers are later ones.
+                    // The outcome is unknown. The next request uses higher numbers, so either outcome passes the check.
                     round += 1;
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
@@ -195,11 +195,11 @@ impl Writer {
         Self { ledger, stop, task }
     }
 
-    /// Waits until so many further records were acknowledged.
+    /// Waits until `more` additional records have been acknowledged.
     async fn until_more(&self, more: usize) {
         let count = || self.ledger.acknowledged.lock().unwrap().len();
         let goal = count() + more;
-        eventually("more is written", async || (count() >= goal).then_some(())).await;
+        eventually("more records are written", async || (count() >= goal).then_some(())).await;
     }
 
     async fn stop(self) -> Arc<Ledger> {
@@ -213,8 +213,8 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.http.clone()).collect()
 }
 
-/// Makes each node lead until all three give the same records. Nothing may be decided meanwhile; what was
-/// is carried out by each replica in its own time.
+/// Makes each node the leader in rotation until all three return the same records. The caller must prevent new
+/// compactions from being scheduled. Each replica runs the already committed ones at its own pace.
 async fn replicas_agree(cluster: &mut Cluster, topic: &str) -> Vec<Found> {
     let mut logs = vec![Vec::new(); 3];
     let started = Instant::now();
@@ -229,18 +229,18 @@ async fn replicas_agree(cluster: &mut Cluster, topic: &str) -> Vec<Found> {
     logs.swap_remove(0)
 }
 
-/// What is read from a node that leads.
+/// Restarts the other nodes until `chosen` is the leader, and returns the records that it serves.
 async fn led_by(cluster: &mut Cluster, chosen: usize, topic: &str) -> Vec<Found> {
     let (one, other) = ((chosen + 1) % 3, (chosen + 2) % 3);
     let started = Instant::now();
     loop {
-        assert!(started.elapsed() < DEADLINE, "node {chosen} does not come to lead");
+        assert!(started.elapsed() < DEADLINE, "node {chosen} did not become the leader");
         cluster.until_in_sync(topic).await;
-        // Who asks for votes already is there before the one that starts.
+        // `chosen` is likely to win, because it is already campaigning when the other node restarts.
         cluster.kill(one);
         cluster.kill(other);
         cluster.start_node(one);
-        let leads = eventually("one of two leads", async || {
+        let leads = eventually("one of the two nodes leads", async || {
             let id = cluster.describe(topic).await?["partitions"][0]["leader"].as_u64()?;
             [chosen, one].into_iter().find(|at| cluster.nodes[*at].id == id)
         })
@@ -280,25 +280,25 @@ async fn readers_from_the_beginning_find_the_last_of_each_key_and_replicas_agree
     }
     let ledger = writer.stop().await;
     until_compacted(&cluster, "table").await;
-    // From here on nothing is decided any more: what was is carried out everywhere.
+    // Stop scheduling new compactions, so that all replicas can finish the committed ones.
     set(&cluster, "table", "min.cleanable.dirty.ratio", "1").await;
     let log = replicas_agree(&mut cluster, "table").await;
     ledger.check(&ledger.last(), &log);
     let written = ledger.acknowledged.lock().unwrap().len();
     eprintln!(
-        "{engine}: {reads} reads from the beginning; of {written} records {} are left",
+        "{engine}: {reads} reads from the beginning; of {written} records, {} remain",
         log.len()
     );
     assert!(log.len() as u64 <= KEYS + YOUNG_RECORDS, "{} records", log.len());
     let next = cluster.describe("table").await.unwrap()["partitions"][0]["high_watermark"].clone();
-    assert!(next.as_u64().unwrap() >= written as u64, "offsets stay");
+    assert!(next.as_u64().unwrap() >= written as u64, "compaction preserves offsets");
 }
 
 async fn tombstones_go_once_they_were_kept_long_enough(engine: &'static str) {
     let mut cluster = cluster(engine).await;
     compacted_topic(&cluster, "deleted").await;
     let post = async |records: Vec<Value>| {
-        eventually("a write goes through", async || {
+        eventually("a write succeeds", async || {
             let url = cluster.url(0, "/v1/topics/deleted/partitions/0/records");
             let post = cluster.client.post(url).json(&json!({"records": records}));
             (post.send().await.ok()?.status() == 200).then_some(())
@@ -308,7 +308,7 @@ async fn tombstones_go_once_they_were_kept_long_enough(engine: &'static str) {
     let keys: Vec<String> = (0..KEYS).map(|key| key.to_string()).collect();
     post(keys.iter().map(|key| json!({"key": key, "value": value(1)})).collect()).await;
     post(keys.iter().step_by(2).map(|key| json!({"key": key, "value": null})).collect()).await;
-    // Other records, so that the segments with those are sealed.
+    // Write filler records, so that the segments with the records above are sealed.
     for number in 0..30 {
         post((0..10).map(|_| json!({"key": "filler", "value": value(number)})).collect()).await;
     }
@@ -319,8 +319,8 @@ async fn tombstones_go_once_they_were_kept_long_enough(engine: &'static str) {
     };
     let even: BTreeSet<String> = keys.iter().step_by(2).cloned().collect();
     let found = read(&cluster.client, &addresses(&cluster), "deleted").await;
-    assert_eq!(tombstones(&found), even, "a day has not passed");
-    // Nothing is written any more, and they go all the same.
+    assert_eq!(tombstones(&found), even, "tombstones are retained for a day by default");
+    // The tombstones must expire even though nothing more is written.
     set(&cluster, "deleted", "delete.retention.ms", "1").await;
     eventually("tombstones expire", async || {
         let found = read(&cluster.client, &addresses(&cluster), "deleted").await;
@@ -331,8 +331,8 @@ async fn tombstones_go_once_they_were_kept_long_enough(engine: &'static str) {
     set(&cluster, "deleted", "delete.retention.ms", "86400000").await;
     let log = replicas_agree(&mut cluster, "deleted").await;
     let left: BTreeSet<&String> = log.iter().map(|record| &record.key).collect();
-    assert!(even.iter().all(|key| !left.contains(key)), "neither tombstones nor what was deleted");
-    assert!(keys.iter().skip(1).step_by(2).all(|key| left.contains(key)), "the others are there");
+    assert!(even.iter().all(|key| !left.contains(key)), "deleted keys leave no records");
+    assert!(keys.iter().skip(1).step_by(2).all(|key| left.contains(key)), "other keys remain");
 }
 
 async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {
@@ -340,7 +340,7 @@ async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {
     compacted_topic(&cluster, "killed").await;
     let writer = Writer::start(&cluster, "killed");
     for round in 0..6 {
-        // Some segments' worth: there is always one that is being compacted.
+        // Write several segments, so that a compaction is always in progress.
         writer.until_more(400).await;
         let leader = cluster.leader("killed", 0).await;
         let victim = (leader + round % 2) % 3;
@@ -361,7 +361,7 @@ async fn a_node_killed_while_it_compacts_loses_nothing(engine: &'static str) {
 }
 
 async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) {
-    /// What may be on a disk at once: living records, what is dirty, spare files, small state.
+    /// The limit on disk usage per node, which covers live and uncompacted records, spare files and the state database.
     const BOUND_BYTES: u64 = 48 * SEGMENT_BYTES;
     let cluster = cluster(engine).await;
     compacted_topic(&cluster, "bounded").await;
@@ -374,7 +374,7 @@ async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) 
         writer.until_more(2_000).await;
         let used = || (0..3).map(|at| cluster.disk_bytes(at).saturating_sub(before[at]));
         most = used().max().unwrap().max(most);
-        eventually("the space returns", async || {
+        eventually("the disk space is freed", async || {
             (used().max().unwrap() < BOUND_BYTES).then_some(())
         })
         .await;
@@ -392,6 +392,6 @@ async fn disk_usage_is_bounded_under_constant_overwriting(engine: &'static str) 
     let found = read(&cluster.client, &addresses(&cluster), "bounded").await;
     ledger.check(&ledger.last(), &found);
     let written = ledger.acknowledged.lock().unwrap().len() as u64 * VALUE_BYTES as u64;
-    eprintln!("{written} bytes written, at most {most} on a disk at once");
-    assert!(written > 6 * BOUND_BYTES, "{written} bytes are enough to tell");
+    eprintln!("{written} bytes written; peak disk usage per node was {most} bytes");
+    assert!(written > 6 * BOUND_BYTES, "{written} bytes are too few to test the bound");
 }

@@ -1,4 +1,5 @@
-//! What one request makes the nodes do, against a budget: `counted_work.toml` says what is counted, and how a budget is raised.
+//! Checks the work that the nodes do per request against a budget. `counted_work.toml` explains what is counted and how
+//! to raise a budget.
 
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -11,7 +12,7 @@ fn a_request_makes_the_nodes_do_no_more_than_its_budget() {
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["bench", "work", "--demo", "--format", "json"])
         .env_remove("OTTLA_SERVER")
-        // A starved leader is not to be succeeded: requests without an outcome cannot be counted.
+        // Prevent the failover of a CPU-starved leader, because requests with an unknown outcome cannot be counted.
         .envs([("OTTLA_ELECTION_MIN_MS", "5000"), ("OTTLA_ELECTION_MAX_MS", "8000")])
         .stdin(Stdio::null())
         .output()
@@ -20,16 +21,16 @@ fn a_request_makes_the_nodes_do_no_more_than_its_budget() {
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let cases = report["cases"].as_array().unwrap();
     let budget: toml::Table = std::fs::read_to_string(BUDGET).unwrap().parse().unwrap();
-    assert_eq!(budget.len(), cases.len(), "each case has its budget: {report}");
+    assert_eq!(budget.len(), cases.len(), "each case needs a budget: {report}");
     let mut over = String::new();
     for case in cases {
         let name = case["name"].as_str().unwrap();
         for (what, most) in budget[name].as_table().unwrap() {
             let (counted, most) = (case[what].as_f64().unwrap(), most.as_float().unwrap());
             if counted > most {
-                writeln!(over, "  {name}: {counted:.2} {what}, and the budget is {most}").unwrap();
+                writeln!(over, "  {name}: {counted:.2} {what}, but the budget is {most}").unwrap();
             }
         }
     }
-    assert!(over.is_empty(), "a request does more than before:\n{over}{report:#}");
+    assert!(over.is_empty(), "a request exceeds its work budget:\n{over}{report:#}");
 }

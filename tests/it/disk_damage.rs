@@ -1,5 +1,5 @@
-//! Bytes of a sealed segment that are not what was written: never served, told everywhere, and no more than that
-//! segment is lost.
+//! Corruption in a sealed segment is never served, is reported in health, readiness, metrics and the log, and affects
+//! only that segment.
 
 use crate::harness::{Cluster, Options, eventually};
 use crate::moves::done;
@@ -34,7 +34,7 @@ async fn produce(cluster: &Cluster, number: u64) -> u16 {
     cluster.client.post(url).json(&record).send().await.unwrap().status().as_u16()
 }
 
-/// The first segment of the topic's log on a node.
+/// Returns the path of the topic's first segment file on a node.
 fn first_segment(cluster: &Cluster, at: usize) -> PathBuf {
     let groups = std::fs::read_dir(cluster.nodes[at].data.join("segments")).unwrap();
     let full = groups.map(|group| group.unwrap().path().join(format!("{:020}.log", 0)));
@@ -82,9 +82,9 @@ async fn a_damaged_part_of_an_only_copy_is_refused_for_good_and_told_everywhere(
     for line in ["ottla_storage_damaged_logs 1\n", "ottla_storage_errors_total{kind=\"damaged\"}"] {
         assert!(metrics.contains(line), "no {line} in {metrics}");
     }
-    assert!(cluster.log_text(0).contains("crc"), "the log tells it");
+    assert!(cluster.log_text(0).contains("crc"), "the log reports the corruption");
 
-    // What is whole is served, and more is taken.
+    // The node still serves intact segments and accepts new records.
     let (status, said) = read(&cluster, RECORDS - 1).await;
     assert_eq!((status, &said["records"][0]["value"]), (200, &json!(value(RECORDS - 1))));
     assert_eq!(produce(&cluster, RECORDS).await, 200);
@@ -102,7 +102,7 @@ async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebu
         cluster.start_node(at);
     }
     cluster.until_healthy().await;
-    // Leaderships go home after a while: until then it may be that nobody reads from the damaged one.
+    // The damaged replica may not be read until leadership returns to it as the preferred leader.
     eventually("the damaged replica is found and stopped", async || {
         let (status, said) = read(&cluster, 1).await;
         assert!(status == 200 || said["retriable"] == true, "{status}: {said}");
@@ -118,7 +118,7 @@ async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebu
     let log = cluster.read_all(0, "t", 0).await;
     assert_eq!(log.len() as u64, RECORDS);
     assert!(log.iter().all(|(offset, found)| *found == value(*offset)));
-    let produced = eventually("the others take records", async || {
+    let produced = eventually("the other replicas accept records", async || {
         Some(produce(&cluster, RECORDS).await).filter(|status| *status == 200)
     });
     produced.await;
@@ -127,10 +127,11 @@ async fn another_replica_serves_what_is_damaged_on_the_leader_until_that_is_rebu
     cluster.until_healthy().await;
     let rebuilt = cluster.nodes[leader].id.to_string();
     done(&cluster, 0, &["partition", "move", "t-0", "--to", &rebuilt, "--wait"]).await;
-    assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "it has everything again");
+    assert!(cluster.read_all(0, "t", 0).await.starts_with(&log), "the replica was fully rebuilt");
 }
 
-/// Damages the log of these nodes while they are down, and has all nodes scrub often and repair soon.
+/// Corrupts the log of each node in `damaged` while it is stopped, then shortens the scrub interval and the repair
+/// delay.
 async fn damage_and_scrub(cluster: &mut Cluster, damaged: &[usize]) {
     for at in damaged {
         cluster.terminate(*at).await;
@@ -167,8 +168,8 @@ async fn two_damaged_replicas_go_on_until_the_partition_is_moved_to_the_third() 
     let mut cluster = filled(3).await;
     let leader = cluster.leader("t", 0).await;
     damage_and_scrub(&mut cluster, &[(leader + 1) % 3, (leader + 2) % 3]).await;
-    let kept = "t-0 is damaged here and is not replaced: another of its replicas";
-    eventually("both say that they stay", async || {
+    let kept = "t-0 is damaged on this node and is not replaced: another of its replicas";
+    eventually("both nodes log that their replica is not replaced", async || {
         (1..3).all(|other| cluster.log_text((leader + other) % 3).contains(kept)).then_some(())
     })
     .await;

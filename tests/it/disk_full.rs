@@ -1,5 +1,5 @@
-//! A disk that fills up under a real process: records are refused before anything breaks, what makes room still
-//! works, and what others did to the disk passes by itself.
+//! A real node on a disk that fills up: it rejects records before anything fails, operations that free space still
+//! work, and it recovers automatically after another program has filled the disk.
 
 use crate::harness::{Cluster, Options, eventually};
 use reqwest::Method;
@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-/// Large enough for a node's own files, small enough to be filled in a second.
+/// The disk size: large enough for a node's own files, and small enough to fill in a second.
 const DISK_BYTES: u64 = 48 << 20;
 const VALUE_BYTES: usize = 100_000;
 
-/// A file system of its own, gone when dropped.
+/// A small tmpfs file system that is unmounted on drop.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// `None` where mounting is not allowed.
+    /// Mounts the file system. Returns `None` if mounting is not permitted.
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
@@ -40,11 +40,11 @@ impl SmallDisk {
         found.f_bavail * found.f_frsize
     }
 
-    /// Another program takes all that is left.
+    /// Uses up all free space with a ballast file, as another program might, and returns the file's path.
     fn fill(&self) -> PathBuf {
         let ballast = self.path().join("ballast");
         let file = File::create(&ballast).unwrap();
-        // In one call: the node gives its reserve back as soon as it sees a full disk.
+        // Allocate in a single call, because the node releases its reserve as soon as it sees a full disk.
         while fallocate(&file, FallocateFlags::empty(), 0, self.free_bytes()).is_err() {}
         ballast
     }
@@ -56,7 +56,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// One node whose data are on the small disk.
+/// Starts one node with its data directory on the small disk.
 async fn start(disk: &SmallDisk) -> Cluster {
     let options = Options { nodes: 1, ..Options::three("segment") };
     let options = options.with_flag("--segment-bytes", 1 << 20);
@@ -85,7 +85,7 @@ async fn produce(cluster: &Cluster, topic: &str, value: &str) -> (u16, Value) {
     ask(cluster, Method::POST, &path, json!({"records": [{"value": value}]})).await
 }
 
-/// Produces until a record is refused; returns those that were acknowledged.
+/// Produces until a record is rejected, and returns the acknowledged values.
 async fn fill(cluster: &Cluster, topic: &str) -> Vec<String> {
     let mut acknowledged = Vec::new();
     loop {
@@ -111,7 +111,7 @@ async fn fill(cluster: &Cluster, topic: &str) -> Vec<String> {
 }
 
 async fn until_produced(cluster: &Cluster, topic: &str) {
-    eventually("records are taken again", async || {
+    eventually("records are accepted again", async || {
         (produce(cluster, topic, "again").await.0 == 200).then_some(())
     })
     .await;
@@ -130,9 +130,9 @@ async fn a_full_disk_refuses_records_before_anything_breaks_and_what_makes_room_
     assert_eq!(produce(&cluster, "other", "kept").await.0, 200);
     let acknowledged = fill(&cluster, "full").await;
     assert!(acknowledged.len() > 50, "{} records fit", acknowledged.len());
-    assert!(disk.free_bytes() > 1 << 20, "the last bytes are for what makes room");
+    assert!(disk.free_bytes() > 1 << 20, "space is kept for trims and deletions");
 
-    // It is told, and nothing is broken.
+    // The health report mentions the full disk, and no replica is broken.
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
     assert!(
         health["reasons"][0].as_str().unwrap().contains("the disk of broker 1 is full"),
@@ -142,22 +142,22 @@ async fn a_full_disk_refuses_records_before_anything_breaks_and_what_makes_room_
     let metrics = cluster.client.get(cluster.url(0, "/metrics")).send().await.unwrap();
     assert!(metrics.text().await.unwrap().contains("ottla_storage_disk_state 2\n"));
 
-    // The metadata and groups go on, and reads of course.
+    // Metadata changes, offset commits and reads still work.
     create(&cluster, "later").await;
     let offsets = json!({"offsets": [{"topic": "full", "partition": 0, "offset": 3}]});
     let (status, said) = ask(&cluster, Method::PUT, "/v1/groups/g/offsets", offsets).await;
     assert!(status < 300, "{status}: {said}");
     assert_eq!(cluster.read_all(0, "other", 0).await, [(0, "kept".to_owned())]);
 
-    // A node starts on a full disk, with all that it had acknowledged.
+    // The node restarts on the full disk, and still has all acknowledged records.
     cluster.kill(0);
     cluster.start_node(0);
-    eventually("it is ready", async || cluster.get(0, "/readyz").await).await;
+    eventually("the node is ready", async || cluster.get(0, "/readyz").await).await;
     let log = cluster.read_all(0, "full", 0).await;
     assert_eq!(log.len(), acknowledged.len());
     assert!(log.iter().zip(&acknowledged).all(|((_, found), value)| found == value));
 
-    // A trim makes room, and so does the removal of a topic.
+    // Both trimming and deleting a topic free space.
     let trim = json!({"offset": acknowledged.len() / 2});
     let (status, said) =
         ask(&cluster, Method::POST, "/v1/topics/full/partitions/0/trim", trim).await;
@@ -190,15 +190,15 @@ async fn a_disk_that_others_fill_passes_by_itself() {
     assert_eq!(produce(&cluster, "t", "first").await.0, 200);
     let ballast = disk.fill();
     let value = "z".repeat(VALUE_BYTES);
-    eventually("records are refused", async || {
+    eventually("records are rejected", async || {
         (produce(&cluster, "t", &value).await.0 == 507).then_some(())
     })
     .await;
 
-    // No byte is left, and the reserve is still there: enough for a start and for trims.
+    // The disk had no free space left, but the node's reserve is enough for a restart and for trims.
     cluster.kill(0);
     cluster.start_node(0);
-    let trim = eventually("a trim is done", async || {
+    let trim = eventually("a trim succeeds", async || {
         let end = cluster.describe("t").await?["partitions"][0]["high_watermark"].as_u64()?;
         let path = "/v1/topics/t/partitions/0/trim";
         let (status, said) = ask(&cluster, Method::POST, path, json!({"offset": end})).await;
@@ -231,31 +231,31 @@ async fn a_replica_without_room_stays_behind_and_catches_up_once_it_has_some() {
     let bytes = disk.free_bytes() - LEFT_BYTES;
     fallocate(File::create(&ballast).unwrap(), FallocateFlags::empty(), 0, bytes).unwrap();
 
-    // More than it has room for. Its leadership, if it has it, goes to another.
+    // Write more than fits on node 3. If node 3 is the leader, another node takes over.
     let value = "z".repeat(VALUE_BYTES);
     for _ in 0..2 * LEFT_BYTES / VALUE_BYTES as u64 {
-        eventually("the others take it", async || {
+        eventually("the other replicas accept the record", async || {
             (produce(&cluster, "t", &value).await.0 == 200).then_some(())
         })
         .await;
     }
-    eventually("the full disk is told", async || {
+    eventually("the full disk is reported", async || {
         let health = cluster.get(0, "/v1/cluster/health").await?;
         let told = health["reasons"].to_string().contains("the disk of broker 3 is full");
         (told && health["broken"] == json!([])).then_some(())
     })
     .await;
-    // Its other groups live: it follows the metadata.
+    // The other Raft groups on node 3 keep running, so it still replicates the metadata.
     cluster.create_topic("later", 3, json!({})).await;
     assert!(disk.free_bytes() > 1 << 20);
 
     std::fs::remove_file(ballast).unwrap();
-    eventually("it has all of it", async || (cluster.disk_bytes(2) > 2 * LEFT_BYTES).then_some(()))
+    eventually("node 3 catches up", async || (cluster.disk_bytes(2) > 2 * LEFT_BYTES).then_some(()))
         .await;
     cluster.until_healthy().await;
 }
 
-/// The command behind a shell that sets a limit of open files first.
+/// Wraps `command` in a shell that first sets the open file limit.
 fn with_open_files(command: &Command, limit: &str) -> Command {
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" \"$@\""));
@@ -286,7 +286,8 @@ async fn a_soft_limit_of_open_files_is_raised_and_a_hard_one_bounds_the_partitio
     assert!(message.contains("400 open files") && message.contains("at most 200"), "{message}");
 }
 
-/// Has every sync of a node's disk fail, until it is killed.
+/// Attaches `strace` to make every disk sync of `process` fail until the tracer is killed. Returns `None` if `strace`
+/// cannot be started.
 fn fail_syncs(process: u32) -> Option<std::process::Child> {
     let tracer = Command::new("strace")
         .args([
@@ -311,10 +312,10 @@ async fn a_node_whose_state_cannot_be_synced_ends_with_one_line_and_a_code_of_it
     create(&cluster, "t").await;
     let said = cluster.log_text(0).len();
     let Some(mut tracer) = fail_syncs(cluster.process_id(0)) else {
-        eprintln!("skipped: strace is not there");
+        eprintln!("skipped: strace is not installed");
         return;
     };
-    // Each topic that is made writes to the state; before the tracer is there it goes well.
+    // Creating a topic writes to the node's state. These writes succeed until the tracer has attached.
     for number in 0.. {
         let path = format!("/v1/topics/t{number}?timeout_ms=500");
         let wanted = json!({"partitions": 1, "replication_factor": 1});
@@ -334,7 +335,7 @@ async fn a_node_whose_state_cannot_be_synced_ends_with_one_line_and_a_code_of_it
     assert_eq!(status.code(), Some(74), "{status}: {log}");
     let last: Vec<&str> = log.lines().filter(|line| line.starts_with("ottla server: ")).collect();
     assert_eq!(last.len(), 1, "{log}");
-    assert!(last[0].contains("cannot be kept") && last[0].contains("os error 5"), "{log}");
+    assert!(last[0].contains("cannot be persisted") && last[0].contains("os error 5"), "{log}");
     for noise in ["panicked", "backtrace", "SIGABRT"] {
         assert!(!log.contains(noise), "{log}");
     }

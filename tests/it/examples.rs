@@ -1,4 +1,4 @@
-//! The examples, run as they are: each with its own cluster, its output compared with what is right.
+//! Runs each example unmodified, with its own cluster, and compares its output with the expected result.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -7,15 +7,15 @@ use std::sync::OnceLock;
 const BOOK: &str = include_str!("../../examples/data/alice.txt");
 const LOG: &str = include_str!("../../examples/data/nasa-1995.log");
 
-/// Where the examples are. `cargo test` of all targets has built them; of this one alone it has not.
+/// Builds the examples and returns their directory. `cargo test` builds them only when it runs all targets.
 fn examples() -> &'static PathBuf {
     static EXAMPLES: OnceLock<PathBuf> = OnceLock::new();
     EXAMPLES.get_or_init(|| {
         let cargo = option_env!("CARGO").unwrap_or("cargo");
         let mut build = Command::new(cargo);
         build.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--workspace", "--examples"]);
-        // Cargo describes this package to its tests. Build scripts that read that would run again, here and at the next
-        // build outside.
+        // Remove the package variables that Cargo sets for tests. Build scripts that read them would rerun, both in
+        // this build and in the next regular one.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -28,7 +28,7 @@ fn examples() -> &'static PathBuf {
     })
 }
 
-/// Runs an example to its end; its lines.
+/// Runs an example to completion, and returns its output lines.
 fn run(name: &str) -> Vec<String> {
     let output = Command::new(examples().join(name)).stdin(Stdio::null()).output().unwrap();
     let (said, failed) =
@@ -124,5 +124,5 @@ fn activity_counts_visitors_paths_and_answers() {
     let expected = format!("{requests} requests by {} visitors, {bytes} bytes", hosts.len());
     assert_eq!(lines[0], expected);
     let ok = LOG.lines().filter(|line| line.contains("\" 200 ")).count();
-    assert!(lines.contains(&format!("{ok:>4}  answered 200")), "{lines:?}");
+    assert!(lines.contains(&format!("{ok:>4}  with status 200")), "{lines:?}");
 }

@@ -1,4 +1,4 @@
-//! Real processes, real kills: no acknowledged record is ever lost, and writes resume.
+//! Kills and pauses real node processes, and checks that no acknowledged record is lost and that writes resume.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options, eventually, on_engines};
@@ -14,20 +14,20 @@ on_engines! {
     a_follower_behind_the_purge_point_catches_up_through_the_marker: segment sled;
     a_paused_leader_returns_and_tells_nothing_that_is_not_committed: segment sled;
     a_leader_without_followers_gives_no_definite_answer_it_cannot_know: segment;
-    // sled gives space back to its own free list first, to the file system late.
+    // sled keeps freed space in its own free list, and returns it to the file system only later.
     a_deleted_topic_returns_its_disk_space_on_every_node: segment;
     a_wiped_disk_under_a_used_node_id_is_refused_with_a_clear_message: segment sled;
     a_node_of_another_cluster_is_refused_with_a_clear_message: segment sled;
 }
 
-/// Reads every partition through every running node and compares with what was acknowledged.
+/// Reads every partition through every running node, and compares the result with the acknowledged records.
 async fn check(cluster: &Cluster, topic: &str, ledger: &crate::harness::load::Ledger) {
     for partition in 0..PARTITIONS {
         let mut first = None;
         for at in (0..cluster.nodes.len()).filter(|at| cluster.runs(*at)) {
             let log = cluster.read_all(at, topic, partition).await;
             ledger.check(partition, &log);
-            assert_eq!(first.get_or_insert_with(|| log.clone()), &log, "every node tells the same");
+            assert_eq!(first.get_or_insert_with(|| log.clone()), &log, "all nodes return the same log");
         }
     }
 }
@@ -79,7 +79,7 @@ async fn a_paused_leader_returns_and_tells_nothing_that_is_not_committed(engine:
     load.until_more(100).await;
     let leader = cluster.leader("paused", 0).await;
     cluster.pause(leader).await;
-    // Its partitions have another leader now: more than its two neighbours' own ones move on.
+    // Wait for the paused node's partition to fail over, so that the load progresses on it too.
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     eventually("another node leads", async || {
         let view = cluster.get(others[0], "/v1/topics/paused").await?;
@@ -89,7 +89,7 @@ async fn a_paused_leader_returns_and_tells_nothing_that_is_not_committed(engine:
     .await;
     load.until_more(100).await;
     cluster.resume(leader);
-    // At once, before it has heard that it was deposed.
+    // Read from the old leader immediately, before it learns that it was deposed.
     let path = "/v1/topics/paused/partitions/0/records?offset=earliest&max_bytes=4194304";
     let told = cluster.get(leader, path).await;
     load.until_more(100).await;
@@ -100,7 +100,7 @@ async fn a_paused_leader_returns_and_tells_nothing_that_is_not_committed(engine:
         let log = cluster.read_all(others[0], "paused", 0).await;
         for record in page["records"].as_array().unwrap() {
             let (offset, value) = &log[record["offset"].as_u64().unwrap() as usize];
-            assert_eq!(record["value"], **value, "what was read at {offset} is still there");
+            assert_eq!(record["value"], **value, "the record read at {offset} is in the log");
         }
     }
 }
@@ -118,7 +118,7 @@ async fn a_leader_without_followers_gives_no_definite_answer_it_cannot_know(engi
     for at in (0..3).filter(|at| *at != leader) {
         cluster.pause(at).await;
     }
-    // Beyond what it knows, at the end, or freshly: perhaps another leader knows more.
+    // These reads must fail without a quorum, because another leader could have a longer log.
     for query in ["offset=7", "offset=latest", "offset=0&read=linearizable"] {
         let answer = cluster.client.get(path(query)).send().await.unwrap();
         let status = answer.status();
@@ -141,7 +141,7 @@ async fn a_leader_without_followers_gives_no_definite_answer_it_cannot_know(engi
     let log = cluster.read_all(leader, "alone", 0).await;
     assert_eq!(log[0], (0, "before".to_owned()));
     if outcome == "not_appended" {
-        assert_eq!(log.len(), 1, "what was said not to be appended is nowhere");
+        assert_eq!(log.len(), 1, "a record reported as not appended is not in the log");
     }
 }
 
@@ -171,7 +171,7 @@ async fn a_node_that_was_down_catches_up_and_can_lead(engine: &'static str) {
     load.until_more(500).await;
     cluster.start_node(2);
     cluster.until_in_sync("absent").await;
-    // Its word now counts: with another node gone, every acknowledged record needs it.
+    // With another node killed, every write needs the restarted node for its quorum.
     cluster.kill(0);
     load.until_more(200).await;
     let ledger = load.stop().await;
@@ -179,7 +179,7 @@ async fn a_node_that_was_down_catches_up_and_can_lead(engine: &'static str) {
 }
 
 async fn a_follower_behind_the_purge_point_catches_up_through_the_marker(engine: &'static str) {
-    // Small segments, so that a trim really purges.
+    // Use small segments, so that a trim actually purges log entries.
     let options = Options::three(engine).with_flag("--segment-bytes", 65_536);
     let mut cluster = Cluster::start(options).await;
     cluster.create_topic("purged", 1, json!({})).await;
@@ -187,7 +187,7 @@ async fn a_follower_behind_the_purge_point_catches_up_through_the_marker(engine:
     let write = async |cluster: &Cluster, count: usize| {
         let records: Vec<_> = (0..10).map(|_| json!({"value": filler})).collect();
         for _ in 0..count / 10 {
-            eventually("a write goes through", async || {
+            eventually("a write succeeds", async || {
                 let answer = cluster
                     .client
                     .post(cluster.url(0, "/v1/topics/purged/partitions/0/records"))
@@ -243,12 +243,12 @@ async fn a_deleted_topic_returns_its_disk_space_on_every_node(engine: &'static s
     cluster.until_in_sync("heavy").await;
     const WRITTEN: u64 = 40_000_000;
     for at in 0..3 {
-        assert!(cluster.disk_bytes(at) > before[at] + WRITTEN, "node {} wrote it", at + 1);
+        assert!(cluster.disk_bytes(at) > before[at] + WRITTEN, "node {} has the data", at + 1);
     }
     let deleted = cluster.client.delete(cluster.url(1, "/v1/topics/heavy")).send().await.unwrap();
     assert_eq!(deleted.status(), 204);
     for at in 0..3 {
-        eventually("the space returns", async || {
+        eventually("the disk space is freed", async || {
             (cluster.disk_bytes(at) < before[at] + WRITTEN / 10).then_some(())
         })
         .await;
@@ -262,10 +262,10 @@ async fn a_wiped_disk_under_a_used_node_id_is_refused_with_a_clear_message(engin
     cluster.start_node(2);
     let status = cluster.until_ended(2).await;
     let text = cluster.log_text(2);
-    assert_eq!(status.code(), Some(78), "no restart helps: {text}");
-    assert!(text.contains("does not take node 3 with this disk"), "{text}");
+    assert_eq!(status.code(), Some(78), "expected a configuration error: {text}");
+    assert!(text.contains("does not accept node 3 with this disk"), "{text}");
     assert!(text.contains("needs a node id that was never used"), "{text}");
-    // Whoever refused it says the rest in his own log.
+    // The peer that rejected the node logs the details.
     let logs = cluster.log_text(0) + &cluster.log_text(1);
     assert!(logs.contains("node 3 is registered with disk"), "{logs}");
     let health = cluster.get(0, "/v1/cluster/health").await.unwrap();
@@ -276,15 +276,15 @@ async fn a_wiped_disk_under_a_used_node_id_is_refused_with_a_clear_message(engin
 async fn a_node_of_another_cluster_is_refused_with_a_clear_message(engine: &'static str) {
     let mut cluster = Cluster::start(Options::three(engine)).await;
     let stranger = Cluster::start(Options { nodes: 1, ..Options::three(engine) }).await;
-    // The stranger's disk, started as a node that the cluster expects.
+    // Start node 3 of the cluster with the data directory of the other cluster's node.
     drop_and_move(stranger, &mut cluster).await;
     let status = cluster.until_ended(2).await;
     let text = cluster.log_text(2);
     assert_eq!(status.code(), Some(78), "{text}");
-    assert!(text.contains("node 1"), "it says whose the disk is: {text}");
+    assert!(text.contains("node 1"), "the error names the disk's owner: {text}");
 }
 
-/// Ends the stranger and starts the cluster's third node on the stranger's data.
+/// Stops the single-node cluster `stranger`, and restarts the third node of `cluster` with its data directory.
 async fn drop_and_move(mut stranger: Cluster, cluster: &mut Cluster) {
     stranger.terminate(0).await;
     cluster.kill(2);
@@ -308,7 +308,7 @@ async fn a_node_without_a_replica_leaves_a_leader_that_hangs() {
     produce().await;
     let leader = cluster.leader("t", 0).await;
     cluster.pause(leader).await;
-    eventually("it has a successor", async || {
+    eventually("a new leader is elected", async || {
         cluster.get(outsider, "/v1/topics/t").await?["partitions"][0]["leader"].as_u64()
     })
     .await;

@@ -1,4 +1,4 @@
-//! Five nodes with five replicas: two may die, and nothing is lost or stopped.
+//! A cluster of five nodes with five replicas survives two node failures without losing records or availability.
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Options};

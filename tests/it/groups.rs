@@ -1,4 +1,4 @@
-//! Consumer groups on three brokers in one process: any of them does what it is asked.
+//! Consumer groups on three in-process brokers, each of which can serve any request.
 
 use crate::consumers::{
     Client, Given, Member, at, commit, committed, create, deadline, group, joining, produce, topic,
@@ -20,7 +20,7 @@ fn all(name: &str, partitions: u32) -> BTreeSet<TopicPartition> {
     (0..partitions).map(|partition| at(name, partition)).collect()
 }
 
-/// The node that coordinates the group.
+/// Queries node `ask` and returns the index of the node that coordinates the group.
 async fn coordinator(cluster: &Cluster, ask: usize, name: &str) -> usize {
     let view = cluster.broker(ask).groups().describe(&group(name)).await.unwrap();
     usize::try_from(view.coordinator).unwrap() - 1
@@ -48,7 +48,7 @@ async fn a_member_reads_through_any_node_and_goes_on_where_another_left() {
     let mut other = Member::join(cluster.broker(1), joining("g", topics(&["t"]))).await;
     assert_eq!(values(&other.poll_for(1).await), ["c"]);
 
-    // Another group has everything of its own.
+    // A second group independently receives all records.
     let mut broadcast = Member::join(cluster.broker(1), joining("h", topics(&["t"]))).await;
     assert_eq!(broadcast.poll_for(5).await.len(), 5);
     let names: Vec<String> =
@@ -71,12 +71,12 @@ async fn members_share_the_partitions_and_a_silent_one_loses_its_own() {
     let (ones, twos) = (one.assigned().await, two.assigned().await);
     assert!(ones.is_disjoint(&twos), "{ones:?} {twos:?}");
     assert_eq!(&ones | &twos, all("t", 4));
-    // From now on nobody hears of two.
+    // Member two stops polling, so its session expires.
     one.poll_until("one has all again", |assigned| *assigned == all("t", 4)).await;
     let error = two.try_poll(Duration::ZERO).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::UnknownMember, "{error}");
 
-    // Another subscription gives away what is not wanted any more.
+    // Changing the subscription revokes the partitions that no longer match.
     let (name, id) = (group("g"), one.id.clone());
     cluster.broker(2).groups().subscribe(&name, &id, topics(&["none"]), deadline()).await.unwrap();
     one.poll_until("one has nothing", BTreeSet::is_empty).await;
@@ -92,7 +92,7 @@ async fn two_hundred_members_that_come_at_once_are_settled_soon() {
     let join = joining("g", topics(&["t"]));
     let mut members: Vec<Client> =
         join_all((0..200).map(|_| Client::join(broker, join.clone()))).await;
-    eventually("everybody has what it is to have", async || {
+    eventually("the group is stable", async || {
         join_all(members.iter_mut().map(Client::beat)).await;
         let view = broker.groups().describe(&group("g")).await.unwrap();
         (view.state == "stable").then_some(())
@@ -101,7 +101,7 @@ async fn two_hundred_members_that_come_at_once_are_settled_soon() {
     join_all(members.iter_mut().map(Client::beat)).await;
     let shares = members.iter().map(|member| member.assignment.assigned.clone());
     let given: Vec<TopicPartition> = shares.flatten().collect();
-    assert_eq!(given.len(), all("t", PARTITIONS).len(), "nothing is given twice");
+    assert_eq!(given.len(), all("t", PARTITIONS).len(), "no partition is assigned twice");
     assert_eq!(given.into_iter().collect::<BTreeSet<_>>(), all("t", PARTITIONS));
     cluster.stop().await;
 }
@@ -116,8 +116,8 @@ async fn a_stale_generation_is_fenced_and_partitions_move_through_nobodys_hands(
     let before = one.assignment.generation;
     let mut two = Client::join(broker, joining("g", topics(&["t"]))).await;
 
-    // One is told what to give away, and has it until it says that it did.
-    let told = eventually("one is told of the new generation", async || {
+    // Member one is asked to revoke a partition, and owns it until it acknowledges the new generation.
+    let told = eventually("one receives the new generation", async || {
         let told = one.try_beat(Some(before)).await.unwrap();
         (told.generation > before).then_some(told)
     })
@@ -132,7 +132,7 @@ async fn a_stale_generation_is_fenced_and_partitions_move_through_nobodys_hands(
 
     one.assignment = told;
     one.beat().await;
-    two.beat_until("two has what one gave away", |told| told.assigned.contains(&moves)).await;
+    two.beat_until("two has the revoked partition", |told| told.assigned.contains(&moves)).await;
     let error = one.commit(before, &moves, 8).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::StaleGeneration, "{error}");
     let error = one.commit(one.assignment.generation, &moves, 8).await.unwrap_err();
@@ -153,20 +153,20 @@ async fn who_does_not_release_in_time_is_expelled_or_made_to() {
     let quick =
         |name: &str| JoinGroup { rebalance_timeout: Some(SOON), ..joining(name, topics(&["t"])) };
     let mut stubborn = Client::join(broker, quick("fetches")).await;
-    stubborn.beat_until("it has both", |told| told.assigned.len() == 2).await;
+    stubborn.beat_until("the first has both", |told| told.assigned.len() == 2).await;
     let old = stubborn.assignment.generation;
     let mut next = Client::join(broker, quick("fetches")).await;
-    // It lives, and acknowledges nothing.
+    // The first member keeps sending heartbeats, but never acknowledges the new generation.
     let error =
-        eventually("it is expelled", async || stubborn.try_beat(Some(old)).await.err()).await;
+        eventually("it is evicted", async || stubborn.try_beat(Some(old)).await.err()).await;
     assert_eq!(error.kind, ErrorKind::UnknownMember, "{error}");
     next.beat_until("the next has both", |told| told.assigned.len() == 2).await;
 
     let mut idle = Member::join(broker, quick("is-read-for")).await;
-    idle.poll_until("it has both", |assigned| assigned.len() == 2).await;
+    idle.poll_until("the first has both", |assigned| assigned.len() == 2).await;
     let mut next = Member::join(broker, quick("is-read-for")).await;
     next.poll_until("the next has one", |assigned| assigned.len() == 1).await;
-    assert_eq!(idle.assigned().await.len(), 1, "it stays a member");
+    assert_eq!(idle.assigned().await.len(), 1, "the idle member stays in the group");
     cluster.stop().await;
 }
 
@@ -180,7 +180,7 @@ async fn a_static_member_comes_back_without_a_rebalance_and_fences_its_former_se
         ..joining("g", topics(&["t"]))
     };
     let mut before = Client::join(broker, join.clone()).await;
-    before.beat_until("it has both", |told| told.assigned.len() == 2).await;
+    before.beat_until("both partitions are assigned", |told| told.assigned.len() == 2).await;
     let after = Client::join(cluster.broker(1), join).await;
     assert_eq!(after.assignment.assigned, before.assignment.assigned);
     assert_eq!(after.assignment.generation, before.assignment.generation);
@@ -198,27 +198,27 @@ async fn topics_that_come_grow_and_go_are_noticed() {
     create(broker, "logs-a", 1).await;
     let pattern = Subscription::Pattern(TopicPattern::new("logs-.*").unwrap());
     let mut member = Member::join(broker, joining("g", pattern)).await;
-    member.poll_until("the topic that is there", |has| *has == all("logs-a", 1)).await;
+    member.poll_until("the existing topic is assigned", |has| *has == all("logs-a", 1)).await;
     broker.cluster().add_partitions(&topic("logs-a"), 2, deadline()).await.unwrap();
     create(broker, "logs-b", 1).await;
     create(broker, "other", 1).await;
     let both = &all("logs-a", 2) | &all("logs-b", 1);
-    member.poll_until("the new ones", |has| *has == both).await;
+    member.poll_until("the new partitions are assigned", |has| *has == both).await;
     produce(broker, &at("logs-a", 1), &["grown"]).await;
     produce(broker, &at("logs-b", 0), &["made"]).await;
     let mut given = member.poll_for(2).await;
     given.sort();
     assert_eq!(values(&given), ["grown", "made"]);
-    // An empty poll says that they were received.
+    // The next poll confirms that the records were received.
     member.poll(Duration::ZERO).await;
-    eventually("they are committed", async || {
+    eventually("the offsets are committed", async || {
         member.poll(Duration::ZERO).await;
         (committed(broker, "g").await.len() == 2).then_some(())
     })
     .await;
     broker.cluster().delete_topic(&topic("logs-b"), deadline()).await.unwrap();
-    member.poll_until("the deleted one is gone", |has| *has == all("logs-a", 2)).await;
-    eventually("so is its offset", async || {
+    member.poll_until("the deleted topic is revoked", |has| *has == all("logs-a", 2)).await;
+    eventually("the deleted topic's offset is removed", async || {
         let left = committed(broker, "g").await;
         (left.keys().collect::<Vec<_>>() == [&("logs-a".to_owned(), 1)]).then_some(())
     })
@@ -240,10 +240,10 @@ async fn an_answer_that_was_lost_is_given_again() {
     let before = member.received;
     assert_eq!(values(&member.poll_for(1).await), ["b"]);
     member.received = before;
-    assert_eq!(values(&member.poll(Duration::ZERO).await), ["b"], "it says that b did not come");
+    assert_eq!(values(&member.poll(Duration::ZERO).await), ["b"], "unconfirmed b is redelivered");
     assert!(member.poll(Duration::ZERO).await.is_empty());
 
-    // What the next leader does not know as received comes again, and nothing is left out.
+    // A new coordinator redelivers the records that it does not know were received, and skips none.
     produce(cluster.broker(0), &at("t", 0), &["c"]).await;
     assert_eq!(values(&member.poll_for(1).await), ["c"]);
     produce(cluster.broker(0), &at("t", 0), &["d"]).await;
@@ -267,7 +267,7 @@ async fn where_latest_began_is_kept_when_the_coordinator_changes() {
         ..joining("g", topics(&["t"]))
     };
     let mut member = Member::join(cluster.broker(0), join).await;
-    member.poll_until("it has the partition", |has| has.len() == 1).await;
+    member.poll_until("the partition is assigned", |has| has.len() == 1).await;
     assert!(member.poll(Duration::ZERO).await.is_empty());
     let old = coordinator(&cluster, 0, "g").await;
     cluster.stop_node(old).await;
@@ -290,7 +290,7 @@ async fn latest_is_from_when_the_group_joined_and_all_of_what_came_later() {
         ..joining("g", pattern)
     };
     let mut member = Member::join(cluster.broker(1), join.clone()).await;
-    // Nothing was polled yet.
+    // This record is produced after the join but before the first poll.
     produce(cluster.broker(0), &at("logs-a", 0), &["0 since"]).await;
     assert_eq!(values(&member.poll_for(1).await), ["0 since"]);
     cluster.broker(1).cluster().add_partitions(&topic("logs-a"), 3, deadline()).await.unwrap();
@@ -306,12 +306,12 @@ async fn latest_is_from_when_the_group_joined_and_all_of_what_came_later() {
     };
     assert_eq!(sorted(member.poll_for(4).await), ["1", "2", "3", "4"]);
 
-    // It goes without a commit: the next one begins where the group began.
+    // The member leaves without committing, so the next member starts at the group's start offsets.
     member.leave().await;
     let mut other = Member::join(cluster.broker(2), join).await;
     assert_eq!(sorted(other.poll_for(5).await), ["0 since", "1", "2", "3", "4"]);
 
-    // Of a topic that is made anew nothing was read.
+    // A recreated topic is read from its beginning.
     cluster.broker(0).cluster().delete_topic(&topic("logs-b"), deadline()).await.unwrap();
     create(cluster.broker(0), "logs-b", 1).await;
     produce(cluster.broker(0), &at("logs-b", 0), &["5", "6"]).await;
@@ -358,7 +358,7 @@ async fn acknowledged_commits_and_generations_outlive_the_coordinators_leader() 
     let committer = Client { group: group("g"), broker: broker.clone(), ..committer };
     let place = one.assignment.assigned.first().unwrap().clone();
 
-    // In the middle of a rebalance, and of commits.
+    // Stop the coordinator during a rebalance and while commits are in flight.
     let mut two = Client::join(&broker, join).await;
     let generation = one.assignment.generation;
     let commits = tokio::spawn(async move {
@@ -386,7 +386,7 @@ async fn a_group_outlives_a_restart_of_all_its_brokers() {
     member.poll_for(2).await;
     let before = cluster.broker(0).groups().describe(&group("g")).await.unwrap();
     commit(cluster.broker(0), &group("other"), Committer::Nobody, &at("t", 1), 0).await.unwrap();
-    // A handle on a broker would keep its data directory.
+    // Drop the broker handle, which would otherwise keep the data directory locked.
     let Member { broker, group: name, id, received } = member;
     drop(broker);
     for node in 0..3 {
@@ -402,10 +402,10 @@ async fn a_group_outlives_a_restart_of_all_its_brokers() {
     .await;
     assert_eq!((after.generation, after.members), (before.generation, before.members));
     assert_eq!(committed(&broker, "other").await[&("t".into(), 1)], Some(0));
-    // The member goes on, from what is committed.
+    // The member resumes from the committed offsets.
     let mut member = Member { broker: broker.clone(), group: name, id, received };
     produce(&broker, &at("t", 0), &["c"]).await;
-    let given = eventually("the last record comes", async || {
+    let given = eventually("the last record arrives", async || {
         let given = member.try_poll(SOON).await.ok()?;
         given.iter().any(|(_, value)| value == "c").then_some(given)
     })
@@ -414,7 +414,7 @@ async fn a_group_outlives_a_restart_of_all_its_brokers() {
     cluster.stop().await;
 }
 
-/// The first indices of the segments of a node's log of a Raft group, in order.
+/// Returns the first index of each segment of a Raft group's log on a node, in ascending order.
 fn segments(cluster: &Cluster, node: usize, raft_group: u64) -> Vec<u64> {
     let dir = cluster.data(node).join("segments").join(raft_group.to_string());
     let files = std::fs::read_dir(dir).into_iter().flatten();
@@ -426,7 +426,7 @@ fn segments(cluster: &Cluster, node: usize, raft_group: u64) -> Vec<u64> {
     firsts
 }
 
-/// Changes all it can of a topic, again and again: about 500 bytes of a command each time.
+/// Alters many settings of a topic `times` times. Each change writes a metadata command of about 500 bytes.
 async fn alter_often(broker: &Broker, name: &str, times: u64) {
     for time in 1..=times {
         let number = (u64::MAX / 4 + time).to_string();
@@ -450,7 +450,7 @@ async fn alter_often(broker: &Broker, name: &str, times: u64) {
     }
 }
 
-/// Commits the offsets to `last`, each with as much metadata as there may be.
+/// Commits the offsets from 1 to `last`, each with metadata of the maximum size.
 async fn commit_often(broker: &Broker, name: &str, at: &TopicPartition, last: u64) {
     for offset in 1..=last {
         let (at, metadata) = (at.clone(), "m".repeat(4096));
@@ -462,7 +462,7 @@ async fn commit_often(broker: &Broker, name: &str, at: &TopicPartition, last: u6
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpoints() {
-    /// The metadata and the only coordinator; between them is the topic's partition.
+    /// The Raft group ids of the metadata and of the only coordinator. Group 1 is the topic's partition.
     const LOGS: [u64; 2] = [0, 2];
     const COMMITS: u64 = 100;
     const ALTERATIONS: u64 = 400;
@@ -477,7 +477,7 @@ async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpo
     let first = coordinator(&cluster, 0, "g").await;
     let away = (first + 1) % 3;
     for log in LOGS {
-        assert_eq!(segments(&cluster, away, log), [0], "log {log} begins at its beginning");
+        assert_eq!(segments(&cluster, away, log), [0], "log {log} starts at index 0");
     }
     cluster.stop_node(away).await;
 
@@ -486,7 +486,7 @@ async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpo
     for (node, log) in
         [first, (first + 2) % 3].into_iter().flat_map(|node| LOGS.map(|log| (node, log)))
     {
-        eventually("all but the last segments are gone", async || {
+        eventually("all but the last segments are purged", async || {
             let firsts = segments(&cluster, node, log);
             (firsts[0] > 0 && firsts.len() <= 3).then_some(())
         })
@@ -495,12 +495,12 @@ async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpo
 
     cluster.start_node(away).await;
     for log in LOGS {
-        eventually("the log of who was away begins anew", async || {
+        eventually("the restarted node's log starts at a checkpoint", async || {
             (*segments(&cluster, away, log).first()? > 0).then_some(())
         })
         .await;
     }
-    // All of it again from disk.
+    // Restart all nodes, so that they recover their state from disk.
     for node in 0..3 {
         cluster.stop_node(node).await;
     }
@@ -510,14 +510,14 @@ async fn logs_of_commands_stay_short_and_who_was_away_goes_on_from_their_checkpo
     let number = (u64::MAX / 4 + ALTERATIONS).to_string();
     for node in 0..3 {
         let broker = cluster.broker(node);
-        eventually("every node knows the last alteration", async || {
+        eventually("every node has the last change", async || {
             let settings = broker.cluster().settings(&topic("t")).ok()?;
             settings.iter().find(|row| row.name == "retention.ms" && row.value == number)?;
             Some(())
         })
         .await;
     }
-    // Who was away leads, sooner or later.
+    // Restart the coordinator until the node that was down takes over.
     loop {
         let leader = eventually("the group has a coordinator", async || {
             let view = cluster.broker(away).groups().describe(&group("g")).await.ok()?;
@@ -598,7 +598,7 @@ async fn a_member_goes_where_it_is_sent_and_begins_anew_where_records_are_gone()
     for partition in 0..2 {
         produce(broker, &at("t", partition), &["a", "b", "c"]).await;
     }
-    // One partition, by hand.
+    // Assign one partition manually.
     let manual = Subscription::Manual([at("t", 0)].into());
     let join = JoinGroup { auto_commit: false, ..joining("g", manual) };
     let mut member = Member::join(broker, join.clone()).await;
@@ -613,7 +613,7 @@ async fn a_member_goes_where_it_is_sent_and_begins_anew_where_records_are_gone()
     assert_eq!(seek(SeekTo::Timestamp(0)).await, [(at("t", 0), Some(0))]);
     assert_eq!(seek(SeekTo::Offset(2)).await, [(at("t", 0), Some(2))]);
     assert_eq!(values(&member.poll_for(1).await), ["c"]);
-    assert!(committed(broker, "g").await.is_empty(), "nobody has committed");
+    assert!(committed(broker, "g").await.is_empty(), "no offset is committed yet");
     broker.groups().commit_received(&group("g"), &member.id, deadline()).await.unwrap();
     assert_eq!(committed(broker, "g").await[&("t".into(), 0)], Some(3));
     let sent = vec![(at("t", 1), SeekTo::Beginning)];
@@ -628,7 +628,7 @@ async fn a_member_goes_where_it_is_sent_and_begins_anew_where_records_are_gone()
         ..joining("strict", Subscription::Manual([at("t", 0)].into()))
     };
     let mut strict = Member::join(broker, strict).await;
-    let error = eventually("it has nowhere to begin", async || {
+    let error = eventually("the poll fails without a start offset", async || {
         strict.try_poll(Duration::from_millis(100)).await.err()
     })
     .await;

@@ -1,5 +1,5 @@
-//! What a poll gave counts as received once its answer arrived, and not before: whatever becomes of the
-//! answer, its records are given again, and nothing is committed that nobody has.
+//! Polled records count as received only once the response has reached the client. If the response is lost, the records
+//! are redelivered, and their offsets are not committed.
 
 use crate::consumers::{
     Member, at, committed, create, deadline, group, joining, produce, topics, values,
@@ -14,16 +14,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a poll waits.
+/// The wait time of a long poll.
 const LONG: Duration = Duration::from_secs(3);
 
-/// The node that coordinates the group.
+/// Returns the index of the node that coordinates the group.
 async fn coordinator(cluster: &Cluster, name: &str) -> usize {
     let view = cluster.broker(0).groups().describe(&group(name)).await.unwrap();
     usize::try_from(view.coordinator).unwrap() - 1
 }
 
-/// A partition of `t` that another node leads.
+/// Returns a partition of `t` whose leader is not node `than`, and the index of that leader.
 async fn led_elsewhere(cluster: &Cluster, than: usize) -> (u32, usize) {
     eventually("a partition is led elsewhere", async || {
         for partition in 0..6 {
@@ -40,10 +40,11 @@ async fn led_elsewhere(cluster: &Cluster, than: usize) -> (u32, usize) {
     .await
 }
 
-/// Three nodes whose answers can be lost, and the topic `t`.
+/// Starts three nodes whose responses to each other can be dropped, and creates the topic `t`.
 async fn cluster() -> (Cluster, Ways) {
     let mut cluster = Cluster::prepare(3, |config| {
-        // A busy machine is no reason for another coordinator, which would give again what is not committed.
+        // Use long election timeouts so that a busy machine causes no coordinator failover, which would redeliver
+        // uncommitted records.
         config.election_min = Duration::from_secs(3);
         config.election_max = Duration::from_secs(5);
     });
@@ -62,17 +63,17 @@ async fn a_poll_whose_delivery_was_not_confirmed_has_given_nothing() {
     let session_timeout = Some(Duration::from_mins(2));
     let join = JoinGroup { session_timeout, ..joining("g", topics(&["t"])) };
     let mut member = Member::join(cluster.broker(0), join).await;
-    member.poll_until("it has all", |has| has.len() == 6).await;
+    member.poll_until("all partitions are assigned", |has| has.len() == 6).await;
     let coordinator = coordinator(&cluster, "g").await;
     let (partition, leader) = led_elsewhere(&cluster, coordinator).await;
     let other = (0..3).find(|node| *node != coordinator && *node != leader).unwrap();
     member.broker = cluster.broker(other).clone();
-    // It names no delivery, as those of the other dialect cannot.
+    // Send no delivery number, like a REST Proxy v2 client, which cannot send one.
     member.received = None;
     let mut waiting = member.clone();
     let poll = tokio::spawn(async move { waiting.try_poll(LONG).await });
     let at_leader = cluster.broker(leader);
-    eventually("it waits for records", async || (at_leader.metrics().fetches > 0).then_some(()))
+    eventually("the fetch waits", async || (at_leader.metrics().fetches > 0).then_some(()))
         .await;
     ways.lose_answers_of(coordinator);
     produce(cluster.broker(leader), &at("t", partition), &["a"]).await;
@@ -80,7 +81,7 @@ async fn a_poll_whose_delivery_was_not_confirmed_has_given_nothing() {
     assert!(error.row().retriable, "{error}");
     ways.heal(coordinator);
 
-    let again = eventually("it is given again", async || {
+    let again = eventually("the record is redelivered", async || {
         member.received = None;
         let given = member.try_poll(Duration::from_secs(1)).await.ok()?;
         (!given.is_empty()).then_some(given)
@@ -110,14 +111,14 @@ async fn a_deletion_whose_answer_was_lost_has_deleted() {
     cluster.stop().await;
 }
 
-/// A member of either dialect over HTTP.
+/// A group member that uses either the native HTTP API or REST Proxy v2.
 struct Http<'a> {
     cluster: &'a Cluster,
     path: String,
-    /// Where the native dialect has the same member.
+    /// The member's path in the native API.
     native: String,
     accept: &'static str,
-    /// How it asks to wait for records.
+    /// The query parameter that makes a poll wait for records.
     wait: &'static str,
 }
 
@@ -125,7 +126,7 @@ impl<'a> Http<'a> {
     async fn native(cluster: &'a Cluster, name: &str) -> Self {
         let wanted = json!({ "topics": ["t"], "member_id": "m", "auto_offset_reset": "earliest" });
         let path = format!("/v1/groups/{name}/members");
-        // One that exists was made by a request whose answer was lost.
+        // Status 409 means that an earlier attempt created the member, but its response was lost.
         done(&[201, 409], || cluster.client(0).ask(Method::POST, &path).json(&wanted)).await;
         let path = format!("{path}/m");
         let native = path.clone();
@@ -145,7 +146,7 @@ impl<'a> Http<'a> {
         Self { cluster, path, native, accept, wait: "timeout=30000" }
     }
 
-    /// Polls through a node on a connection of its own; the values in the answer.
+    /// Polls through `node` on a new connection, and returns the record values, or `None` if the poll failed.
     async fn poll(&self, node: usize) -> Option<Vec<Value>> {
         let path = format!("{}/records", self.path);
         let response = self
@@ -165,15 +166,15 @@ impl<'a> Http<'a> {
         Some(records.iter().map(|record| record["value"].clone()).collect())
     }
 
-    /// Polls until something comes.
+    /// Polls until records arrive, and returns their values.
     async fn next(&self, node: usize) -> Vec<Value> {
-        eventually("something comes", async || {
+        eventually("records arrive", async || {
             self.poll(node).await.filter(|values| !values.is_empty())
         })
         .await
     }
 
-    /// Polls, reads the beginning of the answer and closes the connection.
+    /// Polls, reads only the beginning of the response, and closes the connection.
     async fn poll_half(&self, node: usize) {
         let mut stream = TcpStream::connect(self.cluster.address(node)).await.unwrap();
         let request = format!(
@@ -191,7 +192,8 @@ impl<'a> Http<'a> {
         done(&[204, 404], || self.cluster.client(node).ask(Method::DELETE, &self.path)).await;
     }
 
-    /// The term of its coordinator, which is in the numbers of deliveries. Only where nothing is to be given.
+    /// Returns the coordinator's Raft term, which is encoded in delivery numbers. This polls, so call it only when no
+    /// records are pending.
     async fn term(&self) -> u64 {
         let path = format!("{}/records", self.native);
         let response = done(&[200], || self.cluster.client(0).get(&path)).await;
@@ -199,9 +201,9 @@ impl<'a> Http<'a> {
     }
 }
 
-/// Asks until it is answered with one of these.
+/// Repeats a request until the response has one of the `expected` statuses.
 async fn done(expected: &[u16], ask: impl Fn() -> RequestBuilder) -> Response {
-    eventually("it is done", async || {
+    eventually("the request has an expected status", async || {
         let response = ask().send().await.unwrap();
         let status = response.status().as_u16();
         assert!(expected.contains(&status) || status >= 500, "{status}");
@@ -216,7 +218,7 @@ async fn an_answer_that_its_caller_did_not_read_to_the_end_is_given_again() {
     let native = Http::native(&cluster, "native").await;
     let v2 = Http::v2(&cluster, "v2").await;
     for (name, member) in [("native", &native), ("v2", &v2)] {
-        eventually("it has the partitions", async || {
+        eventually("all partitions are assigned", async || {
             let view = cluster.client(0).json(&format!("/v1/groups/{name}")).await;
             member.poll(1).await;
             (view["members"][0]["assigned"].as_array()?.len() == 6).then_some(())
@@ -226,12 +228,12 @@ async fn an_answer_that_its_caller_did_not_read_to_the_end_is_given_again() {
     let long = "x".repeat(800 << 10);
     produce(cluster.broker(0), &at("t", 0), &[&json!(long).to_string()]).await;
     for (name, member) in [("native", &native), ("v2", &v2)] {
-        // Through the node that answered, and through another one, which asks it.
+        // Poll both through the node that sent the previous response and through another node, which has to query it.
         for node in [1, 2, 1] {
             member.poll_half(node).await;
         }
         assert_eq!(member.next(2).await.len(), 1);
-        assert_eq!(member.poll(1).await, Some(Vec::new()), "what arrived counts");
+        assert_eq!(member.poll(1).await, Some(Vec::new()), "received records are not redelivered");
         assert_eq!(committed(cluster.broker(0), name).await[&("t".to_owned(), 0)], Some(1));
     }
     cluster.stop().await;
@@ -248,8 +250,8 @@ async fn who_goes_has_received_what_arrived() {
         if arrives {
             member.next(1).await;
         } else {
-            // It has to have the partition first, which comes with a poll.
-            eventually("it has the partition", async || {
+            // The partition must be in the target assignment first. The member acquires it with its next poll.
+            eventually("the target assignment has all partitions", async || {
                 let view = cluster.client(0).json(&format!("/v1/groups/{name}")).await;
                 let target = view["members"][0]["target"].as_array()?.len();
                 (target == 6).then_some(())
@@ -282,13 +284,13 @@ async fn what_arrived_comes_once_through_whichever_node_it_is_asked_for() {
             expected.push(number);
             let node = usize::try_from(number % 3).unwrap();
             while given.last().map(number_of) != Some(number) {
-                // One that was answered with an error has given nothing.
+                // A poll that fails delivers no records.
                 given.extend(member.poll(node).await.unwrap_or_default());
             }
         }
         let mut given: Vec<u64> = given.iter().map(number_of).collect();
         if member.term().await != term {
-            // Another coordinator gives again what was not committed yet.
+            // A new coordinator redelivers uncommitted records, so drop the duplicates.
             let mut last = None;
             given.retain(|number| {
                 let is_new = last.is_none_or(|last| *number > last);
@@ -301,7 +303,7 @@ async fn what_arrived_comes_once_through_whichever_node_it_is_asked_for() {
     cluster.stop().await;
 }
 
-/// The number that a value is: in the native dialect as text.
+/// Parses a record value as a number. The native API returns the value as a string.
 fn number_of(value: &Value) -> u64 {
     value.as_u64().unwrap_or_else(|| value.as_str().unwrap().parse().unwrap())
 }

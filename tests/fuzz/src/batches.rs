@@ -1,4 +1,4 @@
-//! Record batches and their codecs, beside the decoders of two other implementations.
+//! Fuzzes record batch decoding and decompression, and compares the results with two other implementations.
 
 use crate::memory::Bound;
 use bytes::Bytes;
@@ -7,16 +7,17 @@ use protocol::batch::{BatchError, Compression, HEADER_BYTES, Record, RecordBatch
 use rskafka::protocol::record as others;
 use rskafka::protocol::traits::ReadType;
 
-/// What a batch may inflate to here.
+/// The limit on the decompressed size of a batch in these targets.
 const INFLATED_BYTES_MAX: usize = 1 << 20;
-/// What a codec may take beside what it inflates: two blocks of LZ4 and the distance are 12.1 MiB.
+/// The memory bound for decoding a batch. In addition to its output, LZ4 needs 12.1 MiB for two blocks and its window.
 const BATCH: Bound = Bound { per_byte: 64, besides: 3 * INFLATED_BYTES_MAX + (13 << 20) };
-/// Where a batch has the length of what follows, its checksum, and the first byte that this covers.
+/// The byte offset of the batch length field. The CRC starts at `CRC_AT` and covers the bytes from `CRC_END`.
 const LENGTH_AT: usize = 8;
 const CRC_AT: usize = 17;
 const CRC_END: usize = 21;
 
-/// A batch whose length and checksum are set right, so that they hide nothing behind them.
+/// Fuzzes a record batch. The length and CRC are corrected first, so that the input reaches the code behind these
+/// checks.
 pub fn batches(input: &[u8]) {
     let mut bytes = input.to_vec();
     seal(&mut bytes);
@@ -30,14 +31,14 @@ pub fn batches(input: &[u8]) {
         Ok((batch, records)) => {
             assert_eq!(batch.validate_records(INFLATED_BYTES_MAX), Ok(()));
             compare(&batch, &records);
-            // It takes longer than all else, so only some inputs have it, always the same ones.
+            // Rebuilding is the slowest step, so it runs only for a deterministic sample of the inputs.
             if bytes[CRC_AT] % 8 == 0 {
                 rebuild(&batch, &records);
             }
         }
         Err(error) => assert!(error.to_string().starts_with("record batch: "), "{error}"),
     }
-    // As a log has it: compacted perhaps, or with the time of the log.
+    // Also decode the input as stored batches, which may be compacted or use the log append time.
     if let Ok(stored) = BATCH.hold(bytes.len(), || RecordBatch::split_stored(bytes)) {
         for batch in stored {
             drop(BATCH.hold(batch.bytes().len(), || batch.check_copied(INFLATED_BYTES_MAX)));
@@ -57,9 +58,9 @@ fn seal(batch: &mut [u8]) {
     batch[CRC_AT..][..4].copy_from_slice(&crc);
 }
 
-/// The other implementations find the same records, where they read them at all.
+/// Checks that the other implementations decode the same records, if they accept the batch.
 fn compare(batch: &RecordBatch, records: &[Record]) {
-    // They take room for what a batch says that it has; here it was found to be true.
+    // Their decoders allocate for the sizes that a batch declares. Ottla's decoder has already validated these sizes.
     let codec = batch.compression();
     if codec != Compression::Zstd {
         let read = theirs::RecordBatchDecoder::decode(&mut batch.bytes().clone());
@@ -68,7 +69,7 @@ fn compare(batch: &RecordBatch, records: &[Record]) {
                 assert_eq!(set.records.len(), records.len(), "{codec}");
                 set.records.iter().zip(records).for_each(|(theirs, ours)| same(theirs, ours));
             }
-            Err(error) => assert!(is_stricter(records), "{codec}: kafka-protocol says {error:#}"),
+            Err(error) => assert!(is_stricter(records), "{codec}: kafka-protocol failed: {error:#}"),
         }
     }
     if codec != Compression::Lz4 {
@@ -76,7 +77,7 @@ fn compare(batch: &RecordBatch, records: &[Record]) {
         match others::RecordBatch::read(&mut bytes) {
             Ok(read) => {
                 let others::ControlBatchOrRecords::Records(found) = read.records else {
-                    panic!("a control batch was taken");
+                    panic!("a control batch was accepted");
                 };
                 assert_eq!(found.len(), records.len(), "{codec}");
                 for (other, ours) in found.iter().zip(records) {
@@ -89,12 +90,12 @@ fn compare(batch: &RecordBatch, records: &[Record]) {
                     assert!(headers.eq(own), "{other:?} {ours:?}");
                 }
             }
-            Err(error) => assert!(is_stricter(records), "{codec}: rskafka says {error}"),
+            Err(error) => assert!(is_stricter(records), "{codec}: rskafka failed: {error}"),
         }
     }
 }
 
-/// Whether others refuse a batch for a header: for a name that is not UTF-8, or a value that is null.
+/// Returns whether the other decoders may reject these records because a header has a non-UTF-8 name or a null value.
 fn is_stricter(records: &[Record]) -> bool {
     let mut headers = records.iter().flat_map(|record| &record.headers);
     headers.any(|header| header.value.is_none() || header.name.contains('\u{fffd}'))
@@ -103,14 +104,14 @@ fn is_stricter(records: &[Record]) -> bool {
 fn same(theirs: &theirs::Record, ours: &Record) {
     assert_eq!(theirs.timestamp, ours.timestamp);
     assert_eq!((&theirs.key, &theirs.value), (&ours.key, &ours.value));
-    // They keep the last header of a name.
+    // `kafka-protocol` keeps only the last header with a given name.
     for (name, value) in &theirs.headers {
         let last = ours.headers.iter().rfind(|header| *header.name == **name);
         assert_eq!(last.map(|header| &header.value), Some(value), "{name:?}");
     }
 }
 
-/// The same records come back from every codec, and from what compaction leaves.
+/// Checks that recompressing, rebuilding and compacting the batch preserve its records.
 fn rebuild(batch: &RecordBatch, records: &[Record]) {
     for codec in [Compression::None, Compression::Lz4] {
         let again = batch.clone().recompress(codec, INFLATED_BYTES_MAX);
@@ -123,21 +124,22 @@ fn rebuild(batch: &RecordBatch, records: &[Record]) {
     let is_kept = |offset: i64| offset & 1 == 1;
     let base = batch.base_offset();
     let left = batch.retain(INFLATED_BYTES_MAX, |record| is_kept(record.offset.wrapping_sub(base)));
-    if let Some(left) = left.expect("its records can be read") {
+    if let Some(left) = left.expect("the records were already decoded") {
         assert_eq!(left.next_offset(), batch.next_offset());
         let odd: Vec<_> = records.iter().skip(1).step_by(2).cloned().collect();
         assert_eq!(left.records(INFLATED_BYTES_MAX), Ok(odd));
     }
 }
 
-/// A compressed block behind the number of its codec and of a limit: it inflates to that at most, in bounded memory.
+/// Fuzzes decompression, which must respect the size limit and the memory bound. The first byte selects the codec and
+/// the limit, and the rest is the compressed block.
 pub fn codecs(input: &[u8]) {
     let Some((number, block)) = input.split_first() else { return };
     let codec = Compression::ALL[1 + usize::from(*number) % 4];
     let one = RecordBatch::build(&[Record::default()], codec);
     let mut bytes = [&one.bytes()[..HEADER_BYTES], block].concat();
     seal(&mut bytes);
-    let batch = RecordBatch::check(bytes.into()).expect("its records are not read yet");
+    let batch = RecordBatch::check(bytes.into()).expect("check does not decode the records");
     let limit = if number & 4 == 0 { 1000 } else { INFLATED_BYTES_MAX };
     match BATCH.hold(block.len(), || batch.recompress(Compression::None, limit)) {
         Ok(plain) => assert!(plain.bytes().len() <= HEADER_BYTES + limit),

@@ -1,4 +1,4 @@
-//! The files of logs: segments, and the journal in front of them.
+//! Fuzzes the recovery of log files: segments and the write-ahead journal.
 
 use crate::files::Files;
 use crate::memory::Bound;
@@ -9,15 +9,16 @@ use storage::engine::segment::HEADER_BYTES;
 use storage::engine::{Engine, Frame, Known, SegmentId};
 use storage::{EntryKind, GroupId, Header, Index, Offset, Position, Term};
 
-/// Recovery reads a mebibyte at once, twice; and the files are in memory here.
+/// The memory bound for recovery, which uses two 1 MiB read buffers. The in-memory files count towards it too.
 const RECOVERY: Bound = Bound { per_byte: 64, besides: 8 << 20 };
 const DIR: &str = "/data";
 const SEGMENT: SegmentId = SegmentId { group: GroupId::new(1), first: Index::ZERO };
 const SEGMENT_BYTES: u64 = 16 << 10;
-/// What begins the checksums of a file.
+/// The salt that seeds the checksums of the segment file.
 const SALT: u64 = 7;
 const FRAME_HEAD_BYTES: usize = 64;
-/// Where a frame's head has a number that is always zero. One here stands for a frame whose checksums stay wrong.
+/// The offset of a frame header byte that is always zero on disk. In fuzz input, a nonzero value marks a torn frame,
+/// whose checksums are not corrected.
 const TORN_AT: usize = 57;
 const PAGE_BYTES: usize = 4096;
 
@@ -33,7 +34,7 @@ fn checksum(salt: u64, bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), bytes).to_le_bytes()
 }
 
-/// The first block of a segment file.
+/// Returns the header block of a segment file.
 fn file_header() -> Vec<u8> {
     let mut header = b"OttlaSeg".to_vec();
     header.extend(1_u64.to_le_bytes());
@@ -41,11 +42,11 @@ fn file_header() -> Vec<u8> {
         header.extend(field.to_le_bytes());
     }
     header.extend(crc32c::crc32c(&header).to_le_bytes());
-    header.resize(usize::try_from(HEADER_BYTES).expect("it is small"), 0);
+    header.resize(usize::try_from(HEADER_BYTES).expect("the header size fits in usize"), 0);
     header
 }
 
-/// Sets the checksums of frames right, but for those that are to be torn.
+/// Corrects the checksums of all frames except those marked as torn.
 fn seal_frames(mut frames: &mut [u8]) {
     while frames.len() >= FRAME_HEAD_BYTES {
         let (head, rest) = frames.split_at_mut(FRAME_HEAD_BYTES);
@@ -61,8 +62,8 @@ fn seal_frames(mut frames: &mut [u8]) {
     }
 }
 
-/// The frames of a segment that was open when its node died, behind what is known of it from elsewhere: up to which entry it
-/// was durable.
+/// Fuzzes the recovery of a segment that was active when its node crashed. The first byte encodes the last index known
+/// to be durable, and the rest contains the frames.
 pub fn segments(input: &[u8]) {
     let Some((durable, frames)) = input.split_first() else { return };
     let mut frames = frames.to_vec();
@@ -74,9 +75,10 @@ pub fn segments(input: &[u8]) {
     recover(&disk, known, input.len());
 }
 
-/// What recovery takes can be read, goes on, and is taken again by the next one.
+/// Checks that a recovered segment is readable, accepts another append, and yields the same entries in a second
+/// recovery.
 fn recover(disk: &Files, known: Known, input_bytes: usize) {
-    let first = engine(disk).expect("the rest of the disk is whole");
+    let first = engine(disk).expect("the other files are intact");
     let mut headers = match RECOVERY.hold(input_bytes, || first.recover(SEGMENT, known)) {
         Ok(headers) => headers,
         Err(error) => {
@@ -96,14 +98,14 @@ fn recover(disk: &Files, known: Known, input_bytes: usize) {
         payload_len: 4,
     };
     let frame = Frame { header: next, payload: Bytes::from_static(b"next"), durable: None };
-    first.write(SEGMENT, &[frame]).expect("there is room");
+    first.write(SEGMENT, &[frame]).expect("the disk has free space");
     headers.push(next);
     drop(first);
-    let second = engine(disk).expect("the rest of the disk is whole");
-    assert_eq!(second.recover(SEGMENT, known).expect("it was recovered before"), headers);
+    let second = engine(disk).expect("the other files are intact");
+    assert_eq!(second.recover(SEGMENT, known).expect("the first recovery succeeded"), headers);
 }
 
-/// The headers of all entries as readers find them.
+/// Reads all entries back from the engine and returns their headers.
 fn read(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
     let mut found: Vec<Header> = Vec::new();
     while found.len() < headers.len() {
@@ -117,8 +119,8 @@ fn read(engine: &impl Engine, headers: &[Header]) -> Vec<Header> {
     found
 }
 
-/// The journal of a node that died, with two heads and then records, each behind its length, and a segment that it is about.
-/// Either it is refused, or the node begins and goes on.
+/// Fuzzes journal replay after a crash. The input describes the journal's two headers, its length-prefixed records, and
+/// the segment that they refer to. The engine must either reject the journal, or open and keep working.
 pub fn journal(input: &[u8]) {
     let Some((&[lap, salts, frames], mut records)) = input.split_first_chunk() else { return };
     let mut journal = Vec::new();
@@ -152,13 +154,13 @@ pub fn journal(input: &[u8]) {
     disk.put(&path(), segment);
     disk.put(&Path::new(DIR).join("journal"), journal);
     match RECOVERY.hold(input.len(), || engine(&disk).map(drop)) {
-        // What it had is in the segment now, which may be damaged by it: its checksums tell.
+        // The journal was replayed into the segment. If that corrupted the segment, its checksums must detect it.
         Ok(()) => recover(&disk, Known { base_offset: Offset::ZERO, durable: None }, input.len()),
         Err(error) => assert!(error.to_string().starts_with(DIR), "{error}"),
     }
 }
 
-/// A whole frame without payload.
+/// Returns a valid frame with an empty payload.
 fn frame(index: u64) -> Vec<u8> {
     let mut frame = vec![0; FRAME_HEAD_BYTES];
     frame[16..24].copy_from_slice(&index.to_le_bytes());

@@ -1,4 +1,4 @@
-//! A disk in memory that loses nothing, and costs less than the faulty one.
+//! An in-memory disk that never loses data and is faster than the fault-injecting disk.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use storage::disk::{Disk, DiskFile, FileSystemSize};
 
-/// A file may not be longer.
+/// The maximum size of a file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Clones are the same disk.
+/// An in-memory disk. Clones share the same files.
 #[derive(Clone, Default)]
 pub struct Files(Arc<Mutex<BTreeMap<PathBuf, File>>>);
 
@@ -18,19 +18,19 @@ pub struct File(Arc<Mutex<Vec<u8>>>);
 
 fn offset(at: u64) -> io::Result<usize> {
     if at > FILE_BYTES_MAX {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, "no file is that long"));
+        return Err(io::Error::new(ErrorKind::FileTooLarge, "offset exceeds the file size limit"));
     }
-    Ok(usize::try_from(at).expect("it is small"))
+    Ok(usize::try_from(at).expect("files are small"))
 }
 
 impl Files {
-    /// Puts a file there.
+    /// Creates or replaces the file at `path`.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
         self.files().insert(path.to_owned(), File(Arc::new(Mutex::new(bytes))));
     }
 
     fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, File>> {
-        self.0.lock().expect("nobody panics with it")
+        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
@@ -94,7 +94,7 @@ impl Disk for Files {
 
 impl File {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().expect("nobody panics with it")
+        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
@@ -134,14 +134,14 @@ impl DiskFile for File {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(u64::try_from(self.bytes().len()).expect("it is small"))
+        Ok(u64::try_from(self.bytes().len()).expect("files are small"))
     }
 
     fn next_data(&self, at: u64) -> io::Result<Option<u64>> {
         let bytes = self.bytes();
         let rest = bytes.get(offset(at)?..).unwrap_or_default();
         let next = rest.iter().position(|byte| *byte != 0);
-        Ok(next.map(|next| at + u64::try_from(next).expect("it is small")))
+        Ok(next.map(|next| at + u64::try_from(next).expect("files are small")))
     }
 
     fn allocated(&self) -> io::Result<u64> {

@@ -1,15 +1,16 @@
-//! Bodies of HTTP requests with records, beside another parser of JSON, and the heads of requests.
+//! Fuzzes HTTP request headers and produce bodies, and compares the bodies with a second JSON parser.
 
 use crate::json::parsed;
 use crate::memory::Bound;
 use jiter::JsonValue;
 use server::fuzzing::http::{Body, ReadRecord, entries, heads, records};
 
-/// A byte can be an empty record; its struct is in a list that grows.
+/// The memory bound for parsing records. One input byte can yield an empty record, whose struct is stored in a growing
+/// vector.
 const RECORDS: Bound = Bound { per_byte: 200, besides: 16 << 10 };
 const BODIES: [Body; 5] = [Body::Native, Body::Lines, Body::V2Json, Body::V2Binary, Body::V2Text];
 
-/// A body with records, behind the number of its form.
+/// Fuzzes a produce body. The first byte selects the body format.
 pub fn bodies(input: &[u8]) {
     let Some((number, text)) = input.split_first() else { return };
     let Ok(text) = std::str::from_utf8(text) else { return };
@@ -27,19 +28,19 @@ pub fn bodies(input: &[u8]) {
     }
     let Some(document) = parsed(text.as_bytes()) else { return };
     let document = document.expect("a document is JSON");
-    let JsonValue::Array(theirs) = field(&document, "records").expect("it has records") else {
-        panic!("records are a list");
+    let JsonValue::Array(theirs) = field(&document, "records").expect("records exist") else {
+        panic!("records must be an array");
     };
     assert_eq!(theirs.len(), read.len());
     theirs.iter().zip(&read).for_each(|(theirs, ours)| compare(body, theirs, ours));
 }
 
 fn field<'a, 'j>(object: &'a JsonValue<'j>, name: &str) -> Option<&'a JsonValue<'j>> {
-    let JsonValue::Object(fields) = object else { panic!("{object:?} is no object") };
+    let JsonValue::Object(fields) = object else { panic!("{object:?} is not an object") };
     fields.iter().find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
-/// The record has the key and the value that the other parser finds.
+/// Checks that the record has the same key and value as the reference parser found.
 fn compare(body: Body, theirs: &JsonValue<'_>, ours: &ReadRecord) {
     for (name, encoding, bytes) in
         [("key", "key_encoding", &ours.key), ("value", "value_encoding", &ours.value)]
@@ -65,8 +66,8 @@ fn compare(body: Body, theirs: &JsonValue<'_>, ours: &ReadRecord) {
     }
 }
 
-/// Records of REST Proxy v3, one object after the other, and the heads of requests. Both mean the same however they are cut
-/// into pieces, the first of which has as many bytes as the first byte says.
+/// Fuzzes the incremental parsers for REST Proxy v3 record streams and for request headers. The result must not depend
+/// on how the input is split into chunks. The first byte specifies the chunk size.
 pub fn streams(input: &[u8]) {
     let Some((step, bytes)) = input.split_first() else { return };
     let step = usize::from(*step).max(1);

@@ -1,14 +1,15 @@
-//! The one spelling of JSON that becomes a key, and times, beside another parser of JSON.
+//! Fuzzes timestamp parsing and the canonical JSON encoding of record keys, using a second JSON parser as a reference.
 
 use crate::memory::Bound;
 use jiter::{JsonErrorType, JsonValue};
 use protocol::{canonical, timestamp};
 use serde_json::value::RawValue;
 
-/// A text is copied, and each of its strings once more.
+/// The memory bound for canonicalization, which copies the text once and each of its strings once more.
 const SPELLING: Bound = Bound { per_byte: 20, besides: 4096 };
 
-/// The other parser's value. `None` where it has limits that ours does not have: numbers are kept as digits here.
+/// Parses `json` with the reference parser. Returns `None` if the input exceeds a limit on number range or nesting that
+/// only the reference parser has; Ottla keeps numbers as text.
 pub fn parsed(json: &[u8]) -> Option<Result<JsonValue<'_>, String>> {
     match JsonValue::parse(json, false) {
         Ok(value) => Some(Ok(value)),
@@ -19,7 +20,7 @@ pub fn parsed(json: &[u8]) -> Option<Result<JsonValue<'_>, String>> {
     }
 }
 
-/// Any JSON, in its one spelling: the same value, and spelled so already.
+/// Checks that timestamps round-trip, and that canonicalizing JSON preserves its value and is idempotent.
 pub fn spelling(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Ok(time) = timestamp::parse(text)
@@ -29,16 +30,16 @@ pub fn spelling(input: &[u8]) {
     }
     let Some(theirs) = parsed(input) else { return };
     let Ok(json) = serde_json::from_str::<&RawValue>(text) else {
-        assert!(theirs.is_err(), "only the other parser takes {text:?}");
+        assert!(theirs.is_err(), "only the reference parser accepts {text:?}");
         return;
     };
     let spelled = SPELLING.hold(input.len(), || canonical::spelled(json.get()));
     match (spelled, theirs) {
         (Ok(spelled), Ok(value)) => {
             assert_eq!(JsonValue::parse(spelled.as_bytes(), false).ok(), Some(value), "{spelled}");
-            assert_eq!(canonical::spelled(&spelled).expect("it is JSON"), spelled);
+            assert_eq!(canonical::spelled(&spelled).expect("the output is JSON"), spelled);
         }
         (Err(_), Err(_)) => {}
-        (ours, theirs) => panic!("{text:?} is {ours:?} and {theirs:?}"),
+        (ours, theirs) => panic!("the parsers disagree on {text:?}: {ours:?} and {theirs:?}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Messages of Kafka's protocol.
+//! Fuzzes the decoders of Kafka protocol messages.
 
 use crate::memory::Bound;
 use bytes::Bytes;
@@ -7,15 +7,16 @@ use protocol::kafka::{
 };
 use std::fmt::Debug;
 
-/// An element of an array takes a byte at least on the wire, and a struct in memory, twice while the array grows.
+/// The memory bound for a message. An array element can be a single byte on the wire but is a struct in memory, and
+/// exists twice while its vector grows.
 const MESSAGE: Bound = Bound { per_byte: 1500, besides: 4096 };
 
-/// A request as it comes from a connection, without its length.
+/// Fuzzes a request frame without its length prefix.
 pub fn requests(frame: &[u8]) {
     read(frame, Side::Request);
 }
 
-/// A response to a request whose head stands in front of it.
+/// Fuzzes a response body. The input starts with a request header that selects the API and version.
 pub fn responses(frame: &[u8]) {
     read(frame, Side::Response);
 }
@@ -40,7 +41,7 @@ struct Reader {
 
 impl Visitor for Reader {
     fn visit<R: Request<Response: PartialEq + Debug> + PartialEq + Debug>(self) {
-        // The connection refuses others before it reads more.
+        // The server rejects unsupported versions before it decodes the body.
         if !R::VERSIONS.contains(&self.version) {
             return;
         }
@@ -52,17 +53,18 @@ impl Visitor for Reader {
     }
 }
 
-/// What was read is written, and read again as the same. A tagged field with its usual value is not written.
+/// Checks that a decoded message round-trips. The first encoding may differ from the input, because it omits tagged
+/// fields that have their default value.
 fn reread<M: Field + PartialEq + Debug>(body: Bytes, version: i16, flexible: bool) {
     let read = |bytes| M::read(&mut Input::new(bytes, version, flexible));
     let Ok(message) = MESSAGE.hold(body.len(), || read(body)) else { return };
     let written = |message: &M| Bytes::from(encode(message, version, flexible).concat());
     let once = written(&message);
-    let again = read(once.clone()).expect("what was written can be read");
+    let again = read(once.clone()).expect("an encoded message can be decoded");
     assert_eq!(written(&again), once, "{message:?}");
 }
 
-/// What members of a consumer group tell each other, which brokers read to show it.
+/// Fuzzes consumer protocol subscriptions and assignments, which brokers decode to describe a group.
 pub fn members(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
     if let Ok(topics) = MESSAGE.hold(input.len(), || consumer::subscribed_topics(bytes.clone())) {

@@ -1,4 +1,4 @@
-//! How somebody says who he is: passwords, signed tokens, certificates; and the settings of a node.
+//! Fuzzes the parsers for authentication (SASL, signed tokens and certificates) and for the node's configuration file.
 
 use crate::memory::Bound;
 use jiter::JsonValue;
@@ -11,14 +11,15 @@ use server::security::{Mechanism, NameMapping, UserName, Verifier, certificate};
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// A message is split and decoded: some copies of it.
+/// The memory bound for an authentication message, which is copied a few times as it is split and decoded.
 const MESSAGE: Bound = Bound { per_byte: 100, besides: 64 << 10 };
-/// A key of the file is compared with all flags, and an error shows how they are used.
+/// The memory bound for the configuration file. Each key is compared with all flags, and an error includes the usage
+/// text.
 const SETTINGS: Bound = Bound { per_byte: 2000, besides: 8 << 20 };
 const NOW: i64 = 1_700_000_000;
 
-/// The messages of a login of Kafka's protocol: the first one up to a line feed, then the last one. The node's own part of
-/// their number, which is random, stands in the last one as `$`.
+/// Fuzzes the SASL message parsers. For SCRAM, a line feed separates the client's first and final messages, and `$` in
+/// the final message is replaced with the nonce from the server's challenge, which is random.
 pub fn sasl(input: &[u8]) {
     MESSAGE.hold(input.len(), || {
         if let Some((name, password)) = read_plain(input) {
@@ -38,15 +39,15 @@ pub fn sasl(input: &[u8]) {
     let nonce = exchange.challenge().split([',', '=']).nth(1).unwrap_or_default().to_owned();
     let last = String::from_utf8_lossy(last).replace('$', &nonce);
     let answer = MESSAGE.hold(last.len() + nonce.len(), || exchange.finish(last.as_bytes(), true));
-    assert_eq!(answer, None, "nobody knows the password");
+    assert_eq!(answer, None, "a login without the password must fail");
 }
 
-/// Who signs tokens here.
+/// The signing key and the public key set of the test identity provider.
 static PROVIDER: LazyLock<(Ed25519KeyPair, KeySet)> = LazyLock::new(|| {
     let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("any 32 bytes are a seed");
     let key = base64(pair.public_key().as_ref());
     let keys = format!(r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","kid":"a","x":"{key}"}}]}}"#);
-    (pair, serde_json::from_str(&keys).expect("it is a set of keys"))
+    (pair, serde_json::from_str(&keys).expect("the key set is valid"))
 });
 
 fn base64(bytes: &[u8]) -> String {
@@ -54,8 +55,8 @@ fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Head and claims of a token, a line feed between them: signed as they are by a provider whose key counts. What is taken
-/// says so to another parser as well.
+/// Fuzzes token validation. The input is a header and claims, separated by a line feed, and is signed unchanged with a
+/// trusted key. If the token is accepted, the reference JSON parser must find the same issuer and subject.
 pub fn tokens(input: &[u8]) {
     drop(MESSAGE.hold(input.len(), || serde_json::from_slice::<KeySet>(input)));
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
@@ -68,9 +69,9 @@ pub fn tokens(input: &[u8]) {
     let read = MESSAGE.hold(token.len(), || signed::check(&token, keys, &expected, NOW));
     let Ok(signed) = read else { return };
     let Ok(JsonValue::Object(claims)) = JsonValue::parse(claims, false) else {
-        panic!("claims were taken that are no object");
+        panic!("accepted claims that are not a JSON object");
     };
-    // The last of a name counts.
+    // If a claim is repeated, the last occurrence wins.
     let claim = |name: &str| match claims.iter().rfind(|(key, _)| key == name) {
         Some((_, JsonValue::Str(text))) => Some(&**text),
         _ => None,
@@ -79,7 +80,7 @@ pub fn tokens(input: &[u8]) {
     assert!(signed.until >= NOW - 30);
 }
 
-/// A certificate, as a peer or a user shows it.
+/// Fuzzes the parser for peer and client certificates.
 pub fn certificates(input: &[u8]) {
     if let Ok(read) = MESSAGE.hold(input.len(), || certificate::read(input)) {
         let mapping = NameMapping::default();
@@ -90,7 +91,7 @@ pub fn certificates(input: &[u8]) {
     }
 }
 
-/// The file of `--config`.
+/// Fuzzes the parser for the `--config` file.
 pub fn settings(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Err(error) = SETTINGS.hold(text.len(), || SettingsFile::read(Path::new("o.toml"), text))

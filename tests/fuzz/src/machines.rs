@@ -1,4 +1,4 @@
-//! State machines: commands that lie in logs, and checkpoints.
+//! Fuzzes the replicated state machines with log commands and checkpoints.
 
 use crate::memory::Bound;
 use raft::{Index, Machine, Position, Term};
@@ -7,25 +7,26 @@ use server::metadata::{MetadataMachine, Software};
 use server::partition::{PartitionMachine, Replicated};
 use storage::codec::VALUE_BYTES_MAX;
 
-/// A command costs its value, what it changes, and the answer; and the codec reserves what a text says that it has.
+/// The memory bound for a command: its decoded value, the state change and the response. The codec also preallocates
+/// the declared length of a string.
 const COMMAND: Bound = Bound { per_byte: 2000, besides: VALUE_BYTES_MAX + (8 << 20) };
 
-/// Commands of the metadata, each behind its length.
+/// Applies length-prefixed commands to the metadata state machine.
 pub fn metadata(input: &[u8]) {
     fold(input, || MetadataMachine::new(Software::here(u32::MAX)).0);
 }
 
-/// Commands of a coordinator of consumer groups, each behind its length.
+/// Applies length-prefixed commands to the state machine of a group coordinator.
 pub fn coordinator(input: &[u8]) {
     fold(input, || CoordinatorMachine::new().0);
 }
 
-/// Commands of a partition, each behind its length.
+/// Applies length-prefixed commands to the state machine of a partition.
 pub fn partition(input: &[u8]) {
     fold(input, || PartitionMachine::new(Replicated::default()));
 }
 
-/// Checkpoints, behind the number of their machine: what was restored is stored as the same.
+/// Checks that a restored checkpoint round-trips. The first byte selects the state machine.
 pub fn checkpoints(input: &[u8]) {
     let Some((number, state)) = input.split_first() else { return };
     match number % 3 {
@@ -43,13 +44,13 @@ fn fold<M: Machine>(mut input: &[u8], new: impl Fn() -> M) {
         let (command, rest) =
             rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
         input = rest;
-        // One that cannot be read changes nothing, and stops the node that has it.
+        // A command that cannot be decoded must not change the state. On a real node, the error stops the node.
         drop(COMMAND.hold(command.len(), || machine.apply(at(index), command)));
         index += 1;
     }
     let state = machine.checkpoint();
     let mut other = new();
-    other.restore(&state).expect("its own checkpoint can be read");
+    other.restore(&state).expect("a machine can restore its own checkpoint");
     assert_eq!(other.checkpoint(), state);
 }
 
@@ -58,7 +59,7 @@ fn restore<M: Machine>(state: &[u8], new: impl Fn() -> M) {
     if COMMAND.hold(state.len(), || machine.restore(state)).is_ok() {
         let stored = machine.checkpoint();
         let mut other = new();
-        other.restore(&stored).expect("its own checkpoint can be read");
+        other.restore(&stored).expect("a machine can restore its own checkpoint");
         assert_eq!(other.checkpoint(), stored);
     }
 }

@@ -1,13 +1,14 @@
-//! Attacks every decoder with inputs that coverage guides. `.ci/fuzz` builds and runs this; `docs/faults.md` has the results.
+//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/faults.md` has the
+//! results.
 //!
 //! ```text
-//!   kafka     messages of Kafka's protocol            disk      segments and the journal
+//!   kafka     Kafka protocol messages                 disk      segments and the journal
 //!   batches   record batches and their codecs         machines  commands and checkpoints
-//!   json      records in bodies, keys                 logins    passwords, tokens, certificates, settings
-//!   peers     frames, calls and messages of nodes     memory    what a decoder may take
+//!   json      records in HTTP bodies, JSON keys       logins    passwords, tokens, certificates, settings
+//!   peers     frames, calls and Raft messages         memory    memory bounds for decoders
 //! ```
 //!
-//! The variable `DECODER` names one; without it their names are printed.
+//! The environment variable `DECODER` selects the target. If it is unset, the program lists the targets.
 #![no_main]
 
 mod batches;
@@ -27,7 +28,7 @@ mod peers;
 use libfuzzer_sys::fuzz_target;
 use std::sync::OnceLock;
 
-/// A name, and what is done with an input.
+/// The name of a fuzz target and the function that processes one input.
 type Decoder = (&'static str, fn(&[u8]));
 
 const DECODERS: &[Decoder] = &[
@@ -77,6 +78,6 @@ fn choose() {
 }
 
 fuzz_target!(init: choose(), |input: &[u8]| {
-    let (_, attack) = CHOSEN.get().expect("it is chosen before the first input");
+    let (_, attack) = CHOSEN.get().expect("the target is selected before the first input");
     attack(input);
 });

@@ -1,9 +1,9 @@
-//! The memory that a decoder takes, counted where it is allocated, and a bound for it.
+//! Measures the memory use of a decoder with a counting allocator, and enforces a bound on it.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Counts what is allocated now, and the most since the last look.
+/// An allocator that tracks the currently allocated bytes and their peak since the last reset.
 struct Counting;
 
 static NOW: AtomicUsize = AtomicUsize::new(0);
@@ -14,7 +14,7 @@ fn count(bytes: usize) {
     MOST.fetch_max(now, Relaxed);
 }
 
-// SAFETY: all is the system's allocator, which is asked for exactly what was asked for here.
+// SAFETY: every method forwards its arguments unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
@@ -32,7 +32,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // For a moment both may be there.
+        // The old and the new allocation may briefly coexist.
         count(size);
         NOW.fetch_sub(layout.size(), Relaxed);
         unsafe { System.realloc(at, layout, size) }
@@ -42,7 +42,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// What a decoder may take for an input: so many bytes for each of its bytes, and so many in any case.
+/// The memory that a decoder may use: `per_byte` bytes for each input byte, plus a fixed allowance of `besides` bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Bound {
     pub per_byte: usize,
@@ -50,7 +50,7 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Runs a decoder, and panics if it took more for an input of so many bytes.
+    /// Runs `decode`, and panics if its peak memory use exceeds the bound for an input of `input_bytes` bytes.
     pub fn hold<T>(self, input_bytes: usize, decode: impl FnOnce() -> T) -> T {
         let before = NOW.load(Relaxed);
         MOST.store(before, Relaxed);
@@ -59,7 +59,7 @@ impl Bound {
         let most = self.besides + self.per_byte * input_bytes;
         assert!(
             taken <= most,
-            "{taken} bytes of memory for an input of {input_bytes}: at most {most}"
+            "used {taken} bytes of memory for an input of {input_bytes} bytes; the limit is {most}"
         );
         decoded
     }

@@ -1,4 +1,4 @@
-//! What nodes of a cluster send each other, and the rows in which they keep such things.
+//! Fuzzes the decoders of messages between nodes and of the rows that a node persists.
 
 use crate::memory::Bound;
 use bytes::Bytes;
@@ -6,21 +6,24 @@ use raft::transport::Hello;
 use std::fmt::Debug;
 use storage::codec::VALUE_BYTES_MAX;
 
-/// The codec reserves what a text says that it has, up to its limit, and a mebibyte for each list that is open.
+/// The memory bound for a value. The codec preallocates the declared length of a string, up to its limit, and 1 MiB for
+/// each nested list.
 const VALUE: Bound = Bound { per_byte: 200, besides: VALUE_BYTES_MAX + (4 << 20) };
-/// The decoder makes room for what a frame says that it has, up to a mebibyte more than has arrived.
+/// The memory bound for frames. The decoder preallocates the declared frame length, up to 1 MiB beyond the bytes
+/// received.
 const FRAMES: Bound = Bound { per_byte: 8, besides: 4 << 20 };
-/// Before the messages of a frame: their length and their checksum.
+/// The size of a frame header, which contains the length and the checksum of the frame's messages.
 const FRAME_HEAD_BYTES: usize = 8;
 
-/// The frames of a connection, in pieces of as many bytes as the first byte says. Their checksums are set right.
+/// Fuzzes the frame decoder of a peer connection, after correcting the checksums. The first byte specifies the chunk
+/// size.
 pub fn frames(input: &[u8]) {
     let Some((step, stream)) = input.split_first() else { return };
     let mut stream = stream.to_vec();
     seal(&mut stream);
     let whole = FRAMES.hold(stream.len(), || raft::fuzzing::frames(&stream, usize::MAX));
     assert_eq!(raft::fuzzing::frames(&stream, usize::from(*step).max(1)), whole);
-    // Packed again they are the same bytes.
+    // Re-encoding the frames must reproduce the input bytes.
     assert!(stream.starts_with(&whole.0.concat()));
 }
 
@@ -35,7 +38,7 @@ fn seal(mut stream: &mut [u8]) {
     }
 }
 
-/// A message or a row, behind the number of its kind.
+/// Fuzzes a Raft message, a storage row or a handshake. The first byte selects the type.
 pub fn messages(input: &[u8]) {
     let Some((number, body)) = input.split_first() else { return };
     let number = usize::from(*number);
@@ -66,7 +69,7 @@ impl Reader {
 }
 
 #[cfg(feature = "server")]
-/// A request or a reply of a call between brokers, behind the number of the call.
+/// Fuzzes the request or the response of a broker-to-broker call. The first byte selects the call and the direction.
 pub fn calls(input: &[u8]) {
     let Some((number, body)) = input.split_first() else { return };
     let calls = server::fuzzing::broker::CALLS;
@@ -75,7 +78,7 @@ pub fn calls(input: &[u8]) {
     reread(&call.kind, body, |bytes| read(Bytes::copy_from_slice(bytes)));
 }
 
-/// What was read is written, and read again as the same.
+/// Checks that a decoded value round-trips through encoding and decoding.
 fn reread(
     what: &(impl Debug + ?Sized),
     body: &[u8],

@@ -18,7 +18,7 @@ pub const RECORDS: &str = "/v1/topics/t/partitions/0/records";
 
 pub struct Node {
     pub cluster: Cluster,
-    /// The folder of `ottla security init`.
+    /// The directory that `ottla security init` creates.
     pub path: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! Text that a client chooses cannot command the operator's terminal.
+//! Client-supplied text cannot inject control sequences into the operator's terminal.
 
 use super::node::{Node, bearer};
 use super::provider::Provider;

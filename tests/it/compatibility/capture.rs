@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The value of the last record, which a power cut leaves in the journal alone.
+/// The value of the last record, which exists only in the journal after the simulated power cut.
 const LAST_VALUE: &str = "written just before the power cut";
 /// The bytes at the start of the journal that change when it is reused.
 const JOURNAL_HEADER_BYTES: usize = 8192;
@@ -72,7 +72,7 @@ fn segments_with_a_journal(deployment: &Deployment) -> Vec<(PathBuf, Vec<u8>)> {
     files.filter_map(|path| Some((path.clone(), fs::read(&path).ok()?))).collect()
 }
 
-/// Takes the last write out of the segment files, as a power cut does with their unsynced pages.
+/// Removes the last write from the segment files, as a power cut would by losing their unsynced pages.
 fn lose_the_last_write(before: &[(PathBuf, Vec<u8>)]) {
     let mut reverted = 0;
     for (path, old) in before {

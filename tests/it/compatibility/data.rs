@@ -1,4 +1,4 @@
-//! Data directories that earlier releases wrote open with everything in them.
+//! The current build opens data directories written by earlier releases without losing anything.
 
 use super::contents::{self, PASSWORD, append, idempotent_requests};
 use super::deployment::{Binary, Deployment, Layout};

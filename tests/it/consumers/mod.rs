@@ -1,5 +1,5 @@
-//! Members of consumer groups and what they consume, against brokers in the test's own process.
-#![allow(dead_code, unreachable_pub, reason = "each test file uses a part of it")]
+//! Test helpers that drive consumer group members against in-process brokers.
+#![allow(dead_code, unreachable_pub, reason = "each test file uses only part of this module")]
 
 use super::http_cluster::{DEADLINE, eventually};
 use protocol::batch::{Compression, Record, RecordBatch};
@@ -37,7 +37,7 @@ pub fn topics(names: &[&str]) -> Subscription {
     Subscription::Topics(names.iter().map(|name| topic(name)).collect())
 }
 
-/// A member that is read for, begins at the beginning and commits automatically.
+/// Returns a join request for a member with server-side delivery and auto-commit that starts at the earliest offset.
 pub fn joining(name: &str, subscription: Subscription) -> JoinGroup {
     JoinGroup {
         group: group(name),
@@ -83,10 +83,10 @@ pub async fn produce(broker: &Broker, at: &TopicPartition, values: &[&str]) -> u
     broker.replicas().produce(produce).await.unwrap().base_offset
 }
 
-/// What a poll was given: partition and value of each record, in order.
+/// The partition and value of each record that a poll returned, in order.
 pub type Given = Vec<(TopicPartition, String)>;
 
-#[allow(clippy::unnecessary_wraps, reason = "the shape that a poll calls")]
+#[allow(clippy::unnecessary_wraps, reason = "the poll callback requires this signature")]
 pub fn take(polled: &Polled) -> Result<(Given, Vec<u64>), Error> {
     let mut given = Given::new();
     let mut next = Vec::new();
@@ -105,7 +105,7 @@ pub fn take(polled: &Polled) -> Result<(Given, Vec<u64>), Error> {
     Ok((given, next))
 }
 
-/// One member, through one broker.
+/// A group member with server-side delivery that polls through one broker.
 #[derive(Clone)]
 pub struct Member {
     pub broker: Broker,
@@ -131,26 +131,26 @@ impl Member {
         };
         let given = self.broker.groups().poll(poll, take).await?;
         self.received = Some(given.number);
-        // Nothing is lost between the broker and its caller here.
+        // The response cannot be lost in an in-process call, so confirm the delivery immediately.
         given.receipt.inspect(Receipt::received);
         Ok(given.answer)
     }
 
-    /// Polls until there is an answer: on a busy machine a coordinator may take long.
+    /// Polls, and retries on retriable errors, because the coordinator may be slow on a busy machine.
     pub async fn poll(&mut self, wait: Duration) -> Given {
-        eventually("the poll is answered", async || match self.try_poll(wait).await {
+        eventually("the poll succeeds", async || match self.try_poll(wait).await {
             Err(error) if error.row().retriable => None,
             answered => Some(answered.unwrap()),
         })
         .await
     }
 
-    /// Polls until `count` records came.
+    /// Polls until at least `count` records have arrived.
     pub async fn poll_for(&mut self, count: usize) -> Given {
         let mut all = Given::new();
         let end = Instant::now() + DEADLINE;
         while all.len() < count {
-            assert!(Instant::now() < end, "{} of {count} records came: {all:?}", all.len());
+            assert!(Instant::now() < end, "{} of {count} records arrived: {all:?}", all.len());
             all.extend(self.poll(Duration::from_millis(500)).await);
         }
         all
@@ -161,7 +161,7 @@ impl Member {
         view.assigned.iter().map(|place| at(&place.topic, place.partition)).collect()
     }
 
-    /// Polls until it has what it should; what comes meanwhile is dropped.
+    /// Polls until the member's assignment satisfies `has`, and discards the records received.
     pub async fn poll_until(
         &mut self,
         what: &str,
@@ -183,13 +183,13 @@ pub fn values(given: &Given) -> Vec<&str> {
     given.iter().map(|(_, value)| value.as_str()).collect()
 }
 
-/// What was committed, by partition.
+/// Returns a group's committed offsets by topic and partition.
 pub async fn committed(broker: &Broker, name: &str) -> BTreeMap<(String, u32), Option<u64>> {
     let rows = broker.groups().committed_offsets(&group(name), None).await.unwrap();
     rows.into_iter().map(|row| ((row.topic, row.partition), row.offset)).collect()
 }
 
-/// A member that fetches by itself.
+/// A group member with client-side delivery, which fetches records itself.
 pub struct Client {
     pub broker: Broker,
     pub group: GroupName,
@@ -215,12 +215,12 @@ impl Client {
         self.broker.groups().heartbeat(beat, deadline()).await
     }
 
-    /// Acknowledges what it was told, and hears what it has.
+    /// Sends a heartbeat that acknowledges the current generation, and stores the returned assignment.
     pub async fn beat(&mut self) {
         self.assignment = self.try_beat(Some(self.assignment.generation)).await.unwrap();
     }
 
-    /// Beats until it is told so.
+    /// Sends heartbeats until the assignment satisfies `told`.
     pub async fn beat_until(&mut self, what: &str, told: impl Fn(&MemberAssignment) -> bool) {
         eventually(what, async || {
             self.beat().await;

@@ -28,7 +28,7 @@ async fn join(client: &Client, group: &str, auto_commit: bool) -> StatusCode {
     send(client, Method::POST, &format!("/v1/groups/{group}/members"), &member).await
 }
 
-/// Polls until three records come, and returns the offset of the first and the number of the delivery.
+/// Polls for up to three records until some arrive, and returns the offset of the first and the delivery number.
 async fn poll(client: &Client, group: &str, query: &str) -> (u64, u64) {
     let path = format!("/v1/groups/{group}/members/m/records?wait_ms=1000&max_records=3{query}");
     eventually("records are delivered", async || {

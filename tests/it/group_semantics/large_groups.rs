@@ -10,7 +10,7 @@ use protocol::kafka::{ErrorCode, sync_group};
 const MEMBERS: usize = 100;
 const MIB: usize = 1 << 20;
 
-/// Returns members that have their ids, and whose subscriptions take about `bytes` together.
+/// Returns members that have their ids, and whose subscriptions total about `bytes` bytes.
 async fn members(cluster: &Cluster, bytes: usize) -> Vec<Classic> {
     // Each of a member's two protocols lists every name after its two bytes of length.
     let topics: Vec<String> = (0..bytes / MEMBERS / 2 / 200).map(|n| format!("{n:0198}")).collect();
@@ -60,7 +60,8 @@ async fn written_bytes(cluster: &Cluster) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_stored_once_whichever_sync_comes_first() {
     let cluster = Cluster::start_with(1, |config| config.coordinators = 1).await;
-    // The state takes over half of the coordinator, so it must replace its predecessor instead of adding to it.
+    // The state uses more than half of the coordinator's capacity, so it must replace its predecessor instead of adding
+    // to it.
     let mut members = members(&cluster, 7 * MIB).await;
     for leader_first in [true, false] {
         let before = written_bytes(&cluster).await;

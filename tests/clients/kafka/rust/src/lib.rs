@@ -1,6 +1,6 @@
-//! What both programs share: parts that are run one after the other, each within a deadline.
+//! Helpers shared by both client test programs: runs test cases in sequence, each with a deadline.
 //!
-//! PROGRAM ADDRESS
+//! Usage: `PROGRAM ADDRESS`
 
 use futures::FutureExt;
 use std::error::Error;
@@ -9,34 +9,34 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-/// How long one part, or one call that blocks, may take.
+/// The timeout for one test case or one blocking call.
 pub const DEADLINE: Duration = Duration::from_secs(90);
 
 pub type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// The address to begin with.
+/// Returns the bootstrap server address from the first command-line argument.
 pub fn server() -> Outcome<String> {
-    std::env::args().nth(1).ok_or_else(|| "no address of a server is given".into())
+    std::env::args().nth(1).ok_or_else(|| "missing argument: the server address".into())
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub fn now() -> i64 {
     chrono::Utc::now().timestamp_millis()
 }
 
-/// A name that no other run has.
+/// Returns `name` with a suffix that is unique to this run.
 pub fn named(name: &str) -> String {
     static RUN: LazyLock<i64> = LazyLock::new(now);
     format!("{name}-{:x}", *RUN)
 }
 
-/// Runs a part and tells how it ended. After one that fails the others still run.
+/// Runs a test case, prints its result and returns whether it passed. Panics are caught so that later cases still run.
 pub async fn part(client: &str, name: &str, does: impl Future<Output = Outcome>) -> bool {
     let start = Instant::now();
-    // What panics has told why.
+    // The panic hook has already printed the panic message.
     let does = AssertUnwindSafe(does).catch_unwind().map(|it| it.unwrap_or(Err("panicked".into())));
     let outcome = tokio::time::timeout(DEADLINE, does).await;
-    let outcome = outcome.unwrap_or_else(|_elapsed| Err("not done in time".into()));
+    let outcome = outcome.unwrap_or_else(|_elapsed| Err("timed out".into()));
     let seconds = start.elapsed().as_secs_f64();
     match &outcome {
         Ok(()) => println!("{client}: {name} ({seconds:.1} s)"),
@@ -45,7 +45,7 @@ pub async fn part(client: &str, name: &str, does: impl Future<Output = Outcome>)
     outcome.is_ok()
 }
 
-/// Whether all parts passed, as the program ends with it.
+/// Returns the program's exit code: success only if all test cases passed.
 pub fn ended(passed: &[bool]) -> ExitCode {
     if passed.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

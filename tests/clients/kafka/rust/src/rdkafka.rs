@@ -1,4 +1,4 @@
-//! rdkafka, which is librdkafka: produce, groups, offsets, administration.
+//! Tests with `rdkafka`, the Rust binding of librdkafka: producing, consumer groups, offsets and administration.
 
 use futures::future::try_join_all;
 use kafka_clients::{DEADLINE, Outcome, ended, named, now, part, server};
@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long one member of a group is polled before it is the next one's turn.
+/// How long each group member is polled before the next member is polled.
 const TURN: Duration = Duration::from_millis(50);
 
 #[tokio::main]
@@ -52,7 +52,7 @@ impl Kafka {
         Ok(name)
     }
 
-    /// Sends all values in order, with an increasing time, and waits until all are acknowledged.
+    /// Sends all values in order with increasing timestamps, and waits until all are acknowledged.
     async fn send(&self, topic: &str, values: &[String], settings: &[(&str, &str)]) -> Outcome {
         let mut config = self.config();
         config.extend(settings.iter().map(|(name, value)| ((*name).into(), (*value).into())));
@@ -84,7 +84,7 @@ fn options() -> AdminOptions {
     AdminOptions::new().operation_timeout(Some(DEADLINE)).request_timeout(Some(DEADLINE))
 }
 
-/// Fails if anything of an administrative call was refused.
+/// Collects the per-resource results of an admin call, and fails if any of them is an error.
 fn done<T, E: std::fmt::Debug>(results: Vec<Result<T, E>>) -> Outcome<Vec<T>> {
     results.into_iter().map(|it| it.map_err(|error| format!("{error:?}").into())).collect()
 }
@@ -93,7 +93,7 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-/// Partitions of one topic, each with an offset.
+/// Builds a list of `(partition, offset)` pairs for one topic.
 fn places(topic: &str, offsets: &[(i32, i64)]) -> Outcome<TopicPartitionList> {
     let mut places = TopicPartitionList::new();
     for (partition, offset) in offsets {
@@ -102,7 +102,7 @@ fn places(topic: &str, offsets: &[(i32, i64)]) -> Outcome<TopicPartitionList> {
     Ok(places)
 }
 
-/// The values of the next records.
+/// Reads the next `count` records and returns their values.
 async fn read(consumer: &StreamConsumer, count: usize) -> Outcome<Vec<String>> {
     let mut values = Vec::new();
     while values.len() < count {
@@ -115,7 +115,7 @@ async fn read(consumer: &StreamConsumer, count: usize) -> Outcome<Vec<String>> {
     Ok(values)
 }
 
-/// Polls all members until each has so many partitions.
+/// Polls all members until each is assigned its expected number of partitions.
 async fn assigned(members: &[(&StreamConsumer, usize)]) -> Outcome {
     loop {
         let mut is_so = true;
@@ -164,7 +164,7 @@ async fn group(kafka: &Kafka) -> Outcome {
     let two = kafka.consumer("group")?;
     two.subscribe(&[&topic])?;
     assigned(&[(&one, 2), (&two, 2)]).await?;
-    // It leaves the group as it is dropped.
+    // Dropping a consumer makes it leave the group.
     drop(two);
     assigned(&[(&one, 4)]).await?;
     let committed = places(&topic, &[(0, 7), (1, 8), (2, 9), (3, 10)])?;
@@ -182,7 +182,7 @@ async fn offsets(kafka: &Kafka) -> Outcome {
     kafka.send(&topic, &numbers(10), &[]).await?;
     let consumer = kafka.consumer("offsets")?;
     consumer.assign(&places(&topic, &[(0, 5)])?)?;
-    let fifth = consumer.recv().await?.timestamp().to_millis().ok_or("no time")?;
+    let fifth = consumer.recv().await?.timestamp().to_millis().ok_or("no timestamp")?;
     let found = consumer.offsets_for_times(places(&topic, &[(0, fifth - 500)])?, DEADLINE)?;
     assert_eq!(found, places(&topic, &[(0, 5)])?);
     consumer.seek(&topic, 0, Offset::Offset(2), DEADLINE)?;

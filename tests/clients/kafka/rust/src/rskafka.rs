@@ -1,4 +1,4 @@
-//! rskafka: all that it has, which is neither groups nor idempotent producers.
+//! Tests of all features of `rskafka`, which supports neither consumer groups nor idempotent producers.
 
 use chrono::{DateTime, TimeDelta, Utc};
 use futures::future::try_join_all;
@@ -15,9 +15,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the server may take to change a topic, in milliseconds.
+/// The timeout for admin requests, in milliseconds.
 const PATIENCE: i32 = 30_000;
-/// As many as the server makes by itself.
+/// Selects the server's default replication factor.
 const REPLICAS: i16 = -1;
 
 #[tokio::main]
@@ -31,7 +31,7 @@ async fn main() -> Outcome<ExitCode> {
     ]))
 }
 
-/// The only partition of a new topic.
+/// Creates a topic with one partition and returns a client for that partition.
 async fn partition(client: &Client, name: &str) -> Outcome<PartitionClient> {
     let name = named(name);
     client.controller_client()?.create_topic(&name, 1, REPLICAS, PATIENCE).await?;
@@ -47,7 +47,7 @@ fn record(number: i64, timestamp: DateTime<Utc>) -> Record {
     }
 }
 
-/// Now, as exactly as it is stored.
+/// Returns the current time, truncated to the millisecond precision of record timestamps.
 fn stored_now() -> DateTime<Utc> {
     DateTime::from_timestamp_millis(now()).unwrap_or_default()
 }
