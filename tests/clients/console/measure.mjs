@@ -48,7 +48,7 @@ async function liveTopic(http) {
     while (!topic) topic = (await api(`http://${http}/v1/topics`)).topics[0]?.name;
     const page = await browser.open();
     await page.goto(`http://${http}/#/topics/${topic}/records?from=live`);
-    await page.getByText(/of them not drawn/).waitFor();
+    await page.getByText(/of them not shown/).waitFor();
     const frames = await page.evaluate(async () => {
         const from = performance.now();
         let [drawn, longest, last] = [0, 0, from];
@@ -79,7 +79,7 @@ async function manyPartitions(base) {
     for (const [path, shown] of [
         ['', 'The cluster is healthy'],
         ['topics', 'wide-3'],
-        ['topics/wide-1/partitions', 'Who leads'],
+        ['topics/wide-1/partitions', 'Partition leaders'],
         ['topics/wide-1/records', 'There are no records'],
         ['brokers', 'serves this page'],
         ['timeline', 'What happened'],

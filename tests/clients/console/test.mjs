@@ -25,13 +25,13 @@ const PAGES = [
     ['', 'Last events', 'overview'],
     ['topics', 'payments', 'topics'],
     ['topics/orders/records', 'customer-', 'records'],
-    ['topics/orders/partitions', 'Who leads each partition', 'partitions'],
+    ['topics/orders/partitions', 'Partition leaders', 'partitions'],
     ['topics/orders/consumers', 'billing', 'consumers'],
     ['topics/orders/settings', 'retention.ms', 'settings'],
     ['groups', 'billing', 'groups'],
     ['groups/billing', 'Records behind', 'group'],
     ['brokers', 'serves this page', 'brokers'],
-    ['moves', 'Nothing moves', 'moves'],
+    ['moves', 'No moves are in progress', 'moves'],
     ['timeline', 'What happened', 'timeline'],
     ['security', 'There are no users', 'security'],
     ['api?filter=topics', 'openapi.json', 'api'],
@@ -196,7 +196,7 @@ async function search(page, base) {
     await page.goto(`${base}/#/topics/orders/records?from=search&json=/customer/city=Ghent&header=source=app`);
     await page.getByRole('button', { name: 'Search' }).click();
     await page.getByText(/334 found in 2,000 of 2,000 records/).waitFor();
-    await page.getByText('all of it was read').waitFor();
+    await page.getByText('search complete').waitFor();
     console.log('console: search (found what there is)');
 }
 
@@ -210,7 +210,7 @@ async function live(page, base) {
     }
     const many = Array.from({ length: 5000 }, (_, at) => ({ key: `many-${at}`, value: 'live' }));
     await api(`${base}/v1/topics/payments/records`, 'POST', { records: many });
-    await page.getByText(/of them not drawn/).waitFor();
+    await page.getByText(/of them not shown/).waitFor();
     console.log('console: live (more than can be drawn is counted)');
 }
 
@@ -230,8 +230,8 @@ async function aBrokerDies(page, base, broker) {
     await page.goto(`${base}/#/overview`);
     await page.getByText('The cluster is healthy').waitFor();
     process.kill(broker.pid, 'SIGKILL');
-    await page.getByText('Something is amiss').waitFor({ timeout: PATIENCE });
-    await page.getByText('does not answer').first().waitFor();
+    await page.getByText('The cluster is unhealthy').waitFor({ timeout: PATIENCE });
+    await page.getByText('unreachable').first().waitFor();
     await page.goto(`${base}/#/topics/orders/records`);
     await page
         .getByRole('button', { name: /^Record/ })
@@ -257,7 +257,7 @@ async function keys(page, base) {
     check(page.url().endsWith('filter=pay'), `the filter is not in the address: ${page.url()}`);
     await page.getByRole('heading', { name: 'Topics' }).click();
     await page.keyboard.press('?');
-    await page.getByRole('dialog', { name: 'Keyboard' }).waitFor();
+    await page.getByRole('dialog', { name: 'Keyboard shortcuts' }).waitFor();
     console.log('console: keys (lead where they say)');
 }
 
