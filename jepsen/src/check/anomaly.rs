@@ -1,4 +1,4 @@
-//! What can be wrong with a history, by name.
+//! The kinds of anomaly that the checks can find in a history.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,28 +8,28 @@ use serde::{Serialize, Serializer};
 use crate::history::{Header, Key, SubscribedBy};
 use crate::index::{Index, OpId};
 
-/// How many anomalies of one name are kept with all they say; the others are counted.
+/// The maximum number of anomalies of one kind that are kept with their details. The rest are only counted.
 const SHOWN_MAX: u64 = 32;
 
-/// Names every anomaly, its spelling, and the sentence that a person reads.
+/// Defines `Name` from a list of variants, each with its name in reports and a one-line description.
 macro_rules! names {
     ($($variant:ident $word:literal $meaning:literal,)*) => {
-        /// The name of an anomaly. Those of `jepsen.tests.kafka` are spelled as there.
+        /// The kind of an anomaly. Kinds that `jepsen.tests.kafka` also reports have the same names as there.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Name {
             $(#[doc = $meaning] $variant,)*
         }
 
         impl Name {
-            /// All of them.
+            /// All kinds of anomaly.
             pub const ALL: &[Name] = &[$(Name::$variant,)*];
 
-            /// As it is written.
+            /// Returns the name used in reports, such as `lost-write`.
             pub fn word(self) -> &'static str {
                 match self { $(Name::$variant => $word,)* }
             }
 
-            /// What it means.
+            /// Returns a one-line description of the anomaly.
             pub fn meaning(self) -> &'static str {
                 match self { $(Name::$variant => $meaning,)* }
             }
@@ -38,64 +38,64 @@ macro_rules! names {
 }
 
 names! {
-    InconsistentOffsets "inconsistent-offsets" "one offset shows several values",
-    Duplicate "duplicate" "one value stands at several offsets",
-    DuplicateAfterInfo "duplicate-after-info" "a value whose send nobody knows the end of stands at several offsets",
+    InconsistentOffsets "inconsistent-offsets" "several values were observed at one offset",
+    Duplicate "duplicate" "one value appears at several offsets",
+    DuplicateAfterInfo "duplicate-after-info" "a value whose send had an unknown outcome appears at several offsets",
     LostWrite "lost-write" "a value that must exist was never read, though later ones were",
-    Unseen "unseen" "an acknowledged value was never read by anyone",
-    G1a "G1a" "a value was read whose send certainly failed",
-    PrecommittedRead "precommitted-read" "a transaction read what it had itself sent",
-    PollSkip "poll-skip" "a consumer's next poll left something out",
-    NonmonotonicPoll "nonmonotonic-poll" "a consumer's next poll went back",
-    NonmonotonicSend "nonmonotonic-send" "a producer's next send stands before its last",
-    IntPollSkip "int-poll-skip" "something is left out inside one poll",
-    IntNonmonotonicPoll "int-nonmonotonic-poll" "one poll goes back inside itself",
-    IntSendSkip "int-send-skip" "something stands between the records of one send",
-    IntNonmonotonicSend "int-nonmonotonic-send" "the records of one send stand in another order",
-    G0 "G0" "writes depend on each other in a circle",
-    G0Process "G0-process" "writes and the order inside processes form a circle",
-    G0Realtime "G0-realtime" "writes and real time form a circle",
-    G1c "G1c" "reads and writes depend on each other in a circle",
-    G1cProcess "G1c-process" "reads, writes and the order inside processes form a circle",
-    G1cRealtime "G1c-realtime" "reads, writes and real time form a circle",
-    NonlinearAppend "nonlinear-append" "a send stands before another that was over when it began",
-    StaleFetch "stale-fetch" "a linearizable read did not know what was acknowledged before it began",
-    HighWatermarkBack "high-watermark-back" "a high watermark went back",
-    UnstableRead "unstable-read" "what a read showed is not in the final log",
-    InventedRecord "invented-record" "a log holds what nobody sent, or other bytes",
+    Unseen "unseen" "an acknowledged value was never read",
+    G1a "G1a" "a value was read although its send definitely failed",
+    PrecommittedRead "precommitted-read" "a transaction read a value that it had sent itself",
+    PollSkip "poll-skip" "a consumer skipped records between two polls",
+    NonmonotonicPoll "nonmonotonic-poll" "a consumer's position moved backwards between two polls",
+    NonmonotonicSend "nonmonotonic-send" "a producer's later send precedes its earlier send in the log",
+    IntPollSkip "int-poll-skip" "records were skipped within one poll",
+    IntNonmonotonicPoll "int-nonmonotonic-poll" "one poll returned records out of order or repeated a record",
+    IntSendSkip "int-send-skip" "other records are interleaved with the records of one send",
+    IntNonmonotonicSend "int-nonmonotonic-send" "the records of one send are out of order in the log",
+    G0 "G0" "write dependencies form a cycle",
+    G0Process "G0-process" "write dependencies and per-process order form a cycle",
+    G0Realtime "G0-realtime" "write dependencies and real-time order form a cycle",
+    G1c "G1c" "read and write dependencies form a cycle",
+    G1cProcess "G1c-process" "read and write dependencies and per-process order form a cycle",
+    G1cRealtime "G1c-realtime" "read and write dependencies and real-time order form a cycle",
+    NonlinearAppend "nonlinear-append" "in the log, a send precedes another send that completed before it began",
+    StaleFetch "stale-fetch" "a linearizable read missed a record that was acknowledged before the read began",
+    HighWatermarkBack "high-watermark-back" "a high watermark moved backwards",
+    UnstableRead "unstable-read" "a record that a read returned is not in the final log",
+    InventedRecord "invented-record" "a log contains a record that was never sent or whose bytes were altered",
     MissingAcked "missing-acked" "an acknowledged record is not in the final log",
     IdempotenceBroken "idempotence-broken" "one sequence number of a producer has several offsets",
-    ZombieWrite "zombie-write" "an older epoch of a producer wrote after a newer one",
-    TornBatch "torn-batch" "a batch is not whole or not in one piece",
+    ZombieWrite "zombie-write" "a producer wrote with an older epoch after writing with a newer one",
+    TornBatch "torn-batch" "a batch is incomplete or not contiguous",
     ReplicaDivergence "replica-divergence" "replicas differ below the high watermark",
-    LogStartBack "log-start-back" "a log start went back",
-    TrimmedTooFar "trimmed-too-far" "a log starts beyond everything that was asked to be trimmed",
-    RefusedInside "refused-inside" "an offset inside the log was refused as out of range",
+    LogStartBack "log-start-back" "a log start offset moved backwards",
+    TrimmedTooFar "trimmed-too-far" "a log start offset is higher than any trim requested",
+    RefusedInside "refused-inside" "an offset within the log was rejected as out of range",
     TwoOwners "two-owners" "two members own one partition in one generation",
-    UnownedPartition "unowned-partition" "a stable group leaves a subscribed partition to nobody",
-    AssignmentMismatch "assignment-mismatch" "a member holds what its coordinator did not mean for it",
-    GenerationBack "generation-back" "a group's generation went back",
-    Unfenced "unfenced" "a fenced member was still let do something",
-    NonlinearCommit "nonlinear-commit" "committed offsets are no linearizable register",
-    CommitBack "commit-back" "a committed offset went back",
-    CommitTooFar "commit-too-far" "more is committed than was ever polled",
-    Undelivered "undelivered" "a record below the committed offset was given to no member",
-    Redelivered "redelivered" "a member was given a record twice without a reason",
-    NonlinearRegister "nonlinear-register" "topics or settings are no linearizable register",
-    NeedlessElection "needless-election" "partitions at rest were led anew though nothing was done to anybody",
-    UntoldQuorumLoss "untold-quorum-loss" "a node without a quorum said that all was well",
-    NoRoomKept "no-room-kept" "a disk that filled stopped replicas before writes were refused",
-    LastingShortage "lasting-shortage" "there was enough again, and what had stopped did not go on",
-    StrangerObeyed "stranger-obeyed" "who is no member of a group changed something in it",
-    RightsExceeded "rights-exceeded" "somebody did what he may not",
-    QuotaShared "quota-shared" "a user had to wait for what another one has used",
-    CopyDiffers "copy-differs" "a copy of a log has other records than the log",
-    MoveUnsafe "move-unsafe" "a partition whose replicas moved did not bear the failure of one node",
-    RemovedReturned "removed-returned" "a node that had left for good was let in again",
+    UnownedPartition "unowned-partition" "a stable group leaves a subscribed partition unassigned",
+    AssignmentMismatch "assignment-mismatch" "a member holds a partition that is not in its target assignment",
+    GenerationBack "generation-back" "a group's generation decreased",
+    Unfenced "unfenced" "a request from a fenced member was accepted",
+    NonlinearCommit "nonlinear-commit" "offset commits and fetches are not linearizable",
+    CommitBack "commit-back" "a committed offset moved backwards",
+    CommitTooFar "commit-too-far" "a committed offset is beyond the records that the group polled",
+    Undelivered "undelivered" "a record below the committed offset was not delivered to any member",
+    Redelivered "redelivered" "a record was redelivered to a member without a failed poll, a rebalance or a reset",
+    NonlinearRegister "nonlinear-register" "operations on topics or settings are not linearizable",
+    NeedlessElection "needless-election" "idle partitions elected new leaders although no node was disrupted",
+    UntoldQuorumLoss "untold-quorum-loss" "a node without a quorum reported itself healthy",
+    NoRoomKept "no-room-kept" "a filling disk stopped replicas before writes were rejected",
+    LastingShortage "lasting-shortage" "stopped work did not resume after a resource shortage ended",
+    StrangerObeyed "stranger-obeyed" "a non-member changed the state of a group",
+    RightsExceeded "rights-exceeded" "a user performed an operation without permission",
+    QuotaShared "quota-shared" "a user was throttled for another user's usage",
+    CopyDiffers "copy-differs" "a copy of a log has different records from the original",
+    MoveUnsafe "move-unsafe" "a partition under reassignment did not tolerate the failure of one node",
+    RemovedReturned "removed-returned" "a permanently removed node was readmitted",
 }
 
 impl Name {
-    /// Whether a correct system of this kind may show it.
+    /// Returns whether a correct system may exhibit this anomaly in the kind of run that `header` describes.
     pub fn is_allowed(self, header: &Header) -> bool {
         match self {
             Name::IntSendSkip
@@ -154,7 +154,7 @@ impl Name {
         }
     }
 
-    /// What `jepsen.tests.kafka` calls it; `None` if it does not look for it.
+    /// Returns the name of this anomaly in `jepsen.tests.kafka`, or `None` if that checker does not detect it.
     pub fn original(self) -> Option<&'static str> {
         match self {
             Name::InconsistentOffsets
@@ -174,9 +174,9 @@ impl Name {
             | Name::G0Realtime
             | Name::G1c
             | Name::G1cRealtime => Some(self.word()),
-            // It asks no send whether it may be doubled.
+            // Jepsen reports every duplicate, whatever the outcome of the send.
             Name::DuplicateAfterInfo => Some(Name::Duplicate.word()),
-            // It draws real time only, which has the order inside processes in it.
+            // Jepsen adds only real-time edges, which subsume per-process order.
             Name::G0Process => Some(Name::G0Realtime.word()),
             Name::G1cProcess => Some(Name::G1cRealtime.word()),
             Name::NonlinearAppend
@@ -216,7 +216,7 @@ impl Name {
         }
     }
 
-    /// The name that is written so.
+    /// Parses the name used in reports.
     pub fn of(word: &str) -> Option<Name> {
         Name::ALL.iter().copied().find(|name| name.word() == word)
     }
@@ -234,52 +234,52 @@ impl Serialize for Name {
     }
 }
 
-/// One thing that is wrong.
+/// One occurrence of an anomaly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Anomaly {
-    /// The name of the anomaly.
+    /// The kind of anomaly.
     pub name: Name,
-    /// With which partition.
+    /// The affected partition, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<Key>,
-    /// The events that show it, ascending.
+    /// The indices of the events that demonstrate the anomaly, in ascending order.
     pub events: Vec<u64>,
-    /// A sentence with the numbers.
+    /// A description with the specific values and offsets.
     pub what: String,
 }
 
-/// What a check found.
+/// The anomalies that a check found.
 #[derive(Default)]
 pub struct Found {
-    /// How many of each name.
+    /// The number of anomalies of each kind.
     pub counts: BTreeMap<Name, u64>,
-    /// The first of each name.
+    /// The first few anomalies of each kind, with their details.
     pub shown: Vec<Anomaly>,
 }
 
-/// What an anomaly points at: operations, both ends of which are shown, and single events.
+/// The evidence for an anomaly: operations, whose invocation and completion are both shown, and individual events.
 pub(super) struct Proof<'a> {
-    /// The operations that prove it.
+    /// The operations that demonstrate the anomaly.
     pub ops: &'a [OpId],
-    /// The events that prove it.
+    /// The individual events that demonstrate the anomaly.
     pub events: &'a [Option<u32>],
 }
 
 impl<'a> Proof<'a> {
-    /// A proof by operations alone.
+    /// Creates a proof that consists only of operations.
     pub(super) fn ops(ops: &'a [OpId]) -> Proof<'a> {
         Proof { ops, events: &[] }
     }
 
-    /// A proof by events alone.
+    /// Creates a proof that consists only of events.
     pub(super) fn events(events: &'a [Option<u32>]) -> Proof<'a> {
         Proof { ops: &[], events }
     }
 }
 
 impl Found {
-    /// Counts one and keeps it if there are few of its name.
-    #[expect(clippy::too_many_arguments, reason = "every check says all of them, at one place")]
+    /// Counts an anomaly, and keeps its details if it is among the first `SHOWN_MAX` of its kind.
+    #[expect(clippy::too_many_arguments, reason = "every check supplies all of them in one call")]
     pub(super) fn add(
         &mut self,
         index: &Index,
@@ -300,7 +300,7 @@ impl Found {
         self.shown.push(Anomaly { name, key, events, what: what() });
     }
 
-    /// Adds what another check found.
+    /// Adds the anomalies that another check found.
     pub fn merge(&mut self, other: Found) {
         for (name, count) in other.counts {
             *self.counts.entry(name).or_default() += count;

@@ -1,6 +1,8 @@
-//! `assignment-mismatch` (L11): what a member holds in a generation is among what its coordinator means for it in
-//! that generation. It may hold less: others may not have let go yet. Not judged where the coordinator does not
-//! know the member, or no more: what was meant for it is given to others with the next generation.
+//! `assignment-mismatch` (L11): the partitions that a member holds in a generation must be a subset of its target
+//! assignment in that generation. It may hold fewer, because other members may not have released theirs yet.
+//!
+//! The check skips members that the coordinator does not know or no longer knows. Their partitions are reassigned in
+//! the next generation.
 
 use std::collections::HashMap;
 
@@ -8,10 +10,9 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupAct, GroupBody, Index, OpId};
 
-/// What the coordinator told: in which operation, and what is meant for each member.
+/// A description of a group by its coordinator: the operation, and the target assignment of each member.
 type View<'a> = (OpId, &'a [(u32, Vec<Key>)]);
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let acts = || index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok);
@@ -32,7 +33,7 @@ pub(super) fn check(index: &Index) -> Found {
                 found.add(index, Name::AssignmentMismatch, Some(*key), &Proof::ops(&ops), || {
                     let member = index.names.name(member);
                     format!(
-                        "{member} holds it in generation {generation}, and it is not meant for it"
+                        "{member} holds the partition in generation {generation}, outside its target assignment"
                     )
                 });
             }
@@ -63,7 +64,7 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["assignment-mismatch 1: a holds it in generation 3, and it is not meant for it"]
+            ["assignment-mismatch 1: a holds the partition in generation 3, outside its target assignment"]
         );
     }
 

@@ -1,10 +1,10 @@
-//! What a cluster promises for the time of a fault: whoever injected it has looked, and tells it with the fault.
+//! Violations of the guarantees that a cluster makes during a fault. The code that injects a fault checks these
+//! guarantees and records any violation in the fault's event.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Promise;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (event, _, fault) in &index.faults {

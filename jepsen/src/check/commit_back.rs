@@ -1,5 +1,5 @@
-//! `commit-back` (L13): after an acknowledged commit nobody is told less, unless a reset came in between. Cheaper
-//! than the register, never undecided, and it names the commit that was lost.
+//! `commit-back` (L13): after a commit is acknowledged, no offset fetch may return a lower offset unless a reset
+//! intervened. Unlike the register check, this check is cheap, always reaches a result, and identifies the lost commit.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,19 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, Op, OpId};
 
-/// What was done to one committed offset.
+/// The operations on one committed offset.
 #[derive(Default)]
 struct Offset {
     commits: Vec<(OpId, u64)>,
-    /// Commits that may go back and may have happened.
+    /// Resets that may have taken effect. A reset is allowed to lower the offset.
     resets: Vec<OpId>,
     answers: Vec<(OpId, u64)>,
 }
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for ((group, key), offset) in offsets(index) {
-        // Commits in the order in which they were over, each with the greatest so far and who made it.
+        // Sort the commits by completion. `floor` holds the running maximum offset and the commit that set it.
         let mut commits = offset.commits;
         commits.sort_unstable_by_key(|(op, _)| index.op(*op).completed);
         let mut floor: Vec<(OpId, u64)> = Vec::with_capacity(commits.len());
@@ -43,7 +42,7 @@ pub(super) fn check(index: &Index) -> Found {
                 let ops = [by, asked];
                 found.add(index, Name::CommitBack, Some(key), &Proof::ops(&ops), || {
                     let group = index.names.name(group);
-                    format!("{group} had committed {committed}, and was told {told}")
+                    format!("{group} had committed {committed}, but a later offset fetch returned {told}")
                 });
             }
         }
@@ -51,7 +50,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// Whether a reset may have come after a commit and before the answer.
+/// Returns whether a reset may have taken effect between `commit` and the offset fetch `question`.
 fn was_reset(index: &Index, resets: &[OpId], commit: OpId, question: &Op) -> bool {
     resets.iter().map(|reset| index.op(*reset)).any(|reset| {
         let over_before = reset.outcome == Outcome::Ok && reset.precedes(index.op(commit));
@@ -104,7 +103,7 @@ mod tests {
     fn nobody_is_told_less_than_was_committed() {
         assert_eq!(
             base().committed(1, &[(X, Some(5))]).found(check),
-            ["commit-back 0: g had committed 9, and was told 5"]
+            ["commit-back 0: g had committed 9, but a later offset fetch returned 5"]
         );
         assert_eq!(base().committed(1, &[(X, None)]).found(check).len(), 1);
         assert!(base().committed(1, &[(X, Some(9))]).found(check).is_empty());

@@ -1,19 +1,18 @@
-//! `commit-too-far` (L13): a group never has more committed than one past the last record that any of its members
-//! was given before the answer. Judged only where members' polls are in the history.
+//! `commit-too-far` (L13): an offset fetch must not return more than one past the last record delivered to any member
+//! of the group before the fetch completed. The check applies only where the history contains the members' polls.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut polled = Floors::<(u32, Key)>::new();
     for (id, group, _) in index.group_polls() {
         let op = index.op(*id);
         for reading in index.readings(op) {
-            // An answer that never came back may still have been given: it counts from its beginning.
+            // The server may have delivered records even if the response was lost, so count from the poll's invocation.
             polled.tell((*group, reading.key()), op.invoked, reading.last() + 1, *id);
         }
     }
@@ -30,7 +29,7 @@ pub(super) fn check(index: &Index) -> Found {
                 let ops: Vec<OpId> = given.map(|(_, by)| by).into_iter().chain([act.op]).collect();
                 found.add(index, Name::CommitTooFar, Some(*key), &Proof::ops(&ops), || {
                     let group = index.names.name(act.group);
-                    format!("{group} has {told} committed, and was given records below {next}")
+                    format!("{group} has committed {told}, but received only records below {next}")
                 });
             }
         }
@@ -38,7 +37,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// Whether somebody moved the offset on purpose.
+/// Returns whether the history contains a reset of this group's offset for `key`.
 fn was_reset(index: &Index, group: u32, key: Key) -> bool {
     index.groups.iter().filter(|act| act.group == group).any(|act| {
         matches!(&act.body, GroupBody::Commit { offsets, reset: true }
@@ -58,7 +57,7 @@ mod tests {
         assert!(tale.clone().committed(1, &[(X, Some(2))]).found(check).is_empty());
         assert_eq!(
             tale.committed(1, &[(X, Some(3))]).found(check),
-            ["commit-too-far 0: g has 3 committed, and was given records below 2"]
+            ["commit-too-far 0: g has committed 3, but received only records below 2"]
         );
     }
 

@@ -1,10 +1,9 @@
-//! `duplicate`: one value stands at two or more offsets of a key. If its send ended `info`, or took several
-//! attempts, without an idempotent producer, that is legal: `duplicate-after-info`.
+//! `duplicate`: one value appears at two or more offsets of a partition. This is allowed, and reported as
+//! `duplicate-after-info`, if the producer is not idempotent and the send ended with `info` or took several attempts.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::index::{Index, Note};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (key, log) in index.logs() {
@@ -16,7 +15,7 @@ pub(super) fn check(index: &Index) -> Found {
                 duplicate.offsets.iter().map(|at| log.seen(*at, duplicate.value)).collect();
             let proof = Proof { ops: &writer, events: &seen };
             found.add(index, name, Some(key), &proof, || {
-                format!("value {} stands at the offsets {:?}", duplicate.value, duplicate.offsets)
+                format!("value {} appears at offsets {:?}", duplicate.value, duplicate.offsets)
             });
         }
     }
@@ -48,7 +47,7 @@ mod tests {
             .send(0, Ok, &[(X, 1, 7)])
             .send(1, Info, &[(X, none(), 8)])
             .poll(2, Ok, &[(X, 2, 8), (X, 3, 7)]);
-        assert_eq!(tale.found(check), ["duplicate 0: value 7 stands at the offsets [1, 3]"]);
+        assert_eq!(tale.found(check), ["duplicate 0: value 7 appears at offsets [1, 3]"]);
     }
 
     #[test]
@@ -65,7 +64,7 @@ mod tests {
             .send(0, Ok, &[(X, 1, 0)])
             .send(0, Fail, &[(X, 2, 1)])
             .poll(1, Fail, &[(X, 11, 0), (X, 12, 1)]);
-        assert_eq!(tale.found(check), ["duplicate 0: value 0 stands at the offsets [1, 11]"]);
+        assert_eq!(tale.found(check), ["duplicate 0: value 0 appears at offsets [1, 11]"]);
     }
 
     #[test]
@@ -77,7 +76,7 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["duplicate-after-info 0: value 7 stands at the offsets [0, 1]"]
+            ["duplicate-after-info 0: value 7 appears at offsets [0, 1]"]
         );
     }
 
@@ -88,7 +87,7 @@ mod tests {
             .begin(0, send(&[(X, none(), 7)]))
             .end_with(0, Info, send(&[(X, none(), 7)]), |detail| detail.producer = Some(stamp))
             .poll(1, Ok, &[(X, 0, 7), (X, 1, 7)]);
-        assert_eq!(tale.found(check), ["duplicate 0: value 7 stands at the offsets [0, 1]"]);
+        assert_eq!(tale.found(check), ["duplicate 0: value 7 appears at offsets [0, 1]"]);
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! What everybody could know at a point in time: the greatest of the numbers that were told before it.
+//! Lower bounds over time: the highest number that any client had observed before a given event.
 
 use std::collections::BTreeMap;
 
 use crate::index::OpId;
 
-/// A number that was told at an event.
+/// An observation: the event index, the observed number and the operation.
 type Told = (u32, u64, OpId);
 
-/// Numbers told about several things, each with its own floor.
+/// Observations of numbers, with a separate running maximum for each key.
 pub(super) struct Floors<K> {
     told: BTreeMap<K, Vec<Told>>,
 }
@@ -17,12 +17,12 @@ impl<K: Ord> Floors<K> {
         Floors { told: BTreeMap::new() }
     }
 
-    /// Somebody was told `number` about `what` at an event.
+    /// Records that operation `by` observed `number` for the key `what` at `event`.
     pub(super) fn tell(&mut self, what: K, event: u32, number: u64, by: OpId) {
         self.told.entry(what).or_default().push((event, number, by));
     }
 
-    /// Puts them in order of events and keeps only those that raise the floor.
+    /// Sorts the observations by event and keeps only those that raise the maximum.
     pub(super) fn settle(mut self) -> Floors<K> {
         for told in self.told.values_mut() {
             told.sort_unstable();
@@ -36,7 +36,7 @@ impl<K: Ord> Floors<K> {
         self
     }
 
-    /// The greatest number told before an event, and who was told.
+    /// Returns the highest number observed before `event`, and the operation that observed it.
     pub(super) fn before(&self, what: &K, event: u32) -> Option<(u64, OpId)> {
         let told = self.told.get(what)?;
         let after = told.partition_point(|(at, _, _)| *at < event);

@@ -1,10 +1,9 @@
-//! `G1a`, aborted read: an `ok` poll returned a value whose send certainly failed.
+//! `G1a`, aborted read: an `ok` poll returned a value whose send definitely failed.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Outcome;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Fail) {
@@ -17,7 +16,7 @@ pub(super) fn check(index: &Index) -> Found {
             let seen = note.at.and_then(|at| log.seen(at, sent.value));
             let proof = Proof { ops: &[id], events: &[seen] };
             found.add(index, Name::G1a, Some(sent.key), &proof, || {
-                format!("value {} was read, and its send had failed", sent.value)
+                format!("value {} was read although its send failed", sent.value)
             });
         }
     }
@@ -37,7 +36,7 @@ mod tests {
             Ok,
             &[(X, 0, 2)],
         );
-        assert_eq!(tale.found(check), ["G1a 0: value 2 was read, and its send had failed"]);
+        assert_eq!(tale.found(check), ["G1a 0: value 2 was read although its send failed"]);
     }
 
     #[test]

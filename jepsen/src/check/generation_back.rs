@@ -1,12 +1,11 @@
-//! `generation-back` (L11): a group's generation grows. The coordinator never tells a lower one than it told
-//! before the question; a member never hears a lower one than it heard.
+//! `generation-back` (L11): a group's generation must not decrease. The coordinator must not report a lower generation
+//! than it reported before the request began, and a member must not receive a lower one than it received earlier.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::Outcome;
 use crate::index::{GroupAct, GroupBody, Index};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut floors = Floors::<(u32, Option<u32>)>::new();
@@ -14,7 +13,7 @@ pub(super) fn check(index: &Index) -> Found {
     for act in acts() {
         if let (Some((scope, generation)), Some(event)) = (told(act), index.op(act.op).completed) {
             floors.tell(scope, event, generation, act.op);
-            // What a member was told, the coordinator knows as well.
+            // The coordinator knows every generation that it has reported to a member.
             floors.tell((act.group, None), event, generation, act.op);
         }
     }
@@ -33,7 +32,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// About whom an answer tells a generation: a member, or the whole group.
+/// Returns the generation in a response and its scope, which is one member or the whole group.
 fn told(act: &GroupAct) -> Option<((u32, Option<u32>), u64)> {
     match &act.body {
         GroupBody::Hold { generation, .. } => Some(((act.group, act.member), (*generation)?)),

@@ -1,12 +1,11 @@
-//! `high-watermark-back` (L3): a linearizable read tells no lower high watermark than any that was told before
-//! it began, by any node; a local read none lower than its own node told in a local one.
+//! `high-watermark-back` (L3): a linearizable read must not return a lower high watermark than any node returned before
+//! the read began. A local read is compared only with earlier local reads on the same node.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut floors = Floors::<(Key, Option<u32>)>::new();
@@ -18,7 +17,7 @@ pub(super) fn check(index: &Index) -> Found {
     for mark in marks() {
         if let Some(event) = index.op(mark.op).completed {
             floors.tell((mark.key, None), event, mark.offset, mark.op);
-            // An answer that a node fetched from the leader has taught that node nothing.
+            // A node does not update its own high watermark from a response that it forwards from the leader.
             if mark.node.is_some() && index.op(mark.op).local {
                 floors.tell((mark.key, mark.node), event, mark.offset, mark.op);
             }

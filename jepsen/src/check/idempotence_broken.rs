@@ -1,5 +1,5 @@
-//! `idempotence-broken` (L7): per key, producer, epoch and sequence number there is exactly one offset, however
-//! often the client tried; a retry is told the offset of the original.
+//! `idempotence-broken` (L7): each combination of partition, producer, epoch and sequence number must have exactly one
+//! offset, however often the client retried. A retry must return the offset of the original record.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Kind, Outcome, ProducerStamp};
 use crate::index::{Index, OpId, SendNote};
 
-/// One record's place among all that its producer sent to a key, and an offset that was told or seen for it.
+/// A record's producer, epoch and sequence number in a partition, and an offset at which it was acknowledged or read.
 struct Told {
     key: Key,
     id: u64,
@@ -17,7 +17,6 @@ struct Told {
     op: OpId,
 }
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut told = Vec::new();

@@ -1,10 +1,9 @@
-//! `inconsistent-offsets`: one offset of one key shows two or more values, in two sends, a send and a poll, or
-//! two polls. Sends count only if they must have committed; polls always.
+//! `inconsistent-offsets`: two or more values were observed at one offset of a partition, by two sends, a send and a
+//! poll, or two polls. A send counts only if it must have committed. Polls always count.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (key, log) in index.logs() {
@@ -14,7 +13,7 @@ pub(super) fn check(index: &Index) -> Found {
             let readers: Vec<_> = values.iter().map(|value| log.seen(offset, *value)).collect();
             let proof = Proof { ops: &writers, events: &readers };
             found.add(index, Name::InconsistentOffsets, Some(key), &proof, || {
-                format!("offset {offset} shows the values {values:?}")
+                format!("offset {offset} has conflicting values {values:?}")
             });
         }
     }
@@ -33,7 +32,7 @@ mod tests {
             HistoryBuilder::new().send(0, Ok, &[(X, 537, 641)]).send(1, Ok, &[(X, 537, 645)]);
         assert_eq!(
             tale.found(check),
-            ["inconsistent-offsets 0: offset 537 shows the values [641, 645]"]
+            ["inconsistent-offsets 0: offset 537 has conflicting values [641, 645]"]
         );
     }
 
@@ -53,7 +52,7 @@ mod tests {
             .send(0, Info, &[(X, 0, 1), (Y, none(), 1)])
             .send(1, Ok, &[(X, 0, 2)])
             .poll(2, Ok, &[(Y, 5, 1)]);
-        assert_eq!(tale.found(check), ["inconsistent-offsets 0: offset 0 shows the values [2, 1]"]);
+        assert_eq!(tale.found(check), ["inconsistent-offsets 0: offset 0 has conflicting values [2, 1]"]);
     }
 
     #[test]

@@ -1,11 +1,10 @@
-//! `int-nonmonotonic-poll`: of two neighbouring records of one operation the later stands at or before the
-//! earlier.
+//! `int-nonmonotonic-poll`: within one operation, a polled record is at or before the previously polled record in the
+//! log.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::inside_polls;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     inside_polls(index, |step| {
@@ -34,8 +33,8 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "int-nonmonotonic-poll 0: value 11 follows value 13, and stands 2 records before it",
-                "int-nonmonotonic-poll 0: value 13 follows value 13, and stands 0 records before it",
+                "int-nonmonotonic-poll 0: value 11 follows value 13, but is 2 records earlier in the log",
+                "int-nonmonotonic-poll 0: value 13 follows value 13, but is 0 records earlier in the log",
             ]
         );
     }

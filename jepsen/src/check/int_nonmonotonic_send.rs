@@ -1,10 +1,9 @@
-//! `int-nonmonotonic-send`: of two neighbouring records of one send the later stands at or before the earlier.
+//! `int-nonmonotonic-send`: within one send, a record is at or before the previously sent record in the log.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::inside_sends;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     inside_sends(index, |step| {
@@ -34,8 +33,8 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "int-nonmonotonic-send 0: value 11 follows value 13, and stands 1 records before it",
-                "int-nonmonotonic-send 1: value 12 follows value 14, and stands 2 records before it",
+                "int-nonmonotonic-send 0: value 11 follows value 13, but is 1 records earlier in the log",
+                "int-nonmonotonic-send 1: value 12 follows value 14, but is 2 records earlier in the log",
             ]
         );
     }

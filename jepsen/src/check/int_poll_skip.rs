@@ -1,10 +1,9 @@
-//! `int-poll-skip`: between two neighbouring records of one operation something was left out.
+//! `int-poll-skip`: one operation skipped records between two consecutive records that it polled.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::inside_polls;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     inside_polls(index, |step| {
@@ -35,7 +34,7 @@ mod tests {
         let tale = base().poll(0, Ok, &[(X, 1, 11), (X, 4, 14)]);
         assert_eq!(
             tale.found(check),
-            ["int-poll-skip 0: value 14 follows value 11; between them stand 12 at offset 2"]
+            ["int-poll-skip 0: value 14 follows value 11, skipping 12 at offset 2"]
         );
     }
 

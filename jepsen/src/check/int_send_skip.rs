@@ -1,11 +1,10 @@
-//! `int-send-skip`: something stands between two neighbouring records of one send. Always allowed: sends
-//! interleave. A batch, which may not be interleaved, is judged by `torn-batch`.
+//! `int-send-skip`: the log has other records between two consecutive records of one send. This is always allowed,
+//! because sends may interleave. Batches must not be interleaved, which `torn-batch` checks.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::inside_sends;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     inside_sends(index, |step| {
@@ -33,7 +32,7 @@ mod tests {
             .poll(2, Ok, &[(X, 2, 12), (X, 3, 13)]);
         assert_eq!(
             tale.found(check),
-            ["int-send-skip 0: value 13 follows value 11; between them stand 12 at offset 2"]
+            ["int-send-skip 0: value 13 follows value 11, skipping 12 at offset 2"]
         );
     }
 

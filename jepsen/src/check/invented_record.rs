@@ -1,11 +1,10 @@
-//! `invented-record` (L5): every record in a log was sent, to this key, with these bytes.
+//! `invented-record` (L5): every record in a log must have been sent to that partition with the same bytes.
 
 use std::collections::BTreeSet;
 
 use super::anomaly::{Found, Name, Proof};
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (op, alien) in &index.aliens {
@@ -20,7 +19,7 @@ pub(super) fn check(index: &Index) -> Found {
             if log.note(value).is_none_or(|note| note.writer.is_none()) {
                 let proof = Proof { ops: &[], events: &[log.seen(offset, value)] };
                 found.add(index, Name::InventedRecord, Some(key), &proof, || {
-                    format!("offset {offset} shows the value {value}, which nobody sent")
+                    format!("offset {offset} has value {value}, which was never sent")
                 });
             }
         }
@@ -29,7 +28,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// Records whose bytes are not those that were sent.
+/// Reports the records whose bytes differ from those that were sent.
 fn altered(index: &Index, found: &mut Found) {
     for (id, op) in index.numbered() {
         for sent in index.sends(op) {
@@ -42,7 +41,7 @@ fn altered(index: &Index, found: &mut Found) {
             };
             found.add(index, Name::InventedRecord, Some(sent.key), &Proof::ops(&[id]), || {
                 let value = sent.value;
-                format!("value {value} at offset {offset} has CRC {kept}, and was sent with {crc}")
+                format!("value {value} at offset {offset} has CRC {kept}, but was sent with {crc}")
             });
         }
     }
@@ -60,7 +59,7 @@ mod tests {
         let tale = HistoryBuilder::new().send(0, Ok, &[(Y, 0, 1)]).poll(1, Ok, &[(X, 0, 1)]);
         assert_eq!(
             tale.found(check),
-            ["invented-record 0: offset 0 shows the value 1, which nobody sent"]
+            ["invented-record 0: offset 0 has value 1, which was never sent"]
         );
     }
 
@@ -83,7 +82,7 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["invented-record 0: value 1 at offset 0 has CRC 6, and was sent with 5"]
+            ["invented-record 0: value 1 at offset 0 has CRC 6, but was sent with 5"]
         );
     }
 

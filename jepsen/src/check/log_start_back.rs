@@ -1,11 +1,11 @@
-//! `log-start-back` (L10): a log start is never told lower than it was told, or trimmed to, before the question.
+//! `log-start-back` (L10): a request must not return a lower log start offset than one that was returned, or set by an
+//! acknowledged trim, before the request began.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind, MetadataBody};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut floors = Floors::<Key>::new();
@@ -33,7 +33,7 @@ pub(super) fn check(index: &Index) -> Found {
         if let Some((floor, by)) = before.filter(|(floor, _)| *floor > mark.offset) {
             let ops = [by, mark.op];
             found.add(index, Name::LogStartBack, Some(mark.key), &Proof::ops(&ops), || {
-                format!("the log start was {floor}, then {}", mark.offset)
+                format!("the log start offset was {floor}, then {}", mark.offset)
             });
         }
     }
@@ -51,7 +51,7 @@ mod tests {
     fn it_may_not_go_back() {
         assert_eq!(
             HistoryBuilder::new().starts_at(4).starts_at(3).found(check),
-            ["log-start-back 0: the log start was 4, then 3"]
+            ["log-start-back 0: the log start offset was 4, then 3"]
         );
         assert!(HistoryBuilder::new().starts_at(4).starts_at(4).found(check).is_empty());
     }

@@ -1,15 +1,14 @@
-//! `lost-write`: a value that must have committed was never read, although something at or after its place was.
+//! `lost-write`: a value that must have committed was never read, although a record at the same or a later offset was.
 //!
-//! The bound is the highest rank that was certainly read: of every read value its first place counts. All
-//! values whose last place is at or below the bound must have been read. So duplicates and conflicting
-//! offsets give no false alarm, and a suffix that nobody reads is not lost, but `unseen`. What was trimmed is not
-//! lost either.
+//! The bound is the highest position that was definitely read, using the first position of each value that was read.
+//! Every value whose last position is at or below the bound must have been read. Duplicates and conflicting offsets
+//! therefore cause no false positives, and an unread suffix is reported as `unseen` instead. Trimmed records do not
+//! count as lost.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Key;
 use crate::index::{Index, Log};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (key, log) in index.logs() {
@@ -20,14 +19,14 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// The first place and the last place of a value, if it is a duplicate; else both are `offset`.
+/// Returns the first and last offsets of a duplicated value, or `offset` twice for any other value.
 fn places(log: &Log, value: u64, offset: u64) -> (u64, u64) {
     let duplicate = log.duplicate(value).map(|duplicate| duplicate.offsets.as_slice());
     let first = duplicate.and_then(<[u64]>::first).copied().unwrap_or(offset);
     (first, duplicate.and_then(<[u64]>::last).copied().unwrap_or(offset))
 }
 
-/// The offset up to which everything must have been read, and the value read there.
+/// Returns the offset up to which every record must have been read, and the value read at that offset.
 fn bound(log: &Log) -> Option<(u64, u64)> {
     let mut bound = None;
     for slot in log.slots() {
@@ -68,7 +67,7 @@ fn lost_below(index: &Index, key: Key, log: &Log, read: (u64, u64), found: &mut 
             if let (true, Some(writer)) = (is_missed, writer) {
                 let proof = Proof { ops: &[writer], events: &[log.seen(bound, bound_value)] };
                 found.add(index, Name::LostWrite, Some(key), &proof, || {
-                    format!("value {value} at offset {last} was never read, offset {bound} was")
+                    format!("value {value} at offset {last} was never read, but offset {bound} was")
                 });
             }
         }
@@ -91,8 +90,8 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "lost-write 0: value 10 at offset 0 was never read, offset 2 was",
-                "lost-write 0: value 11 at offset 1 was never read, offset 2 was",
+                "lost-write 0: value 10 at offset 0 was never read, but offset 2 was",
+                "lost-write 0: value 11 at offset 1 was never read, but offset 2 was",
             ]
         );
     }
@@ -105,7 +104,7 @@ mod tests {
             .poll(0, Ok, &[(X, 0, 11), (X, 2, 12)]);
         assert_eq!(
             tale.found(check),
-            ["lost-write 0: value 10 at offset 0 was never read, offset 2 was"]
+            ["lost-write 0: value 10 at offset 0 was never read, but offset 2 was"]
         );
     }
 
@@ -119,7 +118,7 @@ mod tests {
         let proved = unproved.poll(2, Ok, &[(X, 0, 10)]);
         assert_eq!(
             proved.found(check),
-            ["lost-write 1: value 11 at offset 0 was never read, offset 1 was"]
+            ["lost-write 1: value 11 at offset 0 was never read, but offset 1 was"]
         );
     }
 

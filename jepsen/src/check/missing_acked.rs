@@ -1,11 +1,11 @@
-//! `missing-acked` (L6): the final log has every acknowledged record at the offset that was told, to the last
-//! one; only what was trimmed may be gone. Stricter than `lost-write`, which sees nothing above the last read.
+//! `missing-acked` (L6): the final log must contain every acknowledged record at its acknowledged offset, unless the
+//! record was trimmed or compacted away. This is stricter than `lost-write`, which ignores everything above the last
+//! read.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Outcome;
 use crate::index::{Index, SentAt};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
@@ -20,15 +20,15 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// What is missing, in words.
+/// Returns a description of the anomaly if the acknowledged record `sent` is missing from the final log.
 fn missing(index: &Index, sent: &SentAt) -> Option<String> {
     let last = index.final_copy(sent.key)?;
     let log = index.log(sent.key)?;
     let value = sent.value;
     let Some(offset) = sent.offset.or_else(|| log.note(value)?.at) else {
-        // Nobody was told where it is, and nobody saw it: it may have been trimmed only if anything was.
+        // The record's offset was never reported or read. It can have been trimmed only if the log was trimmed at all.
         return (last.log_start == 0)
-            .then(|| format!("value {value} was acknowledged and is nowhere"));
+            .then(|| format!("value {value} was acknowledged but is not in the log"));
     };
     let kept = last.value_at(log, offset);
     let may_be_gone = index.may_be_gone(sent.key, (offset, value), last.log_start);
@@ -36,7 +36,7 @@ fn missing(index: &Index, sent: &SentAt) -> Option<String> {
         return None;
     }
     Some(match kept {
-        Some(kept) => format!("value {value} was acknowledged at offset {offset}, where {kept} is"),
+        Some(kept) => format!("value {value} was acknowledged at offset {offset}, which holds {kept}"),
         None => format!(
             "value {value} was acknowledged at offset {offset}; the final log is {}..{}",
             last.log_start,
@@ -70,7 +70,7 @@ mod tests {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 0, 1)]).send(0, Ok, &[(X, 0, 2)]);
         assert_eq!(
             ending(tale, final_read("n1", X, &[(0, 2)])).found(check),
-            ["missing-acked 0: value 1 was acknowledged at offset 0, where 2 is"]
+            ["missing-acked 0: value 1 was acknowledged at offset 0, which holds 2"]
         );
     }
 
@@ -80,7 +80,7 @@ mod tests {
         assert!(ending(tale.clone(), final_read("n1", X, &[(7, 1)])).found(check).is_empty());
         assert_eq!(
             ending(tale, final_read("n1", X, &[])).found(check),
-            ["missing-acked 0: value 1 was acknowledged and is nowhere"]
+            ["missing-acked 0: value 1 was acknowledged but is not in the log"]
         );
     }
 

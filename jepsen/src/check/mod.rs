@@ -1,14 +1,14 @@
-//! The checks: one anomaly per file, each a pure function over the index; and the verdict.
+//! The history checks and the verdict. Each check is a pure function of the index, with one file per anomaly.
 //!
-//! | from | files |
+//! | rules | files |
 //! |---|---|
-//! | `jepsen.tests.kafka`, as coded there | `inconsistent_offsets` … `int_nonmonotonic_send`, `cycle` |
+//! | those implemented by `jepsen.tests.kafka` | `inconsistent_offsets` … `int_nonmonotonic_send`, `cycle` |
 //! | stricter rules for records | `nonlinear_append` … `refused_inside` |
 //! | stricter rules for groups and metadata | `two_owners` … `nonlinear_register` |
-//! | what a cluster promises for the time of a fault | `broken_promise` |
+//! | the cluster's guarantees during a fault | `broken_promise` |
 //!
-//! Offsets give the order, so nothing here searches, but for the two registers; everything is linear or
-//! n log n in operations.
+//! Offsets determine the order of records, so only the two register checks need to search for an order. All other
+//! checks take O(n) or O(n log n) time in the number of operations.
 
 mod anomaly;
 mod assignment_mismatch;
@@ -105,7 +105,7 @@ const CHECKS: &[fn(&Index) -> Found] = &[
     broken_promise::check,
 ];
 
-/// Judges a history.
+/// Runs all checks on a history and returns the summary with the verdict.
 pub fn check(index: &Index) -> Summary {
     let mut found = Found::default();
     for check in CHECKS {
@@ -114,7 +114,7 @@ pub fn check(index: &Index) -> Summary {
     Summary::of(index, found)
 }
 
-/// States of a register, in words.
+/// Formats the possible states of a register as a comma-separated list.
 fn words(states: &BTreeSet<Option<u64>>) -> String {
     let word = |state: &Option<u64>| state.map_or("nothing".to_owned(), |state| state.to_string());
     states.iter().map(word).collect::<Vec<_>>().join(", ")

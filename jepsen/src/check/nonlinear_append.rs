@@ -1,14 +1,14 @@
-//! `nonlinear-append` (L1): if one send was over before another began, its record stands before the other's.
+//! `nonlinear-append` (L1): if one send completed before another began, its record must have the lower offset.
 //!
-//! An acknowledged send takes effect between its two ends. One that ended `info`, and whose value was read, does
-//! so between its beginning and the end of the first read: later than its own end, if need be.
+//! An acknowledged send takes effect between its invocation and its completion. A send that ended with `info` and whose
+//! value was read takes effect between its invocation and the completion of the first such read, which may be after the
+//! send's own completion.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, Op, OpId, SentAt};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut floors = Floors::<Key>::new();
@@ -28,14 +28,14 @@ pub(super) fn check(index: &Index) -> Found {
             let ops: [OpId; 2] = [earlier, id];
             found.add(index, Name::NonlinearAppend, Some(sent.key), &Proof::ops(&ops), || {
                 let value = sent.value;
-                format!("value {value} went to offset {offset} when {floor} was already given")
+                format!("value {value} was appended at offset {offset} after offset {floor} was assigned")
             });
         }
     }
     found
 }
 
-/// Where a send went, and the event by which it certainly was there.
+/// Returns the offset of a sent record, and the event by which the record was definitely in the log.
 fn append(index: &Index, op: &Op, sent: &SentAt) -> Option<(u64, u32)> {
     let log = index.log(sent.key)?;
     let at = || log.note(sent.value)?.at.filter(|_| log.duplicate(sent.value).is_none());
@@ -60,7 +60,7 @@ mod tests {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 5, 1)]).send(1, Ok, &[(X, 3, 2)]);
         assert_eq!(
             tale.found(check),
-            ["nonlinear-append 0: value 2 went to offset 3 when 5 was already given"]
+            ["nonlinear-append 0: value 2 was appended at offset 3 after offset 5 was assigned"]
         );
     }
 

@@ -1,5 +1,5 @@
-//! `nonlinear-commit` (L13): per group and partition the committed offset is a linearizable register: commits
-//! write it, questions read it.
+//! `nonlinear-commit` (L13): the committed offset of each group and partition must behave as a linearizable register,
+//! which commits write and offset fetches read.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,6 @@ use super::register::{Access, Operated, Order, order};
 use crate::history::Key;
 use crate::index::{GroupBody, Index};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut registers: BTreeMap<(u32, Key), Vec<Operated>> = BTreeMap::new();
@@ -35,7 +34,7 @@ pub(super) fn check(index: &Index) -> Found {
             found.add(index, Name::NonlinearCommit, Some(key), &Proof::ops(&[op]), || {
                 let group = index.names.name(group);
                 format!(
-                    "no order of {group}'s commits fits this answer; possible were {}",
+                    "no order of {group}'s commits explains this response; possible offsets: {}",
                     super::words(&states)
                 )
             });
@@ -61,7 +60,7 @@ mod tests {
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, None)]);
         assert_eq!(
             tale.found(check),
-            ["nonlinear-commit 0: no order of g's commits fits this answer; possible were 5"]
+            ["nonlinear-commit 0: no order of g's commits explains this response; possible offsets: 5"]
         );
     }
 

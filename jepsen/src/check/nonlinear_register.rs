@@ -1,5 +1,6 @@
-//! `nonlinear-register`: whether a topic exists, and what a setting is, are linearizable registers: a creation
-//! exchanges absence for existence, a deletion the reverse, a description reads.
+//! `nonlinear-register`: the existence of each topic and the value of each setting must behave as linearizable
+//! registers. Creating a topic is a compare-and-set from absent to present, deleting it is the reverse, and describing
+//! it is a read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,6 @@ use crate::index::{Index, MetadataAct, MetadataBody};
 
 const PRESENT: State = Some(1);
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut registers: BTreeMap<u32, Vec<Operated>> = BTreeMap::new();
@@ -20,7 +20,7 @@ pub(super) fn check(index: &Index) -> Found {
         }
     }
     for (name, operated) in registers {
-        // Nobody tells what there was before the run.
+        // The state before the run is unknown, so any state that an operation expects may be the initial one.
         let mut initial: BTreeSet<State> = operated.iter().filter_map(expects).collect();
         initial.insert(None);
         let initial: Vec<State> = initial.into_iter().collect();
@@ -28,7 +28,7 @@ pub(super) fn check(index: &Index) -> Found {
             found.add(index, Name::NonlinearRegister, None, &Proof::ops(&[op]), || {
                 let name = index.names.name(name);
                 format!(
-                    "no order of what was done to {name} fits this; possible were {}",
+                    "no order of the operations on {name} explains this result; possible states: {}",
                     super::words(&states)
                 )
             });
@@ -82,7 +82,7 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["nonlinear-register: no order of what was done to t fits this; possible were 1"]
+            ["nonlinear-register: no order of the operations on t explains this result; possible states: 1"]
         );
     }
 

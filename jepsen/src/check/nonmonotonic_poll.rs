@@ -1,11 +1,10 @@
-//! `nonmonotonic-poll`: from one poll of a process to its next, the position went back or stayed. Allowed to
-//! subscribers, whom a rebalance moves.
+//! `nonmonotonic-poll`: a poll started at or before the last record of the same process's previous poll. This is
+//! allowed for consumers that subscribe, because a rebalance can move their position.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::between_polls;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     between_polls(index, |step| {
@@ -39,7 +38,7 @@ mod tests {
     fn a_poll_that_begins_before_the_end_of_the_last_goes_back() {
         assert_eq!(
             tale(|tale| tale).found(check),
-            ["nonmonotonic-poll 0: value 12 follows value 13, and stands 1 records before it"]
+            ["nonmonotonic-poll 0: value 12 follows value 13, but is 1 records earlier in the log"]
         );
     }
 

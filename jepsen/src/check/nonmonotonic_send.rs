@@ -1,10 +1,9 @@
-//! `nonmonotonic-send`: of two sends of a process to a key, the later stands at or before the earlier.
+//! `nonmonotonic-send`: a process's later send to a partition is at or before its earlier send in the log.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::between_sends;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     between_sends(index, |step| {
@@ -33,7 +32,7 @@ mod tests {
     fn a_later_send_may_not_stand_before_an_earlier() {
         assert_eq!(
             tale(|tale| tale).found(check),
-            ["nonmonotonic-send 0: value 11 follows value 14, and stands 3 records before it"]
+            ["nonmonotonic-send 0: value 11 follows value 14, but is 3 records earlier in the log"]
         );
     }
 

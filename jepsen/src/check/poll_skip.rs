@@ -1,11 +1,11 @@
-//! `poll-skip`: from one poll of a process to its next, something that stands in the log was left out. The
-//! position is kept over assignments that still contain the key. Allowed to subscribers, whom a rebalance moves.
+//! `poll-skip`: a process skipped records between two consecutive polls. Its position carries over to a new assignment
+//! that still contains the partition. Skips are allowed for consumers that subscribe, because a rebalance can move
+//! their position.
 
 use super::anomaly::{Found, Name, Proof};
 use super::steps::between_polls;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     between_polls(index, |step| {
@@ -40,8 +40,8 @@ mod tests {
         assert_eq!(
             tale(|tale| tale).found(check),
             [
-                "poll-skip 0: value 14 follows value 12; between them stand 13 at offset 3",
-                "poll-skip 0: value 17 follows value 14; between them stand 16 at offset 6",
+                "poll-skip 0: value 14 follows value 12, skipping 13 at offset 3",
+                "poll-skip 0: value 17 follows value 14, skipping 16 at offset 6",
             ]
         );
     }
@@ -76,8 +76,8 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "poll-skip 0: value 3 follows value 0; between them stand 1 at offset 1, 2 at offset 2",
-                "poll-skip 0: value 5 follows value 0; between them stand 1 at offset 1, 2 at offset 2, 3 at offset 3, 4 at offset 4",
+                "poll-skip 0: value 3 follows value 0, skipping 1 at offset 1, 2 at offset 2",
+                "poll-skip 0: value 5 follows value 0, skipping 1 at offset 1, 2 at offset 2, 3 at offset 3, 4 at offset 4",
             ]
         );
         assert_eq!(sent().poll(1, Info, &[(X, 3, 3), (X, 4, 4)]).found(check).len(), 1);

@@ -3,7 +3,6 @@
 use super::anomaly::{Found, Name, Proof};
 use crate::index::{Index, Op, Reading, SentAt};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (id, op) in index.numbered() {

@@ -1,6 +1,6 @@
-//! `redelivered` (L14): a member is given a record again only if something made its position move: a poll whose
-//! answer may have been lost, a rebalance of that partition, a reset. Records that two members were given are no
-//! matter: there was a rebalance.
+//! `redelivered` (L14): a member may receive a record again only after an event that can move its position: a poll
+//! whose response may have been lost, a rebalance of that partition, or a reset. Delivery of one record to two
+//! different members is allowed, because it implies a rebalance.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,6 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut next: HashMap<(u32, u32, Key), (OpId, u64)> = HashMap::new();
@@ -35,7 +34,7 @@ pub(super) fn check(index: &Index) -> Found {
                 found.add(index, Name::Redelivered, Some(reading.key()), &Proof::ops(&ops), || {
                     let (member, first) = (index.names.name(*member), reading.first());
                     format!(
-                        "{member} was given offset {first} after it had been given {}",
+                        "{member} received offset {first} after it had already received offset {}",
                         floor - 1
                     )
                 });
@@ -45,11 +44,11 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// Operations that may have moved a group's positions: resets, and what its members said about themselves.
+/// Returns the operations that may have moved a group's positions: resets, joins and leaves.
 fn resets(index: &Index) -> Vec<(OpId, u32)> {
     let moves = index.groups.iter().filter(|act| match &act.body {
         GroupBody::Commit { reset, .. } => *reset,
-        // A join begins at the committed offset.
+        // A member that joins starts at the committed offset.
         GroupBody::Hold { .. } => act.said.is_none(),
         GroupBody::Leave => true,
         GroupBody::View { .. } | GroupBody::Committed { .. } => false,
@@ -71,7 +70,7 @@ mod tests {
     fn a_member_is_not_given_a_record_twice_for_nothing() {
         assert_eq!(
             base().group_poll(0, Ok, "a", &[(X, 1, 11)]).found(check),
-            ["redelivered 0: a was given offset 1 after it had been given 1"]
+            ["redelivered 0: a received offset 1 after it had already received offset 1"]
         );
         assert!(base().group_poll(0, Ok, "a", &[(X, 2, 12)]).found(check).is_empty());
     }

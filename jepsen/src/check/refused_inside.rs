@@ -1,11 +1,11 @@
-//! `refused-inside` (L10): only offsets below the log start or above the high watermark are out of range. A log
-//! start may grow at any time, so an offset counts as inside if the log never began above it.
+//! `refused-inside` (L10): only offsets below the log start offset or above the high watermark may be rejected as out
+//! of range. The log start offset can advance at any time, so an offset counts as in range only if the log never
+//! started above it.
 
 use super::anomaly::{Found, Name, Proof};
 use super::stale_fetch::ends;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     if index.out_of_range.is_empty() {
@@ -19,7 +19,7 @@ pub(super) fn check(index: &Index) -> Found {
         if let (Some((next, by)), true, false) = (known, above_start, op.local) {
             let ops = [by, *id];
             found.add(index, Name::RefusedInside, Some(*key), &Proof::ops(&ops), || {
-                format!("offset {offset} was refused when {} was known", next - 1)
+                format!("offset {offset} was rejected although offset {} was known to exist", next - 1)
             });
         }
     }
@@ -44,7 +44,7 @@ mod tests {
         let tale = HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]);
         assert_eq!(
             refused(tale.clone(), 3).found(check),
-            ["refused-inside 0: offset 3 was refused when 4 was known"]
+            ["refused-inside 0: offset 3 was rejected although offset 4 was known to exist"]
         );
         assert!(refused(tale, 5).found(check).is_empty());
     }

@@ -1,58 +1,59 @@
-//! Whether operations on one register can be put in an order that obeys real time and the register.
+//! A linearizability check for the operations on one register.
 //!
-//! The search of Wing and Gong with Lowe's two improvements: configurations are remembered, and an operation is
-//! put in its place just in time, when it returns. A configuration is the register's state and the set of
-//! operations that have been placed and have not returned. Three reductions keep configurations few, and none
-//! of them changes the answer:
+//! This is the search of Wing and Gong with Lowe's two improvements: configurations are memoized, and each operation is
+//! linearized just in time, when it returns. A configuration is the register's state and the set of operations that
+//! have been linearized but have not returned. Three reductions limit the number of configurations without changing the
+//! result:
 //!
-//! - a read is placed as soon as the state is what it read: it changes nothing for the others;
-//! - a write of unknown outcome whose value nobody read, and no exchange expects, is left out;
-//! - a read of unknown outcome says nothing.
+//! - A read is linearized as soon as the state equals the value that it read, because it does not affect other
+//!   operations.
+//! - A write with an unknown outcome is dropped if no read returned its value and no compare-and-set expects it.
+//! - A read with an unknown outcome is dropped, because it carries no information.
 
 use std::collections::BTreeSet;
 
 use crate::history::Outcome;
 use crate::index::{Index, OpId};
 
-/// More than this many configurations at once, and the question stays open.
+/// The maximum number of simultaneous configurations. Above it, the search ends without a result.
 const CONFIGURATIONS_MAX: usize = 50_000;
 
-/// What a register holds.
+/// The value of a register.
 pub(super) type State = Option<u64>;
 
-/// What was done to it.
+/// An access to a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Write(State),
     Read(State),
-    /// It held the first, and holds the second from then on.
+    /// A compare-and-set from the first state to the second.
     Exchange(State, State),
 }
 
-/// One operation on it.
+/// An operation and its access to the register.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Operated {
     pub(super) op: OpId,
     pub(super) access: Access,
 }
 
-/// Whether there is an order in which all operations fit.
+/// The result of the search for a linearization.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Exists,
-    /// There is none that this operation fits in; the states it could have met.
+    /// No linearization includes `op`. `states` are the states that the operation could have observed.
     None {
         op: OpId,
         states: BTreeSet<State>,
     },
-    /// Too many configurations.
+    /// The search was abandoned because it reached too many configurations.
     Open,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Configuration {
     state: State,
-    /// Operations that are placed and have not returned, ascending.
+    /// The operations that are linearized but have not returned, in ascending order.
     placed: Vec<usize>,
 }
 
@@ -73,7 +74,7 @@ impl Access {
     }
 }
 
-/// Looks for an order that begins in one of the states `initial`.
+/// Searches for a linearization that starts from one of the states in `initial`.
 pub(super) fn order(index: &Index, initial: &[State], operated: Vec<Operated>) -> Order {
     let operated = relevant(index, operated);
     let mut line = Vec::new();
@@ -108,7 +109,7 @@ pub(super) fn order(index: &Index, initial: &[State], operated: Vec<Operated>) -
 
 struct TooMany;
 
-/// Without what says nothing.
+/// Drops the operations that cannot affect the result.
 fn relevant(index: &Index, operated: Vec<Operated>) -> Vec<Operated> {
     let outcome = |one: &Operated| index.op(one.op).outcome;
     let wanted: BTreeSet<State> = operated
@@ -132,7 +133,7 @@ impl Search<'_> {
         self.operated.get(place).map_or(Access::Read(None), |one| one.access)
     }
 
-    /// Places every open read that the state answers.
+    /// Linearizes every pending read whose value equals the current state.
     fn with_reads(&self, mut configuration: Configuration) -> Configuration {
         for place in &self.open {
             let answered = self.access(*place) == Access::Read(configuration.state);

@@ -1,18 +1,17 @@
-//! `replica-divergence` (L9): after the faults are healed all replicas have the same records at the same offsets
-//! with the same bytes, in the same terms, up to the final high watermark: as they serve them, as they lie on
-//! their disks, and again after a restart of all.
+//! `replica-divergence` (L9): after all faults are healed, the replicas must agree on offsets, bytes and terms up to
+//! the final high watermark. The check covers the records that each replica serves and those on its disk, before and
+//! after a restart of all nodes.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::TermStart;
 use crate::index::{Copy, Index, Log, Reading, Source};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for copy in &index.copies {
         if let Some(last) = index.final_copy(copy.key) {
             let what = difference(index, copy, last);
-            let broken = copy.broken.first().map(|at| format!("other bytes at offset {at}"));
+            let broken = copy.broken.first().map(|at| format!("different bytes at offset {at}"));
             if let Some(what) = what.or(broken) {
                 let events = [Some(copy.event), Some(last.event)];
                 let proof = Proof::events(&events);
@@ -28,17 +27,17 @@ pub(super) fn check(index: &Index) -> Found {
 fn name(index: &Index, copy: &Copy) -> String {
     let how = match copy.source {
         Source::Served => "serves",
-        Source::OnDisk => "has on its disk",
+        Source::OnDisk => "stores on disk",
     };
     let when = if copy.round == 0 { "before" } else { "after" };
-    format!("what {} {how} {when} the restart", index.names.name(copy.node))
+    format!("the log that {} {how} {when} the restart", index.names.name(copy.node))
 }
 
-/// How a copy differs from the one that all are compared with, in words.
+/// Describes how `copy` differs from the reference copy `last`, if it does.
 fn difference(index: &Index, copy: &Copy, last: &Copy) -> Option<String> {
     let floor = copy.log_start.max(last.log_start);
     let end = if copy.complete {
-        // What was committed in an earlier round still is.
+        // Records that were committed in an earlier round must still be committed.
         if copy.round < last.round { copy.high_watermark } else { last.high_watermark }
     } else {
         copy.next().min(last.high_watermark)
@@ -70,8 +69,8 @@ fn list(terms: &[TermStart]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// The first offset below `end` that differs in two copies of a compacted log. One may lack what the other still
-/// has, if a later record of its key stands.
+/// Returns the first offset below `end` at which two copies of a compacted log differ. A record may be missing from one
+/// copy if a later record with the same key supersedes it.
 fn first_not_superseded(
     index: &Index,
     log: &Log,
@@ -90,7 +89,7 @@ fn first_not_superseded(
         .next()
 }
 
-/// The part of a copy between two offsets.
+/// Returns the part of a copy in the offset range `floor..end`.
 fn clipped(copy: &Copy, floor: u64, end: u64) -> Vec<Reading> {
     let inside =
         copy.readings.iter().filter(|reading| reading.last() >= floor && reading.first() < end);
@@ -110,7 +109,7 @@ fn clipped(copy: &Copy, floor: u64, end: u64) -> Vec<Reading> {
         .collect()
 }
 
-/// The first offset that two copies do not have in common.
+/// Returns the first offset at which two copies differ.
 fn first_difference(ours: &[Reading], theirs: &[Reading]) -> Option<u64> {
     let same = ours.iter().zip(theirs).take_while(|(one, other)| one == other).count();
     match (ours.get(same), theirs.get(same)) {
@@ -119,7 +118,8 @@ fn first_difference(ours: &[Reading], theirs: &[Reading]) -> Option<u64> {
         (Some(one), Some(other)) if one.first() != other.first() => {
             Some(one.first().min(other.first()))
         }
-        // Both begin at the same offset: two runs end at different ones, or one of them is odd there.
+        // Both readings start at the same offset. Either they are runs of different lengths, or one is a
+        // `Reading::Odd`.
         (Some(Reading::Run { .. }), Some(Reading::Run { .. })) => {
             let end = |reading: Option<&Reading>| reading.map_or(0, Reading::last);
             Some(end(ours.get(same)).min(end(theirs.get(same))) + 1)
@@ -149,7 +149,7 @@ mod tests {
         assert!(beside(&[(0, 2), (1, 3), (2, 4)]).is_empty());
         assert!(beside(&[(1, 3), (2, 4)]).is_empty());
         assert_eq!(beside(&[(0, 2), (2, 4)]).len(), 1, "the last record of its key");
-        assert_eq!(beside(&[(0, 2), (1, 5), (2, 4)]).len(), 1, "another record");
+        assert_eq!(beside(&[(0, 2), (1, 5), (2, 4)]).len(), 1, "a different record");
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "replica-divergence 0: what n1 serves before the restart: offset 1 holds 2, elsewhere 7"
+                "replica-divergence 0: the log that n1 serves before the restart: offset 1 holds 2, elsewhere 7"
             ]
         );
     }
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(
             tale.found(check),
             [
-                "replica-divergence 0: what n2 serves before the restart: offset 1 holds nothing, elsewhere 2"
+                "replica-divergence 0: the log that n2 serves before the restart: offset 1 holds nothing, elsewhere 2"
             ]
         );
     }
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(
             tale.op(9, Ok, Operation::ReplicaDump(other)).found(check),
             [
-                "replica-divergence 0: what n2 has on its disk before the restart: terms begin at 2@2, elsewhere 2@1"
+                "replica-divergence 0: the log that n2 stores on disk before the restart: terms begin at 2@2, elsewhere 2@1"
             ]
         );
     }

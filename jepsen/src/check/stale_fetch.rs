@@ -1,12 +1,11 @@
-//! `stale-fetch` (L2): a linearizable read tells a high watermark above every offset that was acknowledged, or
-//! shown to anyone, before it began.
+//! `stale-fetch` (L2): a linearizable read must return a high watermark above every offset that was acknowledged or
+//! read by any client before the read began.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let floors = ends(index);
@@ -20,14 +19,14 @@ pub(super) fn check(index: &Index) -> Found {
             let ops = [by, mark.op];
             found.add(index, Name::StaleFetch, Some(mark.key), &Proof::ops(&ops), || {
                 let (told, known) = (mark.offset, next - 1);
-                format!("the high watermark was told to be {told} when offset {known} was known")
+                format!("a read returned high watermark {told} although offset {known} was known to exist")
             });
         }
     }
     found
 }
 
-/// One past every offset that was acknowledged or shown.
+/// Returns the known end of each log over time: one past the highest offset that was acknowledged or read.
 pub(super) fn ends(index: &Index) -> Floors<Key> {
     let mut floors = Floors::new();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
@@ -63,7 +62,7 @@ mod tests {
         let tale = read(HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]), 4, ReadMode::Linearizable);
         assert_eq!(
             tale.found(check),
-            ["stale-fetch 0: the high watermark was told to be 4 when offset 4 was known"]
+            ["stale-fetch 0: a read returned high watermark 4 although offset 4 was known to exist"]
         );
     }
 

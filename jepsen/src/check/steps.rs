@@ -1,22 +1,23 @@
-//! From one read, or send, of a key to the next: what the four checks of skips and steps back share.
+//! Steps between consecutive reads, or consecutive sends, of a partition. The skip and nonmonotonic checks share this
+//! code.
 //!
-//! A step's `delta` is the difference of two ranks: 1 is the next record, more skips, less goes back. A step
-//! whose ranks are not both known is taken for 1.
+//! A step's delta is the difference between two ranks. A delta of 1 is the next record, a larger one is a skip, and a
+//! smaller one goes backwards. If either rank is unknown, the delta is assumed to be 1.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::history::{Key, Outcome};
 use crate::index::{Act, Index, Log, OpId, Reading};
 
-/// One step that is not to the very next record.
+/// A step to any record other than the next one in the log.
 pub(super) struct Step {
     pub(super) key: Key,
-    /// The operation before; the same as `op` inside one operation.
+    /// The previous operation. It equals `op` for a step within one operation.
     pub(super) last_op: OpId,
     pub(super) op: OpId,
-    /// The value before and the value after.
+    /// The values before and after the step.
     pub(super) values: (u64, u64),
-    /// The ranks of both.
+    /// The ranks of those two values.
     pub(super) ranks: (u64, u64),
 }
 
@@ -25,7 +26,7 @@ impl Step {
         self.ranks.1 > self.ranks.0 + 1
     }
 
-    /// Whether all that it left out may have been compacted away.
+    /// Returns whether compaction may have removed all the skipped records.
     fn is_compacted(&self, index: &Index, log: &Log) -> bool {
         index.header.compacted.is_some()
             && (self.ranks.0 + 1..self.ranks.1)
@@ -37,7 +38,7 @@ impl Step {
         self.ranks.1 <= self.ranks.0
     }
 
-    /// What a skip left out, in words.
+    /// Describes the records that this step skipped.
     pub(super) fn skipped(&self, index: &Index) -> String {
         const SHOWN_MAX: u64 = 8;
         let (from, to) = (self.ranks.0 + 1, self.ranks.1);
@@ -50,22 +51,22 @@ impl Step {
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let (before, after) = self.values;
         format!(
-            "value {after} follows value {before}; between them stand {}{more}",
+            "value {after} follows value {before}, skipping {}{more}",
             shown.join(", ")
         )
     }
 
-    /// How far a step goes back, in words.
+    /// Describes how far this step goes backwards.
     pub(super) fn back(&self) -> String {
         let (before, after) = self.values;
         let by = self.ranks.0 - self.ranks.1;
-        format!("value {after} follows value {before}, and stands {by} records before it")
+        format!("value {after} follows value {before}, but is {by} records earlier in the log")
     }
 }
 
 fn step(index: &Index, log: &Log, key: Key, ops: (OpId, OpId), values: (u64, u64)) -> Option<Step> {
     let after = log.position(values.1)?;
-    // What may have been trimmed cannot be left out.
+    // Records that may have been trimmed do not count as skipped.
     let kept = log.rank(index.trimmed_below(key)).min(after);
     let before = log.position(values.0)?;
     let ranks = (if before < after { before.max(kept.saturating_sub(1)) } else { before }, after);
@@ -74,7 +75,7 @@ fn step(index: &Index, log: &Log, key: Key, ops: (OpId, OpId), values: (u64, u64
     (skips || step.goes_back()).then_some(step)
 }
 
-/// The first and the last value that an operation read, or sent, of each key.
+/// The first and last value that an operation read, or sent, in each partition.
 type Edges = BTreeMap<Key, (u64, u64)>;
 
 fn read_edges(index: &Index, id: OpId) -> Edges {
@@ -105,8 +106,8 @@ fn send_edges(index: &Index, id: OpId) -> Edges {
     edges
 }
 
-/// The steps between consecutive operations of one process. An assignment or subscription that may have
-/// happened forgets the keys that it leaves out.
+/// Visits the steps between consecutive operations of each process. An assignment or subscription that may have taken
+/// effect clears the positions of the partitions that it omits.
 fn between(
     index: &Index,
     wanted: impl Fn(Outcome) -> bool,
@@ -147,18 +148,20 @@ fn between(
     }
 }
 
-/// From poll to poll. Only `ok` moves the position; others are compared with where it stands.
+/// Visits the steps between consecutive polls. Only an `ok` poll advances the position, but every poll is compared with
+/// it.
 pub(super) fn between_polls(index: &Index, each: impl FnMut(Step)) {
     between(index, |_| true, |outcome| outcome == Outcome::Ok, read_edges, each);
 }
 
-/// From send to send, of those that may have happened.
+/// Visits the steps between consecutive sends that may have taken effect.
 pub(super) fn between_sends(index: &Index, each: impl FnMut(Step)) {
     let happened = |outcome| outcome != Outcome::Fail;
     between(index, happened, happened, send_edges, each);
 }
 
-/// From record to record inside each poll, whatever its outcome; keys that were rebalanced in it may jump.
+/// Visits the steps between the records within each poll, whatever its outcome. Partitions that were rebalanced during
+/// the poll are exempt.
 pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(Step)) {
     let mut last: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
@@ -177,7 +180,7 @@ pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(Step)) {
             };
             match *reading {
                 Reading::Odd { value, .. } => to(value),
-                // Consecutive offsets that all stand, without conflict, have consecutive ranks.
+                // Consecutive offsets that are all occupied and free of conflicts have consecutive ranks.
                 Reading::Run { .. } if !log.is_suspect(reading.first(), reading.last()) => {
                     log.primary(reading.first()).into_iter().for_each(&mut to);
                     if let Some(latest) = log.primary(reading.last()) {
@@ -194,7 +197,7 @@ pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(Step)) {
     }
 }
 
-/// From record to record inside each send, whatever its outcome.
+/// Visits the steps between the records within each send, whatever its outcome.
 pub(super) fn inside_sends(index: &Index, mut each: impl FnMut(Step)) {
     let mut last: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {

@@ -1,10 +1,10 @@
-//! The verdict.
+//! The summary and verdict of a run.
 //!
-//! | found | proved | verdict |
+//! | anomalies | evidence | verdict |
 //! |---|---|---|
-//! | something that a correct system never shows | whatever | invalid |
-//! | nothing such | something was acknowledged, every injected and every required fault had an effect, every planned final read was made, the file is whole | valid |
-//! | nothing such | anything less | unknown: with the reasons |
+//! | one that a correct system never exhibits | any | invalid |
+//! | only allowed ones, or none | a record was acknowledged, every injected and every required fault had an effect, every planned final read was made, and the history file is complete | valid |
+//! | only allowed ones, or none | anything less | unknown, with the reasons |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,15 +16,15 @@ use super::zombie_write::fenced;
 use crate::history::{FaultStage, Header, Key, Outcome, Tail};
 use crate::index::{Act, FINAL_PROCESS_FIRST, Index, Source};
 
-/// What can be said of a run.
+/// The verdict on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// It proved that the system did right.
+    /// The run showed that the system behaved correctly.
     Valid,
-    /// The system did wrong.
+    /// The system behaved incorrectly.
     Invalid,
-    /// It proved nothing. Never a pass.
+    /// The run was inconclusive. This never counts as a pass.
     Unknown,
 }
 
@@ -38,70 +38,70 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One kind of fault, over the whole run.
+/// Statistics for one kind of fault over the whole run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FaultCoverage {
-    /// How often it was injected.
+    /// The number of injections.
     pub injected: u64,
-    /// How many of those measured an effect.
+    /// The number of injections that had a measurable effect.
     pub effective: u64,
-    /// How often it was skipped.
+    /// The number of skipped injections.
     pub skipped: u64,
-    /// The sum of its measured effects.
+    /// The total of each measured effect.
     pub effect: BTreeMap<String, u64>,
-    /// Why it was skipped, each reason once.
+    /// The distinct reasons for skipping the fault.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reasons: BTreeSet<String>,
 }
 
-/// How many operations of a kind ended how.
+/// The number of operations of one kind, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Outcomes {
-    /// Operations that happened.
+    /// Operations that took effect.
     pub ok: u64,
-    /// Operations that did not happen.
+    /// Operations that definitely did not take effect.
     pub fail: u64,
-    /// Operations of which it is not known.
+    /// Operations whose outcome is unknown.
     pub info: u64,
 }
 
-/// What came of a history.
+/// The result of checking a history.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
     /// The verdict on the run.
     pub verdict: Verdict,
-    /// Why it is unknown.
+    /// The reasons why the run is inconclusive.
     pub reasons: Vec<String>,
-    /// How many of each name, of those that make it invalid.
+    /// The count of each kind of anomaly that makes the run invalid.
     pub anomalies: BTreeMap<Name, u64>,
-    /// How many of each name, of those that a correct system may show.
+    /// The count of each kind of anomaly that a correct system may exhibit.
     pub allowed: BTreeMap<Name, u64>,
-    /// The first of each name.
+    /// The first few anomalies of each kind, with their details.
     pub shown: Vec<Anomaly>,
     /// The run's seed.
     pub seed: u64,
-    /// What was run.
+    /// The name of the workload.
     pub workload: String,
-    /// Events in the history.
+    /// The number of events in the history.
     pub events: u64,
-    /// Length of the run.
+    /// The duration of the run, in seconds.
     pub seconds: f64,
-    /// How the operations of clients ended, by kind.
+    /// The outcomes of client operations, by kind of operation.
     pub operations: BTreeMap<&'static str, Outcomes>,
-    /// Records that were acknowledged.
+    /// The number of acknowledged records.
     pub acknowledged: u64,
-    /// Of those, how many are not in the final log, or were never read.
+    /// The number of acknowledged records that are missing from the final log or were never read.
     pub lost: u64,
-    /// Writes of producers' older epochs that failed because a newer one had been acknowledged.
+    /// The number of writes with an old producer epoch that failed after a newer epoch had been acknowledged.
     pub fenced: u64,
-    /// Records that compaction took away.
+    /// The number of records that compaction removed.
     pub compacted_away: u64,
-    /// What was done to the cluster, and what that did.
+    /// The injected faults and their effects, by fault name.
     pub faults: BTreeMap<String, FaultCoverage>,
 }
 
 impl Summary {
-    /// Judges what was found.
+    /// Builds the summary and decides the verdict from the anomalies in `found`.
     pub(super) fn of(index: &Index, found: Found) -> Summary {
         let header = &index.header;
         let (allowed, anomalies): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -135,12 +135,13 @@ impl Summary {
         }
     }
 
-    /// Whether an anomaly of this name was found, allowed or not.
+    /// Returns whether an anomaly of this kind was found, whether or not it is allowed.
     pub fn has(&self, name: Name) -> bool {
         self.anomalies.contains_key(&name) || self.allowed.contains_key(&name)
     }
 
-    /// What was found, allowed or not, as `jepsen.tests.kafka` calls it; without what it does not look for.
+    /// Returns the `jepsen.tests.kafka` names of all anomalies found, including allowed ones. Anomalies that Jepsen
+    /// does not detect are omitted.
     pub fn original_names(&self) -> BTreeSet<&'static str> {
         let found = self.anomalies.keys().chain(self.allowed.keys());
         found.filter_map(|name| name.original()).collect()
@@ -177,7 +178,7 @@ fn acknowledged(index: &Index) -> u64 {
     u64::try_from(records).unwrap_or(u64::MAX)
 }
 
-/// Records that stood in a compacted topic, and do not at the end.
+/// Counts the records of a compacted topic that were once in the log but are not in the final log.
 fn compacted_away(index: &Index) -> u64 {
     if index.header.compacted.is_none() {
         return 0;
@@ -191,7 +192,7 @@ fn compacted_away(index: &Index) -> u64 {
 
 fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
     let mut faults: BTreeMap<String, FaultCoverage> = BTreeMap::new();
-    // An effect may be told when the fault is injected or when it heals: it counts once.
+    // An effect may be recorded when the fault is injected and when it is healed. Count each injection once.
     let mut effective = BTreeSet::new();
     for (_, _, fault) in &index.faults {
         let coverage = faults.entry(fault.name.clone()).or_default();
@@ -214,7 +215,7 @@ fn coverage(index: &Index) -> BTreeMap<String, FaultCoverage> {
     faults
 }
 
-/// Why the run proves nothing.
+/// Returns the reasons why the run is inconclusive.
 fn doubts(
     index: &Index,
     faults: &BTreeMap<String, FaultCoverage>,
@@ -246,7 +247,7 @@ fn doubts(
     doubts
 }
 
-/// Partitions whose final copies were planned and not made.
+/// Returns a reason for each partition that had fewer final reads than planned.
 fn unread(index: &Index, header: &Header) -> Vec<String> {
     if header.final_replicas == 0 {
         return Vec::new();

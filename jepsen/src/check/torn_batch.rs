@@ -1,5 +1,5 @@
-//! `torn-batch` (L8): the records of a batch stand at consecutive offsets, all of them or none, and no read is
-//! told a high watermark inside it.
+//! `torn-batch` (L8): a batch must be appended atomically at consecutive offsets, and no read may return a high
+//! watermark in the middle of a batch.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind, OpId, SentAt};
 
-/// The records of one batch: those with a place, and how many there are.
+/// A batch: the offset and value of each record whose offset is known, and the total number of records.
 struct Batch {
     op: OpId,
     key: Key,
@@ -15,7 +15,6 @@ struct Batch {
     records: usize,
 }
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut whole: BTreeMap<Key, Vec<(u64, u64, OpId)>> = BTreeMap::new();
@@ -40,7 +39,7 @@ pub(super) fn check(index: &Index) -> Found {
             found.add(index, Name::TornBatch, Some(mark.key), &Proof::ops(&ops), || {
                 let told = mark.offset;
                 format!(
-                    "the high watermark was told to be {told}, inside the batch {base}..={last}"
+                    "a read returned high watermark {told}, inside the batch {base}..={last}"
                 )
             });
         }
@@ -64,7 +63,7 @@ fn batches(index: &Index) -> Vec<Batch> {
             let told = sent.offset.filter(|_| op.outcome == Outcome::Ok);
             batch.places.extend(told.or_else(|| place(index, sent)).map(|at| (at, sent.value)));
         }
-        // A batch that stands twice is a duplicate, and its places are no places.
+        // A batch that appears twice has no unique offsets, and the duplicate check reports it.
         batches.extend(by_key.into_values().filter(|batch| !is_duplicate(index, batch)));
     }
     batches
@@ -80,13 +79,13 @@ fn is_duplicate(index: &Index, batch: &Batch) -> bool {
     log.is_some_and(|log| values.any(|value| log.duplicate(value).is_some()))
 }
 
-/// What is torn about a batch, in words.
+/// Describes how a batch is torn, if it is.
 fn torn(index: &Index, batch: &Batch) -> Option<String> {
     let offsets: Vec<u64> = batch.places.iter().map(|(at, _)| *at).collect();
     let neighbours =
         |pair: &[u64]| matches!(pair, [one, next] if next.checked_sub(1) == Some(*one));
     if batch.places.len() == batch.records && !offsets.windows(2).all(neighbours) {
-        return Some(format!("a batch stands at the offsets {offsets:?}"));
+        return Some(format!("a batch has non-consecutive offsets {offsets:?}"));
     }
     let last = index.final_copy(batch.key)?;
     let log = index.log(batch.key)?;
@@ -99,11 +98,13 @@ fn torn(index: &Index, batch: &Batch) -> Option<String> {
         last.value_at(log, *at).is_none() && index.is_superseded(batch.key, *at, *value)
     });
     (kept > 0 && kept + gone.count() + compacted_unseen(index, batch) < records)
-        .then(|| format!("of a batch of {records} records the final log has {kept}"))
+        .then(|| format!("the final log has only {kept} of the {records} records of a batch"))
 }
 
-/// How many records of a batch that was not acknowledged were compacted away before anybody read them. The others say where such
-/// a record stood: nothing else was ever seen there, and a later record has its key.
+/// Counts the records of an unacknowledged batch that compaction removed before they were read.
+///
+/// The offset of such a record is inferred from the rest of the batch. The record counts if no other value was observed
+/// at that offset and a later record has the same key.
 fn compacted_unseen(index: &Index, batch: &Batch) -> usize {
     let (Some(log), Some((at, placed))) = (index.log(batch.key), batch.places.first()) else {
         return 0;
@@ -135,7 +136,7 @@ mod tests {
     #[test]
     fn a_batch_may_not_be_interleaved() {
         let tale = batch(HistoryBuilder::new(), Ok, &[(X, 0, 1), (X, 2, 2)]);
-        assert_eq!(tale.found(check), ["torn-batch 0: a batch stands at the offsets [0, 2]"]);
+        assert_eq!(tale.found(check), ["torn-batch 0: a batch has non-consecutive offsets [0, 2]"]);
     }
 
     #[test]
@@ -144,7 +145,7 @@ mod tests {
         let half = tale.clone().op(9, Ok, Operation::FinalRead(final_read("n1", X, &[(0, 1)])));
         assert_eq!(
             half.found(check),
-            ["torn-batch 0: of a batch of 2 records the final log has 1"]
+            ["torn-batch 0: the final log has only 1 of the 2 records of a batch"]
         );
         let none = tale.clone().op(9, Ok, Operation::FinalRead(final_read("n1", X, &[])));
         assert!(none.found(check).is_empty());
@@ -162,8 +163,8 @@ mod tests {
         assert!(leaving(&[(0, 1), (2, 12)]).is_empty());
         assert!(leaving(&[(1, 2), (2, 11)]).is_empty());
         assert_eq!(leaving(&[(0, 1), (2, 13)]).len(), 1, "no later record has its key");
-        assert_eq!(leaving(&[(0, 1), (1, 12)]).len(), 1, "another record is in its place");
-        assert_eq!(leaving(&[(0, 2), (1, 11)]).len(), 1, "there is no place before it");
+        assert_eq!(leaving(&[(0, 1), (1, 12)]).len(), 1, "another record has its offset");
+        assert_eq!(leaving(&[(0, 2), (1, 11)]).len(), 1, "its offset would be below 0");
     }
 
     #[test]
@@ -177,7 +178,7 @@ mod tests {
         assert!(told(told(tale.clone(), 4), 7).found(check).is_empty());
         assert_eq!(
             told(tale, 6).found(check),
-            ["torn-batch 0: the high watermark was told to be 6, inside the batch 4..=6"]
+            ["torn-batch 0: a read returned high watermark 6, inside the batch 4..=6"]
         );
     }
 }

@@ -1,13 +1,12 @@
-//! `trimmed-too-far`: where only trims take records away ([`Kept::UntilTrimmed`](crate::history::Kept)), a log starts
-//! no further on than somebody had asked to trim it to. Without it a retention that takes too much would
-//! excuse every loss: what lies below the log start counts as trimmed.
+//! `trimmed-too-far`: if only trims remove records ([`Kept::UntilTrimmed`](crate::history::Kept)), the log start offset
+//! must not exceed the highest requested trim offset. The other checks treat every record below the log start offset as
+//! trimmed, so without this check they would miss records that retention deleted wrongly.
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
 use crate::history::{Kept, Key};
 use crate::index::{Index, MarkKind, MetadataBody};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     if index.header.kept == Kept::Limited {
@@ -15,7 +14,7 @@ pub(super) fn check(index: &Index) -> Found {
     }
     let mut asked = Floors::<Key>::new();
     for act in &index.metadata {
-        // Whatever came of it: also what failed for its caller may have been done.
+        // Count every trim, because it may have taken effect even if the client saw a failure.
         if let MetadataBody::Trimmed { key, offset } = &act.body {
             asked.tell(*key, index.op(act.op).invoked, *offset, act.op);
         }
@@ -26,7 +25,7 @@ pub(super) fn check(index: &Index) -> Found {
         let furthest = asked.before(&mark.key, told).map_or(0, |(offset, _)| offset);
         if mark.offset > furthest {
             found.add(index, Name::TrimmedTooFar, Some(mark.key), &Proof::ops(&[mark.op]), || {
-                format!("the log starts at {}; it was to be trimmed to {furthest}", mark.offset)
+                format!("the log starts at {}, but the highest requested trim offset is {furthest}", mark.offset)
             });
         }
     }
@@ -50,7 +49,7 @@ mod tests {
     fn nothing_goes_that_nobody_trimmed() {
         assert_eq!(
             keeping_all().starts_at(4).found(check),
-            ["trimmed-too-far 0: the log starts at 4; it was to be trimmed to 0"]
+            ["trimmed-too-far 0: the log starts at 4, but the highest requested trim offset is 0"]
         );
         assert!(keeping_all().starts_at(0).found(check).is_empty());
     }

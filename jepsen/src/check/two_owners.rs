@@ -1,5 +1,5 @@
-//! `two-owners` (L11): in one generation of a group a partition has one owner: what members are granted, and what
-//! the coordinator means for them.
+//! `two-owners` (L11): a partition must have at most one owner in each generation of a group. The check covers both the
+//! partitions that members hold and the coordinator's target assignments.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,6 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut owners: HashMap<(u32, u64, Key), (u32, OpId)> = HashMap::new();
@@ -34,7 +33,7 @@ pub(super) fn check(index: &Index) -> Found {
                     let name = |member| index.names.name(member);
                     let group = name(act.group);
                     let (one, other) = (name(holder), name(*member));
-                    format!("generation {generation} of {group} gives it to {one} and to {other}")
+                    format!("generation {generation} of {group} assigns the partition to both {one} and {other}")
                 });
             }
         }
@@ -50,7 +49,7 @@ mod tests {
     #[test]
     fn two_members_may_not_own_one_partition_in_one_generation() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 3, &[X, Y]);
-        assert_eq!(tale.found(check), ["two-owners 0: generation 3 of g gives it to a and to b"]);
+        assert_eq!(tale.found(check), ["two-owners 0: generation 3 of g assigns the partition to both a and b"]);
     }
 
     #[test]

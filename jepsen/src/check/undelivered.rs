@@ -1,5 +1,5 @@
-//! `undelivered` (L14): every record of the final log below a group's last committed offset was given to a member
-//! of it, `ok`. Not judged where a reset moved the offset.
+//! `undelivered` (L14): every record of the final log below a group's last committed offset must have been delivered to
+//! a member of the group by an `ok` poll. The check skips offsets that were reset.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,9 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
-/// A group's last committed offset of a partition, and who was told.
+/// The last committed offset of each group and partition, with the operation that read it.
 type Ends = BTreeMap<(u32, Key), (OpId, u64)>;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut given: BTreeMap<(u32, Key), Vec<(u64, u64)>> = BTreeMap::new();
@@ -29,7 +28,7 @@ pub(super) fn check(index: &Index) -> Found {
             if let Some(offset) = missed {
                 found.add(index, Name::Undelivered, Some(key), &Proof::ops(&[by]), || {
                     let group = index.names.name(group);
-                    format!("{group} has {end} committed, and offsets {offset}..{to} were given to nobody")
+                    format!("{group} has committed {end}, but no member received offsets {offset}..{to}")
                 });
             }
         }
@@ -58,7 +57,7 @@ fn ends(index: &Index) -> Ends {
     ends
 }
 
-/// What `spans` leave out of `from..to`.
+/// Returns the ranges within `from..to` that `spans` do not cover.
 fn gaps(mut spans: Vec<(u64, u64)>, mut from: u64, to: u64) -> Vec<(u64, u64)> {
     spans.sort_unstable();
     let mut gaps = Vec::new();
@@ -98,7 +97,7 @@ mod tests {
         assert!(ending(tale.clone(), 3).found(check).is_empty());
         assert_eq!(
             ending(tale, 5).found(check),
-            ["undelivered 0: g has 5 committed, and offsets 3..5 were given to nobody"]
+            ["undelivered 0: g has committed 5, but no member received offsets 3..5"]
         );
     }
 

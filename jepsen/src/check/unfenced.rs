@@ -1,10 +1,10 @@
-//! `unfenced` (L12): who was fenced is let do nothing any more.
+//! `unfenced` (L12): the coordinator must reject the heartbeats and commits of a fenced member.
 //!
-//! | protocol | an `ok` is wrong if, before it began, |
+//! | protocol | an `ok` request is an anomaly if, before it began, |
 //! |---|---|
-//! | both | the member itself had heard a newer generation than it says, and acknowledged it; or had left |
-//! | eager | anybody had heard a newer generation |
-//! | cooperative | it commits a partition that another held in a newer generation |
+//! | both | the member had acknowledged a newer generation than the request specifies, or had left |
+//! | eager | any member had received a newer generation |
+//! | cooperative | another member held, in a newer generation, a partition that the request commits |
 
 use super::anomaly::{Found, Name, Proof};
 use super::floors::Floors;
@@ -14,16 +14,15 @@ use crate::index::{GroupAct, GroupBody, Index, OpId};
 struct Known {
     /// By group and member: the generation the member has acknowledged.
     acknowledged: Floors<(u32, u32)>,
-    /// The highest generation that was answered, by group.
+    /// By group: the highest generation that any member has received.
     heard: Floors<u32>,
-    /// By group, partition and member: the generation in which it was held.
+    /// By group, partition and member: the generation in which the member held the partition.
     held: Floors<(u32, Key, u32)>,
-    /// By group and member: 1 once it had left.
+    /// By group and member: 1 once the member has left.
     left: Floors<(u32, u32)>,
     members: Vec<u32>,
 }
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let known = known(index);
@@ -51,7 +50,7 @@ fn known(index: &Index) -> Known {
         known.members.push(member);
         let own = (act.group, member);
         if let Some(said) = act.said.filter(|_| matches!(act.body, GroupBody::Hold { .. })) {
-            // A heartbeat that says a generation acknowledges it.
+            // A heartbeat acknowledges the generation that it specifies.
             known.acknowledged.tell(own, event, said, act.op);
         }
         match &act.body {
@@ -79,7 +78,7 @@ fn known(index: &Index) -> Known {
     }
 }
 
-/// Why an act should have been refused, in words, and what proves it.
+/// If `act` should have been rejected, returns the operation that proves it and a description.
 fn fenced(index: &Index, known: &Known, act: &GroupAct) -> Option<(OpId, String)> {
     let member = act.member?;
     let began = index.op(act.op).invoked;
@@ -90,21 +89,21 @@ fn fenced(index: &Index, known: &Known, act: &GroupAct) -> Option<(OpId, String)
         GroupBody::Leave | GroupBody::View { .. } | GroupBody::Committed { .. } => return None,
     };
     let who = format!("{}'s {word}", name(member));
-    // A join says no generation, and makes a member of one that had left.
+    // A join specifies no generation, and is allowed for a member that has left.
     let said = act.said?;
     if let Some((_, by)) = known.left.before(&(act.group, member), began) {
-        return Some((by, format!("{who} was taken after it had left")));
+        return Some((by, format!("{who} was accepted after the member had left")));
     }
     let newer = |floor: Option<(u64, OpId)>| floor.filter(|(generation, _)| *generation > said);
     if let Some((newest, by)) = newer(known.acknowledged.before(&(act.group, member), began)) {
         return Some((
             by,
-            format!("{who} in generation {said} was taken after it had acknowledged {newest}"),
+            format!("{who} in generation {said} was accepted after the member had acknowledged {newest}"),
         ));
     }
     if index.header.protocol_of(name(act.group)) == GroupProtocol::Eager {
         let (newest, by) = newer(known.heard.before(&act.group, began))?;
-        return Some((by, format!("{who} in generation {said} was taken in generation {newest}")));
+        return Some((by, format!("{who} in generation {said} was accepted in generation {newest}")));
     }
     let GroupBody::Commit { offsets, .. } = &act.body else { return None };
     for (key, _) in offsets {
@@ -113,7 +112,7 @@ fn fenced(index: &Index, known: &Known, act: &GroupAct) -> Option<(OpId, String)
             {
                 let other = name(*other);
                 let what = format!(
-                    "{who} of partition {key} in generation {said} was taken after {other} held it in {newest}"
+                    "{who} of partition {key} in generation {said} was accepted after {other} held it in {newest}"
                 );
                 return Some((by, what));
             }
@@ -135,7 +134,7 @@ mod tests {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]);
         assert_eq!(
             tale.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
-            ["unfenced: a's commit of partition 0 in generation 3 was taken after b held it in 4"]
+            ["unfenced: a's commit of partition 0 in generation 3 was accepted after b held it in 4"]
         );
         assert!(tale.clone().commit(0, Fail, ("a", 3), &[(X, 7)]).found(check).is_empty());
         assert!(tale.commit(0, Ok, ("a", 3), &[(Y, 7)]).found(check).is_empty());
@@ -152,7 +151,7 @@ mod tests {
         for tale in [tale, named] {
             assert_eq!(
                 tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
-                ["unfenced: a's commit in generation 3 was taken in generation 4"]
+                ["unfenced: a's commit in generation 3 was accepted in generation 4"]
             );
         }
     }
@@ -169,7 +168,7 @@ mod tests {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).op(0, Ok, Operation::Leave(left));
         assert_eq!(
             tale.commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
-            ["unfenced: a's commit was taken after it had left"]
+            ["unfenced: a's commit was accepted after the member had left"]
         );
     }
 

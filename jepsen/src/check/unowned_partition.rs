@@ -1,5 +1,5 @@
-//! `unowned-partition` (L11): a group that its coordinator calls stable, and that has members, gives every
-//! subscribed partition to one of them.
+//! `unowned-partition` (L11): if the coordinator reports a non-empty group as stable, every subscribed partition must
+//! be assigned to a member.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,6 @@ use super::anomaly::{Found, Name, Proof};
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
@@ -18,7 +17,7 @@ pub(super) fn check(index: &Index) -> Found {
         let owned: BTreeSet<Key> = members.iter().flat_map(|(_, keys)| keys).copied().collect();
         for key in subscribed.iter().filter(|key| !owned.contains(key)) {
             found.add(index, Name::UnownedPartition, Some(*key), &Proof::ops(&[act.op]), || {
-                format!("{} is stable and gives it to nobody", index.names.name(act.group))
+                format!("{} is stable, but the partition is unassigned", index.names.name(act.group))
             });
         }
     }
@@ -33,7 +32,7 @@ mod tests {
     #[test]
     fn a_stable_group_leaves_nothing_to_nobody() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X])], &[X, Y]);
-        assert_eq!(tale.found(check), ["unowned-partition 1: g is stable and gives it to nobody"]);
+        assert_eq!(tale.found(check), ["unowned-partition 1: g is stable, but the partition is unassigned"]);
     }
 
     #[test]

@@ -1,12 +1,11 @@
-//! `unseen`: an acknowledged value that no `ok` poll ever returned, up to the end of the
-//! history, and that was not trimmed. A partition whose planned final read is missing is not judged: nobody had
-//! the time to see it, and the verdict is at best unknown.
+//! `unseen`: an acknowledged value was not trimmed, but no `ok` poll in the history returned it. The check skips a
+//! partition whose planned final read is missing, because the run ended too early to read everything. The verdict is
+//! then at best unknown.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Outcome;
 use crate::index::Index;
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let cut_short = |key| index.header.final_replicas > 0 && index.final_copy(key).is_none();

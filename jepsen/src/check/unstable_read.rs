@@ -1,11 +1,10 @@
-//! `unstable-read` (L4): every record that any read ever showed, whatever its outcome, is in the final log at
-//! that offset, with the same bytes, unless the log begins above it.
+//! `unstable-read` (L4): every record that a read returned, whatever the read's outcome, must be in the final log at
+//! the same offset with the same bytes, unless it was trimmed or compacted away.
 
 use super::anomaly::{Found, Name, Proof};
 use crate::history::Key;
 use crate::index::{Copy, Index, Log};
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     for (key, log) in index.logs() {
@@ -15,7 +14,7 @@ pub(super) fn check(index: &Index) -> Found {
     }
     for (op, key, offset) in &index.clashes {
         found.add(index, Name::UnstableRead, Some(*key), &Proof::ops(&[*op]), || {
-            format!("the bytes at offset {offset} are not those that others saw")
+            format!("the bytes at offset {offset} differ between reads")
         });
     }
     found
@@ -88,7 +87,7 @@ mod tests {
         let tale = tale.op(1, Ok, with_crc(6));
         assert_eq!(
             tale.found(check),
-            ["unstable-read 0: the bytes at offset 0 are not those that others saw"]
+            ["unstable-read 0: the bytes at offset 0 differ between reads"]
         );
     }
 }

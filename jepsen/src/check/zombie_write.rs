@@ -1,8 +1,9 @@
-//! `zombie-write`: once a producer's epoch has a record in a log, no older epoch of it gets one behind that.
+//! `zombie-write`: once a log contains a record with a given producer epoch, no later record may have an older epoch of
+//! that producer.
 //!
-//! The log's order decides, not the clients': an older epoch's batch may be under way for long, and may come in
-//! as long as it comes in before. So an operation counts that was acknowledged, and one whose outcome nobody
-//! knows, if somebody saw what it sent.
+//! The check uses log order, not the order that clients observe. A batch with an older epoch may be in flight for a
+//! long time, and is legal if it is appended before the first batch of the newer epoch. The check covers acknowledged
+//! sends, and sends with an unknown outcome whose records were read.
 
 use std::collections::HashMap;
 
@@ -11,7 +12,7 @@ use super::floors::Floors;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, OpId};
 
-/// Where one operation of a producer put its records.
+/// The position of a record that a producer's operation wrote.
 struct Written {
     key: Key,
     offset: u64,
@@ -20,7 +21,6 @@ struct Written {
     op: OpId,
 }
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let mut written = Vec::new();
@@ -44,7 +44,7 @@ pub(super) fn check(index: &Index) -> Found {
         if one.epoch >= newest.epoch {
             *newest = one;
         } else if last.replace(one.op) != Some(one.op) {
-            // One batch is one write, however many its records.
+            // Report a batch once, however many records it has.
             let ops = [newest.op, one.op];
             found.add(index, Name::ZombieWrite, Some(one.key), &Proof::ops(&ops), || {
                 let Written { offset, producer, epoch, .. } = one;
@@ -58,7 +58,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-/// How many writes of older epochs failed that began when a newer one had been acknowledged: fencing at work.
+/// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had been acknowledged.
 pub(super) fn fenced(index: &Index) -> u64 {
     let mut acknowledged: Floors<(Key, u64)> = Floors::new();
     let mut failed = Vec::new();
@@ -125,7 +125,7 @@ mod tests {
     fn one_that_is_refused_is_none() {
         let tale = stamped(HistoryBuilder::new(), Ok, 1, &[(X, 3, 1)]);
         let tale = stamped(tale, Fail, 1, &[(X, none(), 3)]);
-        assert_eq!(fenced(&tale.clone().index()), 0, "that was no older epoch");
+        assert_eq!(fenced(&tale.clone().index()), 0, "the failed write has the current epoch");
         let tale = stamped(tale, Fail, 0, &[(X, none(), 2)]);
         assert_eq!(fenced(&tale.clone().index()), 1);
         assert!(tale.found(check).is_empty());

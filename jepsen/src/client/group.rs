@@ -1,4 +1,4 @@
-//! What members of consumer groups say: one request, one outcome, like everything else.
+//! Consumer group requests. Like all requests of this client, each has one outcome and is not retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::{Client, Failure, as_read, refused, unsent};
 use crate::cluster::words;
 use crate::history::{GroupView, Key};
 
-/// What a member has.
+/// A member's generation and assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The group's newest generation.
     pub generation: u64,
-    /// What the member may read.
+    /// The partitions assigned to the member.
     pub assigned: Vec<Key>,
 }
 
@@ -73,13 +73,15 @@ impl Client {
         format!("{path}?timeout_ms={}", self.deadline.as_millis())
     }
 
-    /// Who coordinates the client's group, if it finds that out by itself and has.
+    /// Returns the group's coordinator, if this client uses the Kafka protocol and has discovered it.
     pub fn coordinator(&self) -> Option<u8> {
         self.kafka.as_ref().and_then(|kafka| kafka.known_coordinator())
     }
 
-    /// A member comes that fetches by itself. Its id is of its own choice; by Kafka's protocol it is given one, and says
-    /// none until then. Gives its id, and what it has.
+    /// Joins a group as a member that fetches its own records. Returns the member ID and the assignment.
+    ///
+    /// Over HTTP the member chooses its ID. With the Kafka protocol the coordinator assigns the ID, and `member` is
+    /// empty until then.
     pub async fn join(
         &self,
         node: u8,
@@ -105,7 +107,8 @@ impl Client {
         Ok((member.to_owned(), self.share(body)))
     }
 
-    /// A sign of life that acknowledges a generation. By Kafka's protocol the answer is that all is as it was: `None`.
+    /// Sends a heartbeat that acknowledges `generation`, and returns the current assignment. With the Kafka protocol,
+    /// success means that the assignment is unchanged, so the result is `None`.
     pub async fn heartbeat(
         &self,
         node: u8,
@@ -122,7 +125,7 @@ impl Client {
         Ok(Some(self.share(body)))
     }
 
-    /// A member goes.
+    /// Removes a member from its group.
     pub async fn leave(&self, node: u8, group: &str, member: &str) -> Result<(), Failure> {
         if let Some(kafka) = &self.kafka {
             return kafka.leave(node, group, member).await;
@@ -131,7 +134,7 @@ impl Client {
         said(self.at(Method::DELETE, node, &path), StatusCode::NO_CONTENT).await.map(drop)
     }
 
-    /// A member commits, in a generation that it has acknowledged.
+    /// Commits offsets as a member, in a generation that the member has acknowledged.
     pub async fn commit(
         &self,
         node: u8,
@@ -150,7 +153,7 @@ impl Client {
         said(request, StatusCode::NO_CONTENT).await.map(drop)
     }
 
-    /// What a group has committed of these partitions.
+    /// Fetches a group's committed offsets for the partitions in `keys`.
     pub async fn committed(
         &self,
         node: u8,
@@ -174,7 +177,7 @@ impl Client {
         Ok(ours.map(|row| (Key(row.partition), row.offset)).collect())
     }
 
-    /// A group as its coordinator sees it; all of its members want all of `keys`.
+    /// Returns the coordinator's view of a group. All members are assumed to subscribe to all of `keys`.
     pub async fn describe_group(
         &self,
         node: u8,
@@ -189,7 +192,8 @@ impl Client {
         let body: GroupBody = told(answer).await.map_err(as_read)?;
         let members = body.members.into_iter();
         let stable = body.state == "stable";
-        // Where members assign, a generation is the coordinator's alone until they have, and may come again after its death.
+        // In a classic group, a generation exists only in the coordinator's memory until the members have completed the
+        // assignment. The same generation may be reused if the coordinator fails before then.
         let is_settled = stable || self.kafka.is_none();
         Ok(GroupView {
             group: group.to_owned(),
@@ -201,7 +205,7 @@ impl Client {
     }
 }
 
-/// Sends something that changes the group.
+/// Sends a request that changes the group, and fails unless the response status is `good`.
 async fn said(request: Asking, good: StatusCode) -> Result<Response, Failure> {
     let answer = request.send().await.map_err(|error| unsent(&error))?;
     if answer.status() == good { Ok(answer) } else { Err(refused(answer).await) }

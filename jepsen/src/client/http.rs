@@ -1,4 +1,4 @@
-//! Requests by HTTP: over TCP, or over the connections of a simulated network.
+//! The HTTP transport, over TCP or over a simulated network.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::CONNECT_PATIENCE;
 use crate::cluster::words;
 
-/// One identity's connections.
+/// The HTTP connections of one client.
 #[derive(Clone, Debug)]
 pub(super) enum Http {
     Tcp(reqwest::Client),
@@ -31,22 +31,22 @@ pub(super) enum Http {
 /// Connections through a simulated network.
 #[derive(Debug)]
 pub(super) struct Simulated {
-    /// Writes requests down, and sends none.
+    /// A client that is used only to build requests, never to send them.
     builder: reqwest::Client,
     network: Arc<dyn Network>,
-    /// How long an answer may take.
+    /// The timeout for a response.
     patience: Duration,
-    /// Connections that rest, one a node.
+    /// The idle connections, at most one per node.
     open: Mutex<BTreeMap<SocketAddr, SendRequest<Body>>>,
 }
 
-/// A request on its way.
+/// A request that is being built.
 pub(super) struct Asking {
     http: Http,
     request: reqwest::RequestBuilder,
 }
 
-/// Why there is no answer.
+/// The error for a request that received no response.
 #[derive(Debug)]
 pub(super) struct Unanswered {
     /// Whether the request may have arrived.
@@ -63,7 +63,7 @@ impl fmt::Display for Unanswered {
 impl Error for Unanswered {}
 
 impl Http {
-    /// Connections of their own through a simulated network.
+    /// Creates a transport with its own connections through a simulated network.
     pub(super) fn simulated(
         builder: reqwest::Client,
         network: Arc<dyn Network>,
@@ -73,7 +73,7 @@ impl Http {
         Self::Simulated(Arc::new(Simulated { builder, network, patience, open }))
     }
 
-    /// The simulated network, if it is one.
+    /// Returns the simulated network, or `None` for TCP.
     pub(super) fn network(&self) -> Option<Arc<dyn Network>> {
         match self {
             Self::Tcp(_) => None,
@@ -81,14 +81,14 @@ impl Http {
         }
     }
 
-    /// Others like these, if they are simulated.
+    /// Returns a copy of a simulated transport with its own connections, or `None` for TCP.
     pub(super) fn fresh(&self) -> Option<Self> {
         let Self::Simulated(simulated) = self else { return None };
         let Simulated { builder, network, patience, .. } = &**simulated;
         Some(Self::simulated(builder.clone(), Arc::clone(network), *patience))
     }
 
-    /// A request to be filled and sent.
+    /// Starts building a request.
     pub(super) fn request(&self, method: Method, url: String) -> Asking {
         let builder = match self {
             Self::Tcp(client) => client,
@@ -123,7 +123,7 @@ impl Asking {
 }
 
 impl Simulated {
-    /// Sends a request on a connection that rests, or on a new one, and reads all of the answer.
+    /// Sends a request on an idle or new connection, and reads the whole response.
     async fn exchange(&self, request: reqwest::RequestBuilder) -> Result<Response, Unanswered> {
         let unsent = |why: String| Unanswered { may_have_left: false, why };
         let mut request = request.build().map_err(|error| unsent(words(&error)))?;
@@ -131,7 +131,7 @@ impl Simulated {
         let host = HeaderValue::from_str(&authority).map_err(|error| unsent(words(&error)))?;
         request.headers_mut().insert(HOST, host);
         let address: SocketAddr =
-            authority.parse().map_err(|_name| unsent(format!("{authority}: no address")))?;
+            authority.parse().map_err(|_name| unsent(format!("{authority} is not a socket address")))?;
         let mut request: hyper::Request<Body> =
             request.try_into().map_err(|error: reqwest::Error| unsent(words(&error)))?;
         let path = request.uri().path_and_query().map(|path| path.as_str().parse());
@@ -143,7 +143,7 @@ impl Simulated {
             Some(connection) => connection,
             None => match timeout(CONNECT_PATIENCE, self.connect(address)).await {
                 Ok(connected) => connected.map_err(|error| unsent(words(&error)))?,
-                Err(elapsed) => return Err(unsent(format!("no connection: {elapsed}"))),
+                Err(elapsed) => return Err(unsent(format!("cannot connect: {elapsed}"))),
             },
         };
         let answered = async {
@@ -159,7 +159,7 @@ impl Simulated {
         Ok(answer)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "it ends with its connection")]
+    #[expect(clippy::disallowed_methods, reason = "the task ends when its connection closes")]
     async fn connect(&self, address: SocketAddr) -> io::Result<SendRequest<Body>> {
         let stream = self.network.dial(&address.to_string()).await?;
         let (sender, connection) =

@@ -1,6 +1,7 @@
-//! Kafka's protocol: records are appended and read at the leader of their partition, on connections that stay open.
+//! The Kafka protocol client. It produces to and fetches from partition leaders over persistent connections.
 //!
-//! A node that does not lead a partition says who does, and has done nothing. So that one is asked next.
+//! A node that does not lead a partition rejects the request without effect and names the leader, so the client can
+//! safely resend the request there.
 
 mod connection;
 mod group;
@@ -19,38 +20,38 @@ use super::{Appended, Failure, Page, Told, Wanted};
 use crate::history::{Key, ProducerStamp};
 pub(super) use connection::Connections;
 
-/// The last versions that know topics by name.
+/// The last Produce and Fetch versions that identify topics by name.
 const PRODUCE: i16 = 12;
 const FETCH: i16 = 12;
 const INIT_PRODUCER_ID: i16 = 4;
 const LIST_OFFSETS: i16 = 5;
 const EPOCH_ENDS: i16 = 3;
 
-/// Nodes that are asked about one batch, each named by the one before.
+/// The maximum number of nodes that one request tries while it follows leader hints.
 const NODES_MAX: u32 = 3;
-/// Bytes of a page, and of the records of a batch.
+/// The size limit in bytes for a fetch response, and for the records of one batch.
 const BYTES_MAX: usize = 1 << 20;
-/// The time that stands for the end of the log.
+/// The `ListOffsets` timestamp that selects the end of the log.
 const LATEST: i64 = -1;
 
-/// The ids that the cluster gave to the producers of a run.
+/// The producer IDs that the cluster assigned, by the harness's own producer ID.
 type Producers = Arc<parking_lot::Mutex<BTreeMap<u64, i64>>>;
 
-/// One client of the test, which uses Kafka's protocol.
+/// A test client that uses the Kafka protocol.
 #[derive(Debug)]
 pub(super) struct KafkaClient {
     connections: Connections,
     topic: String,
     producers: Producers,
-    /// Who coordinated this client's group when it was asked last.
+    /// The last known coordinator of this client's group.
     coordinator: parking_lot::Mutex<Option<u8>>,
 }
 
-/// What a node said of one batch.
+/// The result of sending one batch to one node.
 enum Tried {
-    /// It is there.
+    /// The batch was appended at this base offset.
     At(u64),
-    /// Another node leads; nothing was done.
+    /// The node is not the leader and appended nothing. The value is the leader that it named, if any.
     Elsewhere(Option<u8>),
     /// The attempt ended with this failure.
     Failed(Failure),
@@ -66,7 +67,7 @@ impl KafkaClient {
         }
     }
 
-    /// The same, with connections of its own.
+    /// Returns a copy of this client with its own connections.
     pub(super) fn fresh(&self, source: Option<IpAddr>, patience: Duration) -> Self {
         Self {
             connections: self.connections.fresh(source, patience),
@@ -76,7 +77,7 @@ impl KafkaClient {
         }
     }
 
-    /// Appends one batch, through a node or the leader that it names.
+    /// Appends one batch, starting at node `first` and following leader hints.
     pub(super) async fn append(
         &self,
         first: u8,
@@ -96,7 +97,7 @@ impl KafkaClient {
         Ok(Appended { offsets, told: told_by(node) })
     }
 
-    /// Appends each record as a batch of its own, none of which waits for the one before to be acknowledged.
+    /// Appends each record as a separate batch, pipelining the requests.
     pub(super) async fn append_in_a_row(
         &self,
         first: u8,
@@ -108,7 +109,8 @@ impl KafkaClient {
         Ok(Appended { offsets, told: told_by(node) })
     }
 
-    /// Sends batches to a node or the leader that it names; gives who took them, and the first offset of each.
+    /// Sends batches to node `first`, following leader hints. Returns the node that accepted them and their base
+    /// offsets.
     async fn produce(
         &self,
         first: u8,
@@ -151,7 +153,7 @@ impl KafkaClient {
         }
     }
 
-    /// The end of a partition: where the epoch ends in which it is led now (KIP-320).
+    /// Returns the end offset of a partition by querying the end of its current leader epoch (KIP-320).
     pub(super) async fn latest(&self, first: u8, key: Key) -> Result<Told, Failure> {
         for node in self.connections.nodes_from(first) {
             let Some(epoch) = self.epoch(node, key).await? else { continue };
@@ -168,7 +170,7 @@ impl KafkaClient {
             let asked = self.connections.ask(node, EPOCH_ENDS, &request, Duration::ZERO).await;
             let mut response = asked.map_err(as_read)?;
             let end = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
-            let end = end.ok_or_else(|| Failure::Fail("an answer about nothing".to_owned()))?;
+            let end = end.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
             return match (ErrorCode(end.error_code), u64::try_from(end.end_offset)) {
                 (ErrorCode::NONE, Ok(end)) => {
                     Ok(Told { high_watermark: Some(end), ..told_by(node) })
@@ -179,7 +181,7 @@ impl KafkaClient {
         Err(Failure::Fail(words(ErrorCode::NOT_LEADER_OR_FOLLOWER)))
     }
 
-    /// The epoch in which a node leads a partition; `None` if it does not.
+    /// Returns the leader epoch of a partition, or `None` if `node` is not its leader.
     async fn epoch(&self, node: u8, key: Key) -> Result<Option<i32>, Failure> {
         let partition = list_offsets::Partition {
             partition_index: number(key),
@@ -191,7 +193,7 @@ impl KafkaClient {
         let asked = self.connections.ask(node, LIST_OFFSETS, &request, Duration::ZERO).await;
         let mut response = asked.map_err(as_read)?;
         let found = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
-        let found = found.ok_or_else(|| Failure::Fail("an answer about nothing".to_owned()))?;
+        let found = found.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
         match ErrorCode(found.error_code) {
             ErrorCode::NONE => Ok(Some(found.leader_epoch)),
             ErrorCode::NOT_LEADER_OR_FOLLOWER => Ok(None),
@@ -199,7 +201,7 @@ impl KafkaClient {
         }
     }
 
-    /// The id of a producer: the same for each of its epochs.
+    /// Returns the cluster's ID for a producer, requesting one on first use. All epochs of the producer share the ID.
     async fn producer(&self, node: u8, id: u64) -> Result<i64, Failure> {
         let producers = || self.producers.lock();
         if let Some(known) = producers().get(&id) {
@@ -207,7 +209,7 @@ impl KafkaClient {
         }
         let request = init_producer_id::Request::default();
         let response = self.connections.ask(node, INIT_PRODUCER_ID, &request, Duration::ZERO).await;
-        // Whatever became of it, no batch has been sent.
+        // No batch has been sent yet, so any error here is a definite failure of the append.
         let response = response.map_err(as_read)?;
         if response.error_code != 0 {
             return Err(Failure::Fail(words(ErrorCode(response.error_code))));
@@ -215,7 +217,7 @@ impl KafkaClient {
         Ok(*producers().entry(id).or_insert(response.producer_id))
     }
 
-    /// Reads a page, from a node or the leader that it names.
+    /// Fetches a page of records, starting at node `first` and following leader hints.
     pub(super) async fn fetch(&self, first: u8, key: Key, wanted: Wanted) -> Result<Page, Failure> {
         let Wanted { from, records_max, wait, .. } = wanted;
         let bytes_max = i32::try_from(BYTES_MAX).unwrap_or(i32::MAX);
@@ -244,7 +246,7 @@ impl KafkaClient {
             let topic = response.responses.pop();
             let partition = topic.and_then(|mut topic| topic.partitions.pop());
             let partition =
-                partition.ok_or_else(|| Failure::Fail("an answer about nothing".to_owned()))?;
+                partition.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
             let told = Told {
                 high_watermark: u64::try_from(partition.high_watermark).ok(),
                 log_start: u64::try_from(partition.log_start_offset).ok(),
@@ -275,11 +277,11 @@ impl Tried {
         let topic = response.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partition_responses.pop());
         let Some(partition) = partition else {
-            return Self::Failed(Failure::Info("an answer about nothing".to_owned()));
+            return Self::Failed(Failure::Info("the response has no partition".to_owned()));
         };
         match (ErrorCode(partition.error_code), u64::try_from(partition.base_offset)) {
             (ErrorCode::NONE, Ok(base)) => Self::At(base),
-            (ErrorCode::NONE, Err(_)) => Self::Failed(Failure::Info("no offset".to_owned())),
+            (ErrorCode::NONE, Err(_)) => Self::Failed(Failure::Info("the response has no offset".to_owned())),
             (ErrorCode::NOT_LEADER_OR_FOLLOWER, _) => {
                 let leader = partition.current_leader.map(|named| named.leader_id);
                 Self::Elsewhere(leader.and_then(|id| u8::try_from(id).ok()))
@@ -292,7 +294,7 @@ impl Tried {
     }
 }
 
-/// Where all of several batches went. If some are there and others not, what became of them together is not known.
+/// Returns the base offsets of several batches. If only some were appended, the combined outcome is unknown.
 fn all_of(tried: Vec<Tried>) -> Result<Vec<u64>, Failure> {
     let mut bases = Vec::with_capacity(tried.len());
     let mut failures = Vec::new();
@@ -325,14 +327,14 @@ fn number(key: Key) -> i32 {
     i32::try_from(key.0).unwrap_or(i32::MAX)
 }
 
-/// A request that changes nothing and got no answer has failed.
+/// Converts any failure to a definite one, which is correct for a request without side effects.
 fn as_read(failure: Failure) -> Failure {
     Failure::Fail(failure.into_words())
 }
 
-/// The records of batches from an offset on.
+/// Decodes up to `records_max` records from `batches`, starting at offset `from`.
 fn page(batches: &[Bytes], from: u64, records_max: u32, told: Told) -> Result<Page, Failure> {
-    let broken = |why: String| Failure::Fail(format!("what was fetched: {why}"));
+    let broken = |why: String| Failure::Fail(format!("cannot decode the fetched records: {why}"));
     let mut page = Page { records: Vec::new(), next: from, told };
     for bytes in batches {
         let batches = RecordBatch::split_stored(bytes.clone());

@@ -1,13 +1,14 @@
-//! A client that says exactly what it knows. No retries, hidden or not: one request, one outcome.
+//! A test client that reports exactly what it knows about each request. It never retries, not even in the HTTP library,
+//! so each request has one outcome.
 //!
-//! | what happened | a write is | a read is |
+//! | event | outcome of a write | outcome of a read |
 //! |---|---|---|
-//! | the connection was refused: the request never left | `fail` | `fail` |
+//! | the connection was refused, so the request was never sent | `fail` | `fail` |
 //! | an error whose `outcome` is `not_appended` | `fail` | `fail` |
 //! | an error whose `outcome` is `unknown` | `info` | `fail` |
-//! | no answer in time, a connection that broke, an answer that is not understood | `info` | `fail` |
+//! | a timeout, a broken connection or a malformed response | `info` | `fail` |
 //!
-//! A read that failed changed nothing, so nothing about it is unknown.
+//! A read has no side effects, so its failure is always definite.
 
 mod group;
 mod http;
@@ -37,36 +38,35 @@ use http::{Asking, Http, Unanswered};
 use kafka::{Connections, KafkaClient};
 pub use topic::Done;
 
-/// How much longer than the broker's deadline an answer is waited for.
+/// How long the client waits for a response after the broker's deadline.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(500);
-/// How long a connection may take: a cut network answers nothing.
+/// The connection timeout. A network partition drops connection attempts without a response.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// No such member, a stale generation, another in its place.
+/// The error codes for an unknown member, a stale generation, and a member that another has replaced.
 const GONE_CODES: [u64; 3] = [40403, 40905, 40906];
 
-/// What a client knows of a request that did not succeed.
+/// The outcome of an unsuccessful request, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It had no effect, and never will.
+    /// The request had no effect and never will.
     Fail(String),
-    /// It had no effect, and whoever asked is no member of its group, or no longer in what it takes for the
-    /// group's generation.
+    /// The request had no effect, because the caller is not a member of the group or its generation is stale.
     Gone(String),
-    /// It had no effect, and whoever asked is to join its group anew: the others do so, or have done.
+    /// The request had no effect, and the caller must rejoin because the group is rebalancing or has rebalanced.
     JoinAnew(String),
-    /// Whether it happened is not known.
+    /// The request may or may not have taken effect.
     Info(String),
-    /// A read outside of what the log has, which is this.
+    /// The requested offset is outside the log's range.
     OutOfRange {
-        /// The first offset there is.
+        /// The log start offset.
         log_start: Option<u64>,
-        /// The offset after the last.
+        /// The offset after the last committed record.
         high_watermark: Option<u64>,
     },
 }
 
 impl Failure {
-    /// How the operation ended.
+    /// Returns the type of the completion event for this failure.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Fail(_) | Self::Gone(_) | Self::JoinAnew(_) | Self::OutOfRange { .. } => {
@@ -76,7 +76,7 @@ impl Failure {
         }
     }
 
-    /// The reason in words.
+    /// Returns the error message.
     pub fn into_words(self) -> String {
         match self {
             Self::Fail(why) | Self::Gone(why) | Self::JoinAnew(why) | Self::Info(why) => why,
@@ -85,49 +85,49 @@ impl Failure {
     }
 }
 
-/// What an append was told.
+/// The response to an append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Where each record went.
+    /// The offset of each record.
     pub offsets: Vec<u64>,
-    /// The rest of the answer.
+    /// The partition state reported in the response.
     pub told: Told,
 }
 
-/// What an answer says beside its body.
+/// The partition state that a response reports in addition to its payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// The leader that answered.
+    /// The leader that responded.
     pub leader: Option<u8>,
     /// The term of the leader.
     pub term: Option<u64>,
     /// The offset after the last committed record.
     pub high_watermark: Option<u64>,
-    /// The first offset there is.
+    /// The log start offset.
     pub log_start: Option<u64>,
 }
 
-/// What a fetch was told.
+/// The response to a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Offsets and texts; a value that is no text is given as its JSON.
+    /// The offset and value of each record. A value that is not a string is given as JSON text.
     pub records: Vec<(u64, String)>,
-    /// Where the next fetch begins.
+    /// The offset for the next fetch.
     pub next: u64,
-    /// The rest of the answer.
+    /// The partition state reported in the response.
     pub told: Told,
 }
 
-/// Which records a fetch wants.
+/// The parameters of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// From here on.
+    /// The first offset to fetch.
     pub from: u64,
-    /// At most so many.
+    /// The maximum number of records.
     pub records_max: u32,
-    /// How long to wait for the first.
+    /// How long the broker waits for the first record.
     pub wait: Duration,
-    /// What is promised.
+    /// The consistency level of the read.
     pub mode: ReadMode,
 }
 
@@ -154,26 +154,26 @@ struct Record {
     value: Value,
 }
 
-/// One identity: its connections are nobody else's.
+/// A test client with its own connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     http: Http,
     addresses: Vec<(u8, SocketAddr)>,
     topic: String,
-    /// The broker's deadline on a machine with nothing else to do.
+    /// The broker-side request timeout on an idle machine.
     patience: Duration,
-    /// The same on this one.
+    /// The broker-side request timeout, extended for the load on this machine.
     deadline: Duration,
-    /// How many keys its records have; none if they need none.
+    /// The number of distinct record keys, or `None` for records without keys.
     keys: Option<u64>,
-    /// Appends and reads records, and is a member of groups, by Kafka's protocol, if this client does.
+    /// If set, the client uses the Kafka protocol for appends, reads and group membership.
     kafka: Option<Arc<KafkaClient>>,
-    /// What it shows the cluster, and what it believes.
+    /// The client's credentials and trusted CA certificate.
     security: Security,
 }
 
 impl Client {
-    /// A client with the broker's deadline `patience`, and more of it while the machine is busy.
+    /// Creates a client whose broker-side request timeout is `patience`, extended if the machine is busy.
     pub fn new(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
@@ -183,7 +183,7 @@ impl Client {
         Self::secured(addresses, topic, source, patience, Security::default())
     }
 
-    /// The same to a cluster that is closed to strangers, if there is anything to show it.
+    /// Creates a client that uses the credentials and CA certificate in `security`, if it has any.
     pub fn secured(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
@@ -207,7 +207,7 @@ impl Client {
         Ok(Self { http, addresses, topic, patience, deadline, keys, kafka, security })
     }
 
-    /// A client in a simulated network, with the broker's deadline `patience`.
+    /// Creates a client in a simulated network, with `patience` as the broker-side request timeout.
     pub fn simulated(
         addresses: Vec<(u8, SocketAddr)>,
         topic: &str,
@@ -222,12 +222,12 @@ impl Client {
         Ok(Self { http, addresses, topic, patience, deadline, keys, kafka, security })
     }
 
-    /// The same, for records of so many keys.
+    /// Sets the number of distinct record keys.
     pub fn with_keys(self, keys: Option<u64>) -> Self {
         Self { keys, ..self }
     }
 
-    /// The same; it appends, reads and is a member of groups by Kafka's protocol, at these addresses.
+    /// Makes the client use the Kafka protocol at `addresses` for appends, reads and group membership.
     pub fn with_kafka(self, addresses: Vec<(u8, SocketAddr)>) -> Self {
         let network = self.http.network();
         let connections =
@@ -236,7 +236,7 @@ impl Client {
         Self { kafka: Some(Arc::new(kafka)), ..self }
     }
 
-    /// The same, with connections of its own.
+    /// Returns a copy of this client with its own connections.
     pub fn fresh(&self, source: Option<IpAddr>) -> io::Result<Self> {
         let (addresses, security) = (self.addresses.clone(), self.security.clone());
         let fresh = match self.http.fresh() {
@@ -248,13 +248,13 @@ impl Client {
         Ok(Self { kafka, ..fresh.with_keys(self.keys) })
     }
 
-    /// What is promised of a read that asks for this.
+    /// Returns the consistency level that this client provides for a read that requests `asked`.
     pub fn mode(&self, asked: ReadMode) -> ReadMode {
-        // A fetch of Kafka's protocol does not confirm leadership.
+        // A Kafka protocol fetch does not confirm leadership.
         if self.kafka.is_some() { ReadMode::Local } else { asked }
     }
 
-    /// Whom it can ask.
+    /// Returns the IDs of the nodes that this client can contact.
     pub fn nodes(&self) -> Vec<u8> {
         self.addresses.iter().map(|(id, _)| *id).collect()
     }
@@ -271,7 +271,8 @@ impl Client {
         self.at(method, node, &format!("topics/{topic}/partitions/{partition}{rest}"))
     }
 
-    /// Appends one batch through a node; with a stamp, sent again it is not appended again.
+    /// Appends one batch through `node`. With a `stamp` the append is idempotent, so resending it creates no
+    /// duplicates.
     pub async fn append(
         &self,
         node: u8,
@@ -304,12 +305,12 @@ impl Client {
         let offsets: Option<Vec<u64>> = offsets.offsets.iter().map(|one| one.offset).collect();
         match offsets {
             Some(offsets) if offsets.len() == texts.len() => Ok(Appended { offsets, told }),
-            _ => Err(Failure::Info(format!("200 without {} offsets", texts.len()))),
+            _ => Err(Failure::Info(format!("the 200 response does not contain {} offsets", texts.len()))),
         }
     }
 
-    /// Appends each record by itself, without waiting for the acknowledgement of the one before: they stand in their order.
-    /// Over HTTP they are one batch.
+    /// Appends each record in its own pipelined request, which must preserve their order. Over HTTP the records are
+    /// sent as one batch instead.
     pub async fn append_in_a_row(
         &self,
         node: u8,
@@ -322,12 +323,13 @@ impl Client {
         }
     }
 
-    /// Whether it speaks Kafka's protocol, and so may have several requests under way on one connection.
+    /// Returns whether the client uses the Kafka protocol, and so can have several requests in flight on one
+    /// connection.
     pub fn is_of_kafka(&self) -> bool {
         self.kafka.is_some()
     }
 
-    /// Reads a page through a node.
+    /// Fetches a page of records through `node`.
     pub async fn fetch(&self, node: u8, key: Key, wanted: Wanted) -> Result<Page, Failure> {
         if let Some(kafka) = &self.kafka {
             return kafka.fetch(node, key, wanted).await;
@@ -357,7 +359,7 @@ impl Client {
         Ok(Page { records: records.collect(), next: page.next_offset, told })
     }
 
-    /// The end of a partition, leadership confirmed.
+    /// Returns the end offset of a partition, using a read that confirms leadership.
     pub async fn latest(&self, node: u8, key: Key) -> Result<Told, Failure> {
         if let Some(kafka) = &self.kafka {
             return kafka.latest(node, key).await;
@@ -387,16 +389,16 @@ impl Told {
     }
 }
 
-/// A write that got no answer.
+/// Classifies a write that received no response.
 fn unsent(error: &Unanswered) -> Failure {
     if error.may_have_left { Failure::Info(words(error)) } else { Failure::Fail(words(error)) }
 }
 
-/// A write that got an error.
+/// Classifies a write that received an error response.
 async fn refused(answer: Response) -> Failure {
     let status = answer.status();
     let Ok(text) = answer.text().await else {
-        return Failure::Info(format!("{status}, and half an answer"));
+        return Failure::Info(format!("{status} with an incomplete response body"));
     };
     let body: Option<Value> = serde_json::from_str(&text).ok();
     let outcome = body.as_ref().and_then(|body| body.get("outcome")).and_then(Value::as_str);
@@ -426,7 +428,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// What a client makes of an append that is answered so; `None` ends the connection without an answer.
+    /// Returns the result of an append to a server that responds with the given status and body. With `None`, the
+    /// server closes the connection without responding.
     async fn append_answered(answer: Option<(&str, &str)>) -> Result<Appended, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

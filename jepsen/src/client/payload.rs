@@ -1,5 +1,5 @@
-//! The bytes of a record: which partition and value they are, with a checksum of their own, so that a
-//! record in the wrong place or with a wrong byte is known by itself.
+//! The payload of a test record. It contains the partition, the value and a checksum, so a misplaced or corrupted
+//! record can be detected from the record alone.
 //!
 //! ```text
 //!   KEY/VALUE/CRC/FILL      CRC-32C of "KEY/VALUE/FILL" in eight hexadecimal digits
@@ -9,11 +9,11 @@ use rand::RngExt;
 
 use crate::history::{Alien, Key, Seen};
 
-/// The longest fill.
+/// The maximum length of the random padding.
 const FILL_BYTES_MAX: usize = 400;
 const FILL: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
-/// A new record's text.
+/// Returns the payload for a new record.
 pub fn write(key: Key, value: u64, dice: &mut impl RngExt) -> String {
     let length = dice.random_range(0..=FILL_BYTES_MAX);
     let letter = |_| FILL.get(dice.random_range(0..FILL.len())).copied().map_or('x', char::from);
@@ -22,30 +22,30 @@ pub fn write(key: Key, value: u64, dice: &mut impl RngExt) -> String {
     format!("{key}/{value}/{crc:08x}/{fill}")
 }
 
-/// The key of one of our records in a compacted topic: its value, of which so many differ.
+/// Returns the record key for a payload in a compacted topic, derived from its value modulo `keys`.
 pub fn record_key(text: &str, keys: u64) -> Option<String> {
     let value: u64 = text.split('/').nth(1)?.parse().ok()?;
     value.checked_rem(keys).map(|of| format!("k{of}"))
 }
 
-/// The checksum that the history keeps: of the whole text.
+/// Returns the checksum of the whole payload, which the history records.
 pub fn crc(text: &str) -> u32 {
     crc32c::crc32c(text.as_bytes())
 }
 
-/// Reads a record that stood at an offset of a partition.
+/// Parses and validates a payload that was read at `offset` of partition `key`.
 pub fn read(key: Key, offset: u64, text: &str) -> Result<Seen, Alien> {
     let alien = |why: &str| Alien { key, offset, why: format!("{why}: {}", short(text)) };
     let mut parts = text.splitn(4, '/');
-    let mut next = || parts.next().ok_or_else(|| alien("not one of ours"));
+    let mut next = || parts.next().ok_or_else(|| alien("not a test record"));
     let (of, value, own, fill) = (next()?, next()?, next()?, next()?);
     let (Ok(of), Ok(value), Ok(own)) =
         (of.parse().map(Key), value.parse(), u32::from_str_radix(own, 16))
     else {
-        return Err(alien("not one of ours"));
+        return Err(alien("not a test record"));
     };
     if own != own_crc(of, value, fill) {
-        return Err(alien("its bytes are broken"));
+        return Err(alien("checksum mismatch"));
     }
     if of != key {
         return Err(alien("written for another partition"));
@@ -75,9 +75,9 @@ mod tests {
         assert_eq!(record_key(&text, 10).as_deref(), Some("k7"));
         assert!(read(Key(4), 9, &text).unwrap_err().why.starts_with("written for another"));
         let broken = text.replacen("77", "78", 1);
-        assert!(read(Key(3), 9, &broken).unwrap_err().why.starts_with("its bytes are broken"));
+        assert!(read(Key(3), 9, &broken).unwrap_err().why.starts_with("checksum mismatch"));
         for other in ["", "hello", "a/b/c/d", "1/2/3"] {
-            assert!(read(Key(3), 9, other).unwrap_err().why.starts_with("not one of ours"));
+            assert!(read(Key(3), 9, other).unwrap_err().why.starts_with("not a test record"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! TLS for the connections that the harness makes by itself.
+//! TLS configuration for the connections that the harness opens directly.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
-/// The settings of a client that trusts one authority, which is given in PEM.
+/// Returns a client configuration builder that trusts only the PEM-encoded CA certificate `authority`.
 pub(crate) fn trusting(
     authority: &[u8],
 ) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
@@ -23,7 +23,7 @@ pub(crate) fn trusting(
 
 #[expect(
     deprecated,
-    reason = "the other one takes twice as long to build; see docs/architecture.md"
+    reason = "the other crypto provider takes twice as long to build; see docs/architecture.md"
 )]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

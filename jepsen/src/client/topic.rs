@@ -1,4 +1,4 @@
-//! What is said about topics and how much of them is kept.
+//! Requests that create, delete, configure and trim topics.
 
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -7,17 +7,17 @@ use super::http::Asking;
 use super::{Client, Failure, refused, unsent};
 use crate::history::Key;
 
-/// Whether an order changed anything.
+/// Whether an administrative request changed anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// It was changed now.
+    /// This request made the change.
     Now,
-    /// It was so already.
+    /// The requested state already existed.
     Before,
 }
 
 impl Client {
-    /// The topic that everything is about.
+    /// Returns the name of the topic under test.
     pub fn topic(&self) -> &str {
         &self.topic
     }
@@ -36,14 +36,14 @@ impl Client {
         ordered(request, StatusCode::NO_CONTENT, &[StatusCode::NOT_FOUND]).await
     }
 
-    /// Gives a topic more partitions.
+    /// Increases a topic's partition count to `count`.
     pub async fn add_partitions(&self, node: u8, name: &str, count: u32) -> Result<(), Failure> {
         let path = self.timed(&format!("topics/{name}"));
         let request = self.at(Method::PATCH, node, &path).json(&json!({"partitions": count}));
         ordered(request, StatusCode::OK, &[]).await.map(drop)
     }
 
-    /// Changes a setting of the topic that everything is about.
+    /// Changes a setting of the topic under test.
     pub async fn set(&self, node: u8, name: &str, value: &str) -> Result<(), Failure> {
         let path = self.timed(&format!("topics/{}/config", self.topic));
         let change: Value = [(name, value)].into_iter().collect();
@@ -52,7 +52,7 @@ impl Client {
             .map(drop)
     }
 
-    /// Removes what a partition has before an offset.
+    /// Deletes a partition's records below `offset`.
     pub async fn trim(&self, node: u8, key: Key, offset: u64) -> Result<(), Failure> {
         let rest = self.timed("/trim");
         let request = self.request(Method::POST, node, key, &rest).json(&json!({"offset": offset}));

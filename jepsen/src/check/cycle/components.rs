@@ -13,12 +13,12 @@ struct Search<'a> {
     low: Vec<u32>,
     on_stack: Vec<bool>,
     stack: Vec<u32>,
-    /// Nodes under way, and how many of their edges have been followed.
+    /// The nodes on the current depth-first path, each with the number of its edges already followed.
     path: Vec<(u32, usize)>,
     found: Vec<Vec<u32>>,
 }
 
-/// The components of more than one node, over edges of the kinds `may`.
+/// Returns the components with more than one node, following only the edge kinds in the mask `may`.
 pub(super) fn components(graph: &Graph, may: u8) -> Vec<Vec<u32>> {
     let count = graph.nodes();
     let mut search = Search {

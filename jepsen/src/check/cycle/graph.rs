@@ -1,4 +1,4 @@
-//! Operations and what they depend on.
+//! The dependency graph of the operations in a history.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -30,10 +30,10 @@ impl Edge {
     }
 }
 
-/// Edges by their beginning.
+/// A directed graph, stored as edges sorted by source node.
 pub(super) struct Graph {
     edges: Vec<Edge>,
-    /// Where the edges of each node begin; one more at the end.
+    /// The index in `edges` of each node's first edge, followed by one entry for the end.
     starts: Vec<usize>,
 }
 
@@ -53,7 +53,7 @@ impl Graph {
         Graph { edges, starts }
     }
 
-    /// All dependencies of a history.
+    /// Builds the graph of all dependencies in a history.
     pub(super) fn of(index: &Index) -> Graph {
         let mut edges = Vec::new();
         if index.header.ww_deps {
@@ -65,7 +65,7 @@ impl Graph {
         Graph::new(edges, index.ops.len())
     }
 
-    /// The same, with only these nodes' edges among themselves.
+    /// Returns the subgraph induced by `nodes`.
     pub(super) fn only(self, nodes: &BTreeSet<u32>) -> Graph {
         let count = self.nodes();
         let inside = |edge: &Edge| nodes.contains(&edge.from) && nodes.contains(&edge.to);
@@ -84,7 +84,7 @@ impl Graph {
         }
     }
 
-    /// Which kinds of edges a component has inside.
+    /// Returns the mask of the edge kinds in `may` that occur within a component.
     pub(super) fn kinds_inside(&self, nodes: &BTreeSet<u32>, may: u8) -> u8 {
         let inside = nodes.iter().flat_map(|node| self.edges_of(*node));
         inside
@@ -92,7 +92,7 @@ impl Graph {
             .fold(0, |kinds, edge| kinds | edge.kind)
     }
 
-    /// A short cycle of a component through an edge of the wanted kinds.
+    /// Returns a short cycle in a component that includes an edge of a kind in `wanted`.
     pub(super) fn cycle(&self, nodes: &BTreeSet<u32>, may: u8, wanted: u8) -> Vec<Edge> {
         let inside = nodes.iter().flat_map(|node| self.edges_of(*node));
         let inside = inside.filter(|edge| nodes.contains(&edge.to) && edge.kind & may != 0);
@@ -128,7 +128,7 @@ fn may_have_happened(op: &Op) -> bool {
     op.act.is_micro() && op.outcome != Outcome::Fail
 }
 
-/// Who sent a value, even if that failed: what is in a log was sent.
+/// Returns the operation that sent `value`. A failed send counts too, because the value is in the log.
 fn writer(log: &Log, value: u64) -> Option<OpId> {
     log.note(value)?.writer
 }
@@ -146,7 +146,8 @@ fn ww(log: &Log, edges: &mut Vec<Edge>) {
     }
 }
 
-/// A run's last value stands for all of it where writes have an order: the others lead to it.
+/// Adds the write-read edges. With `ww_deps`, a run of consecutive offsets needs an edge only from its last writer,
+/// because the earlier writers reach that one through write-write edges.
 fn wr(index: &Index, edges: &mut Vec<Edge>) {
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
         for reading in index.readings(op) {
@@ -178,8 +179,8 @@ fn process(index: &Index, edges: &mut Vec<Edge>) {
     }
 }
 
-/// Follows the line of time: an operation depends on those that are over when it begins and that no other such
-/// depends on. Those are never more than run at once.
+/// Adds the real-time edges in one sweep over time. An operation depends on those that completed before it began,
+/// omitting edges implied by transitivity. This frontier is never larger than the number of concurrent operations.
 fn realtime(index: &Index, edges: &mut Vec<Edge>) {
     let mut line: Vec<(u32, bool, OpId)> = Vec::new();
     for (id, op) in index.numbered().filter(|(_, op)| op.act.is_micro()) {
@@ -188,7 +189,7 @@ fn realtime(index: &Index, edges: &mut Vec<Edge>) {
             line.push((completed, false, id));
         }
     }
-    // An operation without a beginning begins where it ends.
+    // An operation without an invocation event begins at its completion event.
     line.sort_unstable_by_key(|(event, begins, _)| (*event, !begins));
     let mut frontier: Vec<OpId> = Vec::new();
     let mut before: HashMap<OpId, Vec<OpId>> = HashMap::new();

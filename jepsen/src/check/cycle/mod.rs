@@ -1,16 +1,16 @@
-//! Cycles of dependencies between operations, as Adya named them: `G0`, `G1c`, and both with the order inside
-//! processes or with real time.
+//! Dependency cycles between operations, with Adya's names: `G0`, `G1c`, and their variants with per-process order or
+//! real-time order.
 //!
 //! | edge | from | to |
 //! |---|---|---|
-//! | ww | who sent a value | who sent the next one in the log; only if the run wants `ww_deps` |
-//! | wr | who sent a value | who read it, `ok` |
-//! | process | an operation | the next of its process |
-//! | realtime | an operation | those that began when it was over, without those that follow from others |
+//! | ww | the send of a value | the send of the next value in the log; only if the run sets `ww_deps` |
+//! | wr | the send of a value | an `ok` operation that read the value |
+//! | process | an operation | the next operation of the same process |
+//! | realtime | an operation | the operations that began after it completed, omitting transitive edges |
 //!
-//! One search over all edges decides; only if it finds a component is that one classified. A component is
-//! reported under the weakest name that fits: its cycle is one of that, and adding edges would only rename it.
-//! As in the original, dependencies of a read on what overwrites it are not drawn.
+//! One search over all edges decides whether there is a cycle. Only the strongly connected components that it finds are
+//! classified. Each is reported under the first class that fits, because adding edge kinds would only report the same
+//! cycle under another name. As in `jepsen.tests.kafka`, the graph has no read-write anti-dependencies.
 
 mod components;
 mod graph;
@@ -22,7 +22,7 @@ use graph::{Edge, Graph};
 use super::anomaly::{Found, Name, Proof};
 use crate::index::{Index, OpId};
 
-/// A name, the edges its cycles may have, and those they must.
+/// The cycle classes: the anomaly, the edge kinds that its cycles may contain, and the kinds that they must contain.
 const CLASSES: &[(Name, u8, u8)] = &[
     (Name::G0, Edge::WW, 0),
     (Name::G1c, Edge::WW | Edge::WR, Edge::WR),
@@ -32,7 +32,6 @@ const CLASSES: &[(Name, u8, u8)] = &[
     (Name::G1cRealtime, Edge::ALL, Edge::WR | Edge::REALTIME),
 ];
 
-/// Looks for them.
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let graph = Graph::of(index);

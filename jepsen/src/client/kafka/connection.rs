@@ -1,4 +1,4 @@
-//! Connections to the nodes that stay open, one a node. In a closed cluster they have TLS, and a login by SASL `PLAIN`.
+//! Persistent Kafka protocol connections, one per node. In a secured cluster they use TLS and SASL `PLAIN`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,26 +21,26 @@ use tokio::time::timeout;
 use super::super::tls::trusting;
 use super::super::{CONNECT_PATIENCE, Failure};
 
-/// The longest answer that is read.
+/// The maximum size of a response.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The versions of the two requests of a login.
+/// The versions of the two SASL requests.
 const SASL_HANDSHAKE: i16 = 1;
 const SASL_AUTHENTICATE: i16 = 2;
 
-/// Where a client connects from: an address of this machine, or a place in a simulated network.
+/// The origin of a client's connections: a local source address or a simulated network.
 type Place = (Option<IpAddr>, Option<Arc<dyn Network>>);
 
 type Stream = Secured<Socket>;
 
-/// One identity's connections.
+/// The Kafka protocol connections of one client.
 #[derive(Debug)]
 pub(in crate::client) struct Connections {
     addresses: Vec<(u8, SocketAddr)>,
     from: Place,
     security: Security,
-    /// How long an answer may take.
+    /// The timeout for a response.
     pub(super) patience: Duration,
-    /// One a node, with the number of its last request.
+    /// The open connection to each node, with the correlation ID of its last request.
     open: Mutex<BTreeMap<u8, (Stream, i32)>>,
 }
 
@@ -54,7 +54,7 @@ impl Connections {
         Self { addresses, from, security, patience, open: Mutex::default() }
     }
 
-    /// The same nodes, with connections of its own.
+    /// Returns an empty connection pool for the same nodes.
     pub(super) fn fresh(&self, source: Option<IpAddr>, patience: Duration) -> Self {
         Self::new(
             self.addresses.clone(),
@@ -64,13 +64,14 @@ impl Connections {
         )
     }
 
-    /// All nodes, this one first.
+    /// Returns all nodes, starting with `first`.
     pub(super) fn nodes_from(&self, first: u8) -> impl Iterator<Item = u8> {
         let others = self.addresses.iter().map(|(id, _)| *id).filter(move |id| *id != first);
         std::iter::once(first).chain(others)
     }
 
-    /// One request, which may wait so long by itself, and its answer.
+    /// Sends one request and returns its response. `wait` is how long the server may hold the request, and extends the
+    /// timeout.
     pub(super) async fn ask<R: Request>(
         &self,
         node: u8,
@@ -79,10 +80,10 @@ impl Connections {
         wait: Duration,
     ) -> Result<R::Response, Failure> {
         let answers = self.ask_in_a_row(node, version, std::slice::from_ref(request), wait).await?;
-        answers.into_iter().next().ok_or_else(|| Failure::Info("no answer".to_owned()))
+        answers.into_iter().next().ok_or_else(|| Failure::Info("no response".to_owned()))
     }
 
-    /// Requests that do not wait for each other's answers, and the answers. Without all of them the connection is given up.
+    /// Sends pipelined requests and returns their responses. Closes the connection unless all responses arrive.
     pub(super) async fn ask_in_a_row<R: Request>(
         &self,
         node: u8,
@@ -107,7 +108,7 @@ impl Connections {
                 Ok(answers)
             }
             Ok(Err(error)) => Err(Failure::Info(error.to_string())),
-            Err(_) => Err(Failure::Info(format!("no answer within {patience:?}"))),
+            Err(_) => Err(Failure::Info(format!("no response within {patience:?}"))),
         }
     }
 
@@ -134,7 +135,7 @@ impl Connections {
     }
 }
 
-/// Makes the handshake and logs in, as far as the cluster asks for that.
+/// Performs the TLS handshake and SASL authentication, if `security` requires them.
 async fn log_in(socket: Socket, host: IpAddr, security: &Security) -> io::Result<Stream> {
     let mut stream = match &security.authority {
         Some(authority) => {
@@ -154,20 +155,21 @@ async fn log_in(socket: Socket, host: IpAddr, security: &Security) -> io::Result
     }
 }
 
-/// Whether the other side has neither closed a connection that rests nor said anything.
+/// Returns whether an idle connection is reusable: the peer has neither closed it nor sent anything.
 fn is_open(stream: &mut Stream) -> bool {
     stream.read(&mut [0]).now_or_never().is_none()
 }
 
-/// Sends all requests, numbered from the one after `last` on, and reads the answers; gives the last number too. The first
-/// answer is taken for that of the first request and so on, as clients do that count on the protocol's order.
+/// Sends all requests with correlation IDs from `last + 1`, and returns the responses and the last ID used.
+///
+/// Responses are matched to requests by position, as in clients that rely on the protocol's ordering guarantee.
 async fn exchange<R: Request>(
     stream: &mut Stream,
     last: i32,
     version: i16,
     requests: &[R],
 ) -> io::Result<(Vec<R::Response>, i32)> {
-    let api = find_api(R::KEY).ok_or_else(|| io::Error::other("an API that is not known"))?;
+    let api = find_api(R::KEY).ok_or_else(|| io::Error::other("unknown API key"))?;
     let is_flexible = version >= api.flexible;
     let mut sent = Vec::with_capacity(requests.len());
     let mut frames = Vec::new();
@@ -180,23 +182,23 @@ async fn exchange<R: Request>(
         frames.extend(header.encode(api, encode(request, version, is_flexible)).concat());
     }
     stream.write_all(&frames).await?;
-    // TLS may have kept the end of it.
+    // The TLS layer may still buffer the last bytes.
     stream.flush().await?;
     let mut answers = Vec::with_capacity(requests.len());
     for _ in requests {
         let length = usize::try_from(stream.read_i32().await?).unwrap_or(usize::MAX);
         if !(5..=ANSWER_BYTES_MAX).contains(&length) {
-            return Err(io::Error::other(format!("an answer of {length} bytes")));
+            return Err(io::Error::other(format!("invalid response length of {length} bytes")));
         }
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame).await?;
         let mut frame = Bytes::from(frame);
         let answered = frame.get_i32();
         if !sent.contains(&answered) {
-            return Err(io::Error::other(format!("an answer to request {answered}")));
+            return Err(io::Error::other(format!("unexpected correlation ID {answered}")));
         }
         if is_flexible {
-            // No tagged fields.
+            // Skip the header's empty list of tagged fields.
             frame.advance(1);
         }
         let answer = R::decode_response(frame, version);

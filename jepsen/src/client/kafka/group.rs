@@ -1,13 +1,14 @@
-//! Members of classic groups. They find their coordinator by themselves, and the one that leads the group says who reads
-//! what.
+//! Members of classic consumer groups. Each member discovers the coordinator, and the group leader computes the
+//! assignment.
 //!
 //! ```text
-//!   FindCoordinator ─► JoinGroup ─► JoinGroup, as whom the first one named ─► SyncGroup ─► Heartbeat, OffsetCommit …
+//!   FindCoordinator ─► JoinGroup ─► JoinGroup with the assigned member ID ─► SyncGroup ─► Heartbeat, OffsetCommit …
 //!                          ▲                                                     │
 //!                          └──────────────── the group rebalances ───────────────┘
 //! ```
 //!
-//! Who is not the coordinator has done nothing. So the next one is looked for and asked at once.
+//! A node that is not the coordinator rejects the request without effect, so the client immediately rediscovers the
+//! coordinator and resends the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,27 +24,28 @@ use super::{KafkaClient, NODES_MAX, as_read, number, words};
 use crate::history::Key;
 use crate::patience::stretched;
 
-/// The last version that asks about one group alone.
+/// The last `FindCoordinator` version that queries a single group.
 const FIND_COORDINATOR: i16 = 3;
-/// The last version that knows topics by name alone.
+/// The last Metadata version that identifies topics only by name.
 const METADATA: i16 = 9;
 
-/// What the members do together.
+/// The group's protocol type.
 const CONSUMER: &str = "consumer";
-/// How they share the partitions.
+/// The name of the partition assignor.
 const RANGE: &str = "range";
-/// How long the others wait for a member that does not join anew. It looks more often than that.
+/// The rebalance timeout: how long the group waits for a member to rejoin. Members send heartbeats more often than
+/// this.
 const REBALANCE: Duration = Duration::from_secs(3);
-/// How often a member joins before it gives up: once to be given an id, and then until the group comes to rest.
+/// The maximum number of join attempts. The first obtains a member ID, and the rest repeat until the group is stable.
 const JOINS_MAX: u32 = 5;
 
-/// A request that only the coordinator of a group answers.
+/// A request that must be sent to the group coordinator.
 trait ToCoordinator: Request {
-    /// The version that is spoken.
+    /// The API version that the client uses.
     const VERSION: i16;
-    /// The group that the request is about.
+    /// Returns the ID of the request's group.
     fn group(&self) -> &str;
-    /// The error in an answer, if all of it failed.
+    /// Returns the error code of a response if the whole request failed, and `NONE` otherwise.
     fn error(answer: &Self::Response) -> ErrorCode;
 }
 
@@ -65,7 +67,7 @@ macro_rules! to_coordinator {
 }
 
 to_coordinator! {
-    // Who is told its id has not failed.
+    // `MEMBER_ID_REQUIRED` delivers the member ID and is not a failure.
     join_group 8 |it| if it.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 { 0 } else { it.error_code };
     sync_group 5 |it| it.error_code;
     heartbeat 4 |it| it.error_code;
@@ -89,12 +91,12 @@ fn first_error(before: i16, next: i16) -> i16 {
 }
 
 impl KafkaClient {
-    /// Who coordinates the client's group, if it knows.
+    /// Returns the cached coordinator of the client's group.
     pub(in crate::client) fn known_coordinator(&self) -> Option<u8> {
         *self.coordinator.lock()
     }
 
-    /// Asks a node who coordinates a group, unless that is known.
+    /// Returns the group's coordinator, querying `node` if it is not cached.
     async fn coordinator(&self, node: u8, group: &str) -> Result<u8, Failure> {
         if let Some(known) = self.known_coordinator() {
             return Ok(known);
@@ -111,7 +113,8 @@ impl KafkaClient {
         }
     }
 
-    /// Asks the coordinator, which may let the request wait so long. It is found through `first` if it is not known.
+    /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown coordinator is discovered
+    /// through node `first`.
     async fn ask_coordinator<R: ToCoordinator>(
         &self,
         first: u8,
@@ -137,7 +140,7 @@ impl KafkaClient {
         Err(Failure::Fail(words(ErrorCode::NOT_COORDINATOR)))
     }
 
-    /// Joins a group, or joins it anew; returns once the group has come to rest. Gives the member's id, and what it has.
+    /// Joins or rejoins a group and waits for the rebalance to complete. Returns the member ID and the assignment.
     pub(in crate::client) async fn join(
         &self,
         first: u8,
@@ -161,7 +164,8 @@ impl KafkaClient {
                 protocols: vec![wish],
                 ..Default::default()
             };
-            // Others may have joined just before the time is up, and have theirs from then on.
+            // Another member may join just before the rebalance timeout expires and start a new timeout, so allow for
+            // two.
             let joined = self.ask_coordinator(first, &request, rebalance * 2).await?;
             id = joined.member_id.clone();
             if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 {
@@ -187,7 +191,7 @@ impl KafkaClient {
                 Err(other) => return Err(other),
             }
         }
-        Err(Failure::Fail(format!("group {group} does not come to rest")))
+        Err(Failure::Fail(format!("group {group} did not stabilize")))
     }
 
     fn keys_of(&self, assigned: &[(String, Vec<i32>)]) -> Vec<Key> {
@@ -196,7 +200,7 @@ impl KafkaClient {
         numbers.filter_map(|number| u32::try_from(*number).ok()).map(Key).collect()
     }
 
-    /// What each member is to read, if this one leads the group.
+    /// Computes the assignment of every member if this member is the group leader, and returns an empty list otherwise.
     async fn assignments(
         &self,
         first: u8,
@@ -231,7 +235,7 @@ impl KafkaClient {
         Ok(shares.map(assignment).collect())
     }
 
-    /// A sign of life; all is as it was if it is taken.
+    /// Sends a heartbeat. Success means that the generation and the assignment are unchanged.
     pub(in crate::client) async fn heartbeat(
         &self,
         first: u8,
@@ -247,7 +251,7 @@ impl KafkaClient {
         self.ask_coordinator(first, &request, Duration::ZERO).await.map(drop)
     }
 
-    /// A member goes.
+    /// Removes a member from its group.
     pub(in crate::client) async fn leave(
         &self,
         first: u8,
@@ -264,7 +268,7 @@ impl KafkaClient {
         self.ask_coordinator(first, &request, Duration::ZERO).await.map(drop)
     }
 
-    /// A member commits, in the generation that it believes in.
+    /// Commits offsets as a member, in the last generation that the member knows.
     pub(in crate::client) async fn commit(
         &self,
         first: u8,
@@ -292,15 +296,15 @@ impl KafkaClient {
         let mut rows = answer.topics.iter().flat_map(|topic| &topic.partitions);
         match rows.find(|row| row.error_code != 0) {
             None => Ok(()),
-            // What became of all of it together is not known.
+            // The partitions have different results, so the outcome of the commit as a whole is unknown.
             Some(row) => {
                 let error = words(ErrorCode(row.error_code));
-                Err(Failure::Info(format!("partition {} alone: {error}", row.partition_index)))
+                Err(Failure::Info(format!("the commit failed for partition {}: {error}", row.partition_index)))
             }
         }
     }
 
-    /// What a group has committed of these partitions.
+    /// Fetches a group's committed offsets for the partitions in `keys`.
     pub(in crate::client) async fn committed(
         &self,
         first: u8,
@@ -326,12 +330,12 @@ impl KafkaClient {
     }
 }
 
-/// Whether an error is about the member that asked, and says that it asked the right node.
+/// Returns whether an error concerns the member's state, which implies that the node is the coordinator.
 fn is_of_member(error: ErrorCode) -> bool {
     matches!(refused(error), Failure::Gone(_) | Failure::JoinAnew(_))
 }
 
-/// What an error of the coordinator means.
+/// Converts a coordinator's error code to a `Failure`.
 fn refused(error: ErrorCode) -> Failure {
     let why = words(error);
     match error {
@@ -342,7 +346,7 @@ fn refused(error: ErrorCode) -> Failure {
     }
 }
 
-/// As many ranges as there are members, which differ by one partition at the most.
+/// Splits `partitions` into one range per member. The range lengths differ by at most one.
 fn ranges(partitions: &[i32], members: usize) -> impl Iterator<Item = &[i32]> {
     let at = move |member: usize| member * partitions.len() / members;
     (0..members).map(move |member| partitions.get(at(member)..at(member + 1)).unwrap_or_default())
