@@ -86,7 +86,7 @@ names! {
     UntoldQuorumLoss "untold-quorum-loss" "a node without a quorum reported itself healthy",
     NoRoomKept "no-room-kept" "a filling disk stopped replicas before writes were rejected",
     LastingShortage "lasting-shortage" "stopped work did not resume after a resource shortage ended",
-    StrangerObeyed "stranger-obeyed" "a non-member changed the state of a group",
+    StrangerObeyed "stranger-obeyed" "a Raft group did not reject a non-member",
     RightsExceeded "rights-exceeded" "a user performed an operation without permission",
     QuotaShared "quota-shared" "a user was throttled for another user's usage",
     CopyDiffers "copy-differs" "a copy of a log has different records from the original",

@@ -1,18 +1,19 @@
-//! Exports a history in the shape that the original checker, `jepsen.tests.kafka`, reads: one operation a
-//! line, so that it can give a second verdict.
+//! Exports a history as EDN, one operation per line, so that Jepsen's own checker, `jepsen.tests.kafka`, can give a
+//! second verdict.
 //!
-//! | here | there |
+//! | in the history | in the export |
 //! |---|---|
-//! | `assign`, `subscribe`, `send`, `poll`, `txn`, `crash`, `debug-topic-partitions` | the same |
-//! | sends of an `ok` | `[:send k [offset v]]`; otherwise `[:send k v]` unless the offset is known |
-//! | `final-read` | by a process of its own: `:assign … :seek-to-beginning? true`, then `:poll`s |
-//! | a fault | `:info` of `:nemesis` |
-//! | CRCs, groups, registers, dumps | left out: that checker has no use for them |
+//! | `assign`, `subscribe`, `send`, `poll`, `txn`, `crash`, `debug-topic-partitions` | unchanged |
+//! | a send | `[:send k [offset v]]` if the offset is known, otherwise `[:send k v]` |
+//! | `final-read` | a separate process that runs `:assign … :seek-to-beginning? true` and then polls |
+//! | a fault | an `:info` operation of `:nemesis` |
+//! | CRCs, groups, registers, dumps | omitted, because Jepsen's checker does not use them |
 //!
-//! Indices are given anew, dense from 0, as that checker wants them. The first line is a comment: what of the
-//! test that checker has to know, and what was `found` here, in its words; `second-verdict/run` compares.
+//! Events are renumbered consecutively from 0, as Jepsen requires. The first line is a comment with the test options
+//! that Jepsen needs and the anomalies `found` by this crate, under Jepsen's names. `second-verdict/run` compares the
+//! two results.
 //!
-//! It knows nothing of trims and retention: what a log no longer has, it takes for lost.
+//! Jepsen's checker does not model trims or retention, so it reports deleted records as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -23,10 +24,10 @@ use super::{
     Event, Header, Key, Kind, Micro, Operation, Process, Reader, ReaderError, Replica, Seen,
 };
 
-/// Processes of final reads count from here.
+/// The first process number used for final reads.
 const FINAL_PROCESS_FIRST: u32 = 1_000_000_000;
 
-/// Why an export ended early.
+/// An error during an export.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The history cannot be read.
@@ -37,8 +38,7 @@ pub enum ExportError {
     Write(#[from] io::Error),
 }
 
-/// Exports everything `reader` still has, with the names of what was found in it; returns how many operations
-/// were written.
+/// Exports the remaining events of `reader` and the anomaly names in `found`. Returns the number of operations written.
 pub fn export<R: BufRead, W: Write>(
     reader: Reader<R>,
     found: &BTreeSet<&str>,
@@ -56,12 +56,12 @@ pub fn export<R: BufRead, W: Write>(
 struct Exporter<W> {
     out: W,
     next: u64,
-    /// The process of each copy that is read at the end.
+    /// The process number assigned to each replica's final read.
     finals: BTreeMap<(String, Key, u32), u32>,
     text: String,
 }
 
-/// What every exported line begins with.
+/// The fields at the start of every exported line.
 struct Head<'a> {
     time: u64,
     process: &'a str,
@@ -127,7 +127,7 @@ impl<W: Write> Exporter<W> {
         Ok(())
     }
 
-    /// A copy becomes an assignment to its beginning and polls, by a process that does nothing else.
+    /// Exports a final read as a dedicated process that seeks to the beginning of the partition and polls.
     fn final_read(&mut self, event: &Event, replica: &Replica) -> io::Result<()> {
         if event.kind != Kind::Ok {
             return Ok(());
@@ -164,7 +164,7 @@ impl<W: Write> Exporter<W> {
 /// Appends to a string, which cannot fail.
 macro_rules! put {
     ($text:expr, $($arguments:tt)*) => {
-        write!($text, $($arguments)*).expect("a string takes everything")
+        write!($text, $($arguments)*).expect("writing to a string cannot fail")
     };
 }
 
@@ -239,7 +239,7 @@ fn extras(text: &mut String, event: &Event) {
     }
 }
 
-/// A string as EDN reads it: `"`, `\` and control characters escaped.
+/// Returns an EDN string literal, with `"`, `\` and control characters escaped.
 fn quoted(words: &str) -> String {
     let mut text = String::with_capacity(words.len() + 2);
     text.push('"');

@@ -1,4 +1,4 @@
-//! One line of a history: somebody began something, or it came to an end.
+//! The events of a history. Each is one line, and records the invocation or the completion of an operation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,54 +7,55 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Alien, Key, Operation};
 
-/// Who acts. A client process has at most one operation under way, and is never used again after `info`.
+/// The originator of an event. A client process has at most one operation in flight, and is never reused after `info`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Process {
-    /// One of the clients.
+    /// A client, with its process number.
     Client(u32),
-    /// What does harm.
+    /// The fault injector.
     Nemesis,
-    /// What only looks.
+    /// The observer, which only monitors the cluster.
     Observer,
 }
 
-/// What a line says of its operation; JSON `type`.
+/// The type of an event, stored in the JSON field `type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// The operation begins.
+    /// The operation was invoked.
     Invoke,
-    /// The operation happened.
+    /// The operation took effect.
     Ok,
-    /// It did not happen, and never will.
+    /// The operation did not take effect and never will.
     Fail,
-    /// Nobody knows: it may have happened, or may still.
+    /// The outcome is unknown. The operation may have taken effect, or may do so later.
     Info,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// The operation happened.
+    /// The operation took effect.
     Ok,
-    /// It did not, and never will.
+    /// The operation did not take effect and never will.
     Fail,
-    /// Whether it happened is not known.
+    /// The operation may or may not have taken effect.
     Info,
 }
 
-/// What a read promises.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadMode {
-    /// Leadership was confirmed: it shows everything that was acknowledged before it began.
+    /// The read confirms leadership, and sees every record that was acknowledged before it began.
     #[default]
     Linearizable,
-    /// What the asked node knows: monotone on that node, nothing more.
+    /// The read uses the contacted node's local state. It is only guaranteed to be monotonic on that node.
     Local,
 }
 
-/// An idempotent producer's stamp: the first record of the operation has `seq`, the next `seq + 1`, … per key.
+/// The producer ID, epoch and sequence number of an idempotent send. In each partition, the operation's records are
+/// numbered consecutively from `seq`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProducerStamp {
     /// The id of the producer.
@@ -65,77 +66,77 @@ pub struct ProducerStamp {
     pub seq: u64,
 }
 
-/// One of several tries that an operation took.
+/// One attempt of an operation that may have been retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Which node was asked.
+    /// The node that received the request.
     pub node: String,
-    /// What it answered; never `invoke`.
+    /// The outcome of the attempt. It is never `invoke`.
     #[serde(rename = "type")]
     pub kind: Kind,
-    /// The offset of the first record, per key, if it said so.
+    /// The offset of the first record in each partition, if the response reported it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub bases: BTreeMap<Key, u64>,
 }
 
-/// What some events say beyond operation and outcome.
+/// The optional fields of an event, in addition to its operation and outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "two facts of a line that have nothing in common"
+    reason = "the two flags are independent"
 )]
 pub struct Detail {
-    /// The node that answered.
+    /// The node that responded.
     pub node: Option<String>,
-    /// The term in which it answered.
+    /// The term in which the node responded.
     pub term: Option<u64>,
-    /// Why it ended so.
+    /// The error message, if the operation did not succeed.
     pub error: Option<String>,
-    /// What a read promises.
+    /// The consistency level of a read.
     pub mode: ReadMode,
-    /// High watermarks that came with the answer.
+    /// The high watermarks in the response.
     pub high_watermarks: BTreeMap<Key, u64>,
-    /// Log starts that came with the answer.
+    /// The log start offsets in the response.
     pub log_starts: BTreeMap<Key, u64>,
-    /// Offsets that were refused as out of range.
+    /// The offsets that were rejected as out of range.
     pub out_of_range: BTreeMap<Key, u64>,
     /// Set if the sends were idempotent.
     pub producer: Option<ProducerStamp>,
     /// Whether the sends to one key are one atomic batch.
     pub batch: bool,
-    /// The tries it took, if more than one or if their answers matter.
+    /// The individual attempts, if there were several or if their responses matter.
     pub attempts: Vec<Attempt>,
     /// The group a poll belongs to.
     pub group: Option<String>,
     /// The member of that group.
     pub member: Option<String>,
-    /// Keys that were taken or given during the operation.
+    /// The partitions that were revoked or assigned during the operation.
     pub rebalanced: Vec<Key>,
-    /// With `assign`: begin at the log's start.
+    /// For `assign`, whether the consumer starts at the beginning of the log.
     pub seek_to_beginning: bool,
-    /// Records that were none of ours.
+    /// The records that were read but failed payload validation.
     pub aliens: Vec<Alien>,
 }
 
 /// One line of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Its number; strictly ascending.
+    /// The event's sequence number, which increases strictly.
     pub index: u64,
     /// Nanoseconds of a monotonic clock since the run began.
     pub time: u64,
-    /// The process that did it.
+    /// The process that recorded the event.
     pub process: Process,
-    /// Beginning or end.
+    /// Whether this is an invocation, or which kind of completion.
     pub kind: Kind,
     /// The operation that this event belongs to.
     pub operation: Operation,
-    /// What is known beside the operation.
+    /// The optional fields of the event.
     pub detail: Detail,
 }
 
 impl Kind {
-    /// How an operation ended; `None` if this is a beginning.
+    /// Returns the outcome of a completion, or `None` for an invocation.
     pub fn outcome(self) -> Option<Outcome> {
         match self {
             Kind::Invoke => None,
@@ -145,7 +146,7 @@ impl Kind {
         }
     }
 
-    /// As it is written.
+    /// Returns the name used in the history file.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Invoke => "invoke",

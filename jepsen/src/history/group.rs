@@ -1,4 +1,4 @@
-//! What consumers say to their group and hear from it.
+//! The values of consumer group operations in a history.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// A join, heartbeat or leave: who asked, and on completion what was granted.
+/// A join, heartbeat or leave: the member and, on completion, its assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The name of the consumer group.
     pub group: String,
-    /// The member; empty before the coordinator has named it.
+    /// The member ID, which is empty until the coordinator has assigned one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// The generation that the caller said (invocation) or was told (completion).
+    /// The generation in the request (on invocation) or in the response (on completion).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
     /// The partitions the member may read from now on.
@@ -30,13 +30,13 @@ pub struct GroupView {
     /// Its generation; `None` in an invocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Whether every member has taken what was meant for it.
+    /// Whether every member has taken over its target assignment.
     #[serde(default)]
     pub stable: bool,
-    /// What is meant for each member in this generation.
+    /// The target assignment of each member in this generation.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub members: BTreeMap<String, Vec<Key>>,
-    /// What the members have subscribed to.
+    /// The partitions that the members subscribe to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subscribed: Vec<Key>,
 }
@@ -46,25 +46,25 @@ pub struct GroupView {
 pub struct Commit {
     /// The consumer group that the commit is for.
     pub group: String,
-    /// Who commits; empty for a caller outside the group.
+    /// The committing member, or empty for a caller outside the group.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// The generation the member believes in.
+    /// The last generation that the member knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
     /// The next offset to read, per partition.
     pub offsets: BTreeMap<Key, u64>,
-    /// An explicit reset, which may go back.
+    /// Whether this is an explicit reset, which may lower the offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reset: bool,
 }
 
-/// A question for committed offsets; answered with `None` for a partition that has none.
+/// An offset fetch. The response has `None` for a partition without a committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
     /// The consumer group whose offsets are read.
     pub group: String,
-    /// What was committed, per partition; empty in an invocation.
+    /// The committed offset of each partition. It is empty in an invocation.
     #[serde(default)]
     pub offsets: BTreeMap<Key, Option<u64>>,
 }

@@ -1,4 +1,4 @@
-//! The first line: what a reader must know before the first event.
+//! The first line of a history, which describes the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::Key;
 /// The version of the format that this crate writes.
 pub(super) const FORMAT: u32 = 1;
 
-/// Which partition a key stands for.
+/// The topic partition that a key identifies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
     /// The topic of the partition.
@@ -18,83 +18,84 @@ pub struct Partition {
     pub partition: u32,
 }
 
-/// How consumers came by their partitions. Skips and repeats between polls are errors only under `assign`:
-/// a rebalance moves a subscriber's position.
+/// How consumers obtained their partitions. Skips and repeats between polls are errors only with `assign`, because a
+/// rebalance moves a subscriber's position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SubscribedBy {
-    /// They chose them.
+    /// The consumers chose their partitions.
     #[default]
     Assign,
-    /// The group's coordinator did.
+    /// The consumers were assigned partitions through their group.
     Subscribe,
 }
 
-/// When an old generation stops being valid.
+/// The rebalance protocol, which determines when an old generation is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GroupProtocol {
-    /// With the first sign of a newer one.
+    /// An old generation is fenced as soon as any member receives a newer one.
     Eager,
-    /// For a member, when it has acknowledged a newer one; for a partition, when it has another owner.
+    /// An old generation is fenced for a member once it has acknowledged a newer one, and for a partition once it has a
+    /// new owner.
     #[default]
     Cooperative,
 }
 
-/// What takes records away.
+/// The mechanisms that may delete records during a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kept {
-    /// Retention as well as trims, so a log may start anywhere.
+    /// Both retention and trims delete records, so a log may start at any offset.
     #[default]
     Limited,
-    /// Only trims that a client asks for.
+    /// Only trims that a client requests delete records.
     UntilTrimmed,
 }
 
 impl Kept {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
     fn is_limited(&self) -> bool {
         *self == Self::Limited
     }
 }
 
-/// What a reader must know of a run.
+/// The parameters of a run that the checks need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Header {
     /// The version of the format.
     pub history: u32,
-    /// All choices of the run follow from it.
+    /// The seed for all random choices in the run.
     pub seed: u64,
-    /// What was run: `log`, `group`, `idempotent`, `topics`.
+    /// The name of the workload, such as `log`, `group`, `idempotent` or `topics`.
     pub workload: String,
-    /// Where it ran: environment, kernel, commit, binary, engine, file system; free words.
+    /// A free-form description of the environment, kernel, commit, binary, engine and file system.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: BTreeMap<String, String>,
     /// The names of the nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// What the keys stand for.
+    /// The topic partition of each key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<Key, Partition>,
-    /// How consumers came by their partitions.
+    /// How consumers obtained their partitions.
     pub subscribed_by: SubscribedBy,
-    /// When an old generation stops being valid.
+    /// The rebalance protocol of groups that are not in `eager_groups`.
     pub group_protocol: GroupProtocol,
-    /// Groups that are eager, whatever the protocol of the others.
+    /// The groups that use the eager protocol regardless of `group_protocol`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub eager_groups: BTreeSet<String>,
-    /// Whether offsets give an order between writes when looking for cycles.
+    /// Whether cycle detection derives write-write dependencies from offsets.
     pub ww_deps: bool,
-    /// Faults that must have had an effect, or the run proves nothing.
+    /// The faults that must have had an effect for the run to be conclusive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub required_faults: Vec<String>,
-    /// How many keys the records of a partition have, if only compaction takes any away: the record of a value
-    /// has that value modulo this.
+    /// The number of distinct record keys per partition, if only compaction deletes records. A record's key is its
+    /// value modulo this number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compacted: Option<u64>,
-    /// What takes records away.
+    /// The mechanisms that may delete records.
     #[serde(skip_serializing_if = "Kept::is_limited")]
     pub kept: Kept,
     /// How many replicas of each partition are read at the end; 0 if the run plans no final reads.
@@ -123,12 +124,12 @@ impl Default for Header {
 }
 
 impl Header {
-    /// When an old generation of a group stops being valid.
+    /// Returns the rebalance protocol of `group`.
     pub fn protocol_of(&self, group: &str) -> GroupProtocol {
         if self.eager_groups.contains(group) { GroupProtocol::Eager } else { self.group_protocol }
     }
 
-    /// A key as a person names it: `orders/3`, or `partition 3`.
+    /// Returns the display name of a key, such as `orders/3` or `partition 3`.
     pub fn name_of(&self, key: Key) -> String {
         match self.keys.get(&key) {
             Some(Partition { topic, partition }) => format!("{topic}/{partition}"),

@@ -1,6 +1,6 @@
-//! An event as one line of JSON, and back.
+//! Serialization of an event as one line of JSON.
 //!
-//! `v` is kept raw until `f` is known: nothing is buffered as a tree, and the order of fields is free.
+//! The field `v` stays raw until `f` is known, so fields may appear in any order without building a JSON tree.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(deny_unknown_fields)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "two facts of a line that have nothing in common"
+    reason = "the two flags are independent"
 )]
 struct Line<'a> {
     i: u64,
@@ -64,7 +64,7 @@ struct Line<'a> {
     aliens: Vec<Alien>,
 }
 
-/// Writes the event without the line's end.
+/// Serializes an event, without a trailing newline.
 pub(super) fn to_line(event: &Event) -> serde_json::Result<Vec<u8>> {
     let detail = event.detail.clone();
     let v = value_of(&event.operation)?;
@@ -93,7 +93,7 @@ pub(super) fn to_line(event: &Event) -> serde_json::Result<Vec<u8>> {
     })
 }
 
-/// Reads an event.
+/// Parses one line as an event.
 pub(super) fn from_line(text: &str) -> serde_json::Result<Event> {
     let line: Line<'_> = serde_json::from_str(text)?;
     let operation = operation_of(line.p, &line.f, line.v)?;
@@ -181,7 +181,7 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (_, "final-read") => Operation::FinalRead(parse(v)?),
         (_, "replica-dump") => Operation::ReplicaDump(parse(v)?),
         (_, other) => {
-            return Err(serde::de::Error::custom(format!("{process} cannot do {other:?}")));
+            return Err(serde::de::Error::custom(format!("unknown operation {other:?} for process {process}")));
         }
     })
 }

@@ -1,11 +1,11 @@
-//! Micro-operations: the single sends and polls an operation is made of, in Jepsen's JSON shape.
+//! Micro-operations: the individual sends and polls within an operation, in Jepsen's JSON format.
 //!
 //! | JSON | meaning |
 //! |---|---|
-//! | `["send", 3, 1007]` | append value 1007 to key 3; nothing is known of its offset |
-//! | `["send", 3, [41, 1007]]`, `["send", 3, [null, 1007, 99]]` | with offset (or not), with CRC-32C |
-//! | `["poll"]` | read whatever comes next |
-//! | `["poll", {"3": [[41, 1007], [42, 1008, 99]]}]` | what came, by key, in the order it came |
+//! | `["send", 3, 1007]` | append value 1007 to key 3; the offset is unknown |
+//! | `["send", 3, [41, 1007]]`, `["send", 3, [null, 1007, 99]]` | a send with an optional offset and an optional CRC-32C |
+//! | `["poll"]` | read the next records |
+//! | `["poll", {"3": [[41, 1007], [42, 1008, 99]]}]` | the records returned for each key, in the order received |
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::{SerializeSeq, SerializeTuple};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// One partition of one topic, as an integer; the header maps it back.
+/// An integer that identifies a topic partition. The header maps it to the topic and partition number.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -30,9 +30,9 @@ impl fmt::Display for Key {
 /// One record that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// Where the broker said it went, if it said so.
+    /// The offset that the broker reported, if any.
     pub offset: Option<u64>,
-    /// Unique within its key.
+    /// The record's value, which is unique within its partition.
     pub value: u64,
     /// CRC-32C of its bytes, if the client keeps it.
     pub crc: Option<u32>,
@@ -41,25 +41,25 @@ pub struct Sent {
 /// One record that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Where it stood.
+    /// The offset of the record.
     pub offset: u64,
-    /// What it said.
+    /// The value of the record.
     pub value: u64,
     /// CRC-32C of its bytes, if the client keeps it.
     pub crc: Option<u32>,
 }
 
-/// What a poll returned: per key, the records in the order they came.
+/// The result of a poll: the records of each partition, in the order received.
 pub type Polled = BTreeMap<Key, Vec<Seen>>;
 
-/// A record that was read and was none of ours: bytes broken, or written for another partition.
+/// A record that was read but failed validation, because it is corrupted or was written for another partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alien {
     /// The partition it was read from.
     pub key: Key,
-    /// Where it stood.
+    /// The offset of the record.
     pub offset: u64,
-    /// What was wrong with it.
+    /// The reason why validation failed.
     pub why: String,
 }
 
@@ -68,7 +68,7 @@ pub struct Alien {
 pub enum Micro {
     /// Append one record to a key.
     Send(Key, Sent),
-    /// Read what comes next; `None` before it has.
+    /// Read the next records. The result is `None` until the poll completes.
     Poll(Option<Polled>),
 }
 

@@ -1,15 +1,16 @@
-//! A history: everything that was asked of a cluster, what came of it, and what was done to it.
+//! The history of a run: every client request, its outcome, and every injected fault.
 //!
 //! ```text
-//!   header        one line: seed, environment, keys, what the run had planned
-//!   event         one line each, in the order of real time: invoke … ok | fail | info
+//!   header        one line: the seed, environment, keys and plan of the run
+//!   event         one line each, in real-time order: invoke … ok | fail | info
 //! ```
 //!
-//! - One file, newline-delimited JSON, append-only; [`Writer`] makes it, [`Reader`] streams it with one
-//!   line in memory, [`edn`] exports it for the original checker.
-//! - `index` strictly increases and `time` never goes back: the order of lines *is* the order of real
-//!   time. What ended on an earlier line ended before what began on a later one.
-//! - `ok` happened. `fail` certainly did not and never will. `info` may have, or may still.
+//! - A history is one append-only file of newline-delimited JSON. [`Writer`] writes it, [`Reader`] streams it one line
+//!   at a time, and [`edn`] exports it for Jepsen's own checker.
+//! - `index` increases strictly and `time` never decreases, so line order is real-time order. An operation that
+//!   completes on an earlier line completed before one that is invoked on a later line.
+//! - `ok` means that the operation took effect, `fail` that it did not and never will, and `info` that it may have or
+//!   may still.
 
 pub mod edn;
 mod event;

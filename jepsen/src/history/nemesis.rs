@@ -1,7 +1,7 @@
-//! What was done to the cluster, and what was seen of it from outside.
+//! The events for injected faults and for externally observed cluster state.
 //!
-//! A fault measures its own effect: a kill that advanced no term, a power cut that discarded no byte and a
-//! cut link that dropped no packet have proved nothing, and the run is `unknown`.
+//! Each fault measures its own effect. A kill that advances no term, a power cut that discards no bytes or a cut link
+//! that drops no packets tests nothing, and makes the verdict `unknown`.
 
 use std::collections::BTreeMap;
 
@@ -9,94 +9,94 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// What a line of the nemesis tells.
+/// The stage of a fault that a nemesis event records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultStage {
-    /// The fault begins to act.
+    /// The fault was injected.
     Inject,
-    /// It no longer acts.
+    /// The fault was healed.
     Heal,
-    /// It came and went in one instant.
+    /// The fault was instantaneous and needs no healing.
     #[default]
     Once,
-    /// Nothing was done: the environment cannot, or no target fitted.
+    /// The fault was skipped, because the environment does not support it or there was no suitable target.
     Skip,
 }
 
-/// One act of the nemesis; its name is the event's `f`.
+/// One nemesis action. Its name is stored in the event's `f` field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
     /// The fault's name: `kill-leader`, `power-cut`, `slow-link`, …
     #[serde(skip)]
     pub name: String,
-    /// Which injection this belongs to: `inject` and `heal` of one fault share it.
+    /// The ID of the injection, which its `inject` and `heal` events share.
     #[serde(default)]
     pub id: u64,
-    /// Beginning, end, or neither.
+    /// The stage of the fault.
     pub stage: FaultStage,
-    /// The nodes it hits.
+    /// The affected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The partitions it aims at, as their leader or their coordinator.
+    /// The partitions whose leader or coordinator the fault targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<Key>,
-    /// What it measurably did, with the unit in the name: `terms_advanced`, `bytes_discarded`,
-    /// `packets_dropped`, `syscalls_failed`. Told with the heal, or with the injection if it is `once`.
+    /// The measured effects, with the unit in the name: `terms_advanced`, `bytes_discarded`, `packets_dropped`,
+    /// `syscalls_failed`. They are recorded in the `heal` event, or in the `once` event of an instantaneous fault.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub effect: BTreeMap<String, u64>,
-    /// Why it was skipped.
+    /// The reason why the fault was skipped.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
-    /// What the cluster promises for this fault and did not do, with what was seen instead.
+    /// The guarantees that the cluster violated during this fault, each with what was observed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub broken: BTreeMap<Promise, String>,
 }
 
-/// What a cluster promises for the time of a fault. Whoever injects the fault looks whether it is kept: clients do
-/// not see it.
+/// A guarantee that a cluster makes during a fault. Clients cannot observe it, so the code that injects the fault
+/// checks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Promise {
-    /// Partitions at rest keep their leaders while nothing is done to anybody.
+    /// Idle partitions keep their leaders while no node is disrupted.
     NoElectionAtRest,
-    /// Nodes that have lost their quorum say so.
+    /// Nodes report that they have lost their quorum.
     QuorumLossTold,
-    /// A disk that fills refuses writes before anything stops.
+    /// A node whose disk is filling up rejects writes before any replica stops.
     RoomKept,
-    /// What stopped for want of something goes on by itself once there is enough again.
+    /// Work that stopped because of a resource shortage resumes automatically when the shortage ends.
     ShortagePasses,
-    /// Who is no member of a group changes nothing in it.
+    /// A peer that is not a member of a Raft group cannot change the group's state.
     StrangersRefused,
-    /// Nobody does what he may not.
+    /// No user can perform an operation without permission.
     RightsKept,
-    /// Nobody waits for what another user has used of his quota.
+    /// No user is throttled for another user's quota usage.
     QuotasApart,
     /// A copy of a log has the same records at the same offsets.
     CopiesAreTheSame,
-    /// A partition whose replicas move bears the failure of one node as any other.
+    /// A partition under reassignment tolerates the failure of one node, like any other partition.
     MovesBearFailures,
-    /// A node that left for good is refused when it comes back.
+    /// A permanently removed node is rejected when it returns.
     RemovedStayOut,
 }
 
-/// How a node looks from outside.
+/// The externally observed state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// Its process runs and nothing is done to it.
+    /// Its process is running and no fault affects it.
     Up,
-    /// It has no process.
+    /// Its process is not running.
     Down,
-    /// Its process is stopped.
+    /// Its process is suspended.
     Paused,
     /// Some of its links are cut, slow or lossy.
     Cut,
-    /// Its disk fails, lies, is full or is slow.
+    /// Its disk is failing, full or slow, or reports syncs that it did not perform.
     DiskFault,
 }
 
-/// Who leads a partition.
+/// The leader and term of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
     /// The leader, if any is known.
@@ -105,7 +105,7 @@ pub struct Leadership {
     pub term: u64,
 }
 
-/// What the observer saw since its last line: only what changed.
+/// The changes that the observer has seen since its previous event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// Nodes whose state changed.

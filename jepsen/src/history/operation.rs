@@ -1,4 +1,4 @@
-//! What was done: the `f` and `v` of an event.
+//! The operation of an event, stored in the JSON fields `f` and `v`.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Commit, Committed, Fault, GroupView, Key, Membership, Micro, Replica, State};
 
-/// A topic that is created, deleted or looked for.
+/// A topic that is created, deleted or described.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     /// The name of the topic.
     pub topic: String,
-    /// Whether it exists: the answer to a description.
+    /// Whether the topic exists, in the completion of `describe-topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exists: Option<bool>,
 }
@@ -23,31 +23,31 @@ pub struct Setting {
     pub topic: String,
     /// The name of the setting.
     pub name: String,
-    /// Its value; `None` if it is asked for, or has none.
+    /// The value, or `None` in the invocation of a read or if the setting is unset.
     #[serde(default)]
     pub value: Option<u64>,
 }
 
-/// What was done. The comment gives the `f`.
+/// An operation. Each variant's comment starts with its name in the `f` field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// `assign`: read these partitions from now on.
     Assign(Vec<Key>),
-    /// `subscribe`: be given partitions of the topics that contain these.
+    /// `subscribe`: subscribe to the topics that contain these partitions.
     Subscribe(Vec<Key>),
     /// `send`: only sends.
     Send(Vec<Micro>),
     /// `poll`: only polls.
     Poll(Vec<Micro>),
-    /// `txn`: sends and polls in one.
+    /// `txn`: sends and polls in one operation.
     Txn(Vec<Micro>),
-    /// `crash`: the client throws itself away.
+    /// `crash`: the client terminates abruptly and is replaced.
     Crash,
-    /// `debug-topic-partitions`: an admin's look, for the log only.
+    /// `debug-topic-partitions`: an administrative query that is only logged.
     DebugTopicPartitions(Vec<Key>),
-    /// `latest`: the end of each log, leadership confirmed.
+    /// `latest`: read the end offset of each log, confirming leadership.
     Latest(BTreeMap<Key, u64>),
-    /// `trim`: nothing below these offsets is kept.
+    /// `trim`: delete the records below these offsets.
     Trim(BTreeMap<Key, u64>),
     /// `join`
     Join(Membership),
@@ -71,18 +71,18 @@ pub enum Operation {
     SetConfig(Setting),
     /// `get-config`
     GetConfig(Setting),
-    /// `final-read`: a replica's copy, as it serves it.
+    /// `final-read`: the records that a replica serves at the end of the run.
     FinalRead(Replica),
-    /// `replica-dump`: a replica's copy, as it lies on its disk.
+    /// `replica-dump`: the records on a replica's disk at the end of the run.
     ReplicaDump(Replica),
-    /// Any other `f` of the process `nemesis`.
+    /// Any `f` of the process `nemesis`.
     Fault(Fault),
     /// `state` of the process `observer`.
     State(State),
 }
 
 impl Operation {
-    /// The name of the operation in the history.
+    /// Returns the name of the operation in the history.
     pub fn name(&self) -> &str {
         match self {
             Operation::Assign(_) => "assign",
@@ -112,7 +112,7 @@ impl Operation {
         }
     }
 
-    /// The micro-operations of a send, poll or transaction.
+    /// Returns the micro-operations of a send, poll or transaction.
     pub fn micros(&self) -> Option<&[Micro]> {
         if let Operation::Send(micros) | Operation::Poll(micros) | Operation::Txn(micros) = self {
             Some(micros)

@@ -1,11 +1,11 @@
-//! Streams a history with one line in memory.
+//! A streaming history reader that holds one line in memory.
 //!
 //! | the last line | tail |
 //! |---|---|
 //! | ends with a newline and is an event | [`Tail::Whole`] |
-//! | has no newline, or is cut in the middle of its JSON | [`Tail::Torn`]: told, and left out |
+//! | has no newline, or its JSON is incomplete | [`Tail::Torn`]: reported and skipped |
 //!
-//! Anything wrong earlier is an error with its line number: such a file was not written by a [`Writer`].
+//! A malformed earlier line is an error that names the line number, because a [`Writer`] cannot have produced it.
 //!
 //! [`Writer`]: super::Writer
 
@@ -14,62 +14,62 @@ use std::io::{self, BufRead};
 use super::line::from_line;
 use super::{Event, Header};
 
-/// The longest line that is read; a longer one is no history.
+/// The maximum length of a line. A longer line indicates that the file is not a history.
 const LINE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// How a history ends.
+/// The state of a history's last line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tail {
-    /// With a whole line.
+    /// The last line is complete.
     #[default]
     Whole,
-    /// In the middle of a line; the run was cut off while it wrote.
+    /// The last line is incomplete, because the run was interrupted while writing it.
     Torn {
-        /// How many bytes were left out.
+        /// The number of bytes skipped.
         bytes: u64,
     },
 }
 
-/// Why a history cannot be read.
+/// An error while reading a history.
 #[derive(Debug, thiserror::Error)]
 pub enum ReaderError {
     /// The file cannot be read.
     #[error("line {line}: {source}")]
     Io {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A line before the last is no event.
+    /// A line before the last one cannot be parsed.
     #[error("line {line}: {source}")]
     Line {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
-        /// What is wrong with it.
+        /// The JSON parse error.
         source: serde_json::Error,
     },
-    /// The first line is of another format.
-    #[error("this history has format {0}, and this program reads {max}", max = super::header::FORMAT)]
+    /// The header specifies an unsupported format version.
+    #[error("this history has format version {0}, but this program reads version {max}", max = super::header::FORMAT)]
     Format(u32),
-    /// Numbers or times that do not ascend.
+    /// The event indices or times are out of order.
     #[error("line {line}: event {index} at {time} ns follows event {last_index} at {last_time} ns")]
     Order {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
-        /// This event's number.
+        /// This event's index.
         index: u64,
         /// This event's time.
         time: u64,
-        /// The number before.
+        /// The previous event's index.
         last_index: u64,
-        /// The time before.
+        /// The previous event's time.
         last_time: u64,
     },
-    /// A line beyond any reason.
+    /// A line exceeds the length limit.
     #[error("line {line} is longer than {LINE_BYTES_MAX} bytes")]
     Long {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: u64,
     },
 }
@@ -106,17 +106,17 @@ impl<R: BufRead> Reader<R> {
         Ok(reader)
     }
 
-    /// What the first line said.
+    /// Returns the history's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// How the history ended; `Whole` until the end has been read.
+    /// Returns the state of the last line. It is `Whole` until the end of the file has been read.
     pub fn tail(&self) -> Tail {
         self.tail
     }
 
-    /// Reads one line into the buffer; false at the end.
+    /// Reads one line into the buffer. Returns `false` at the end of the file.
     fn fill(&mut self) -> Result<bool, ReaderError> {
         self.buffer.clear();
         self.line += 1;
@@ -159,7 +159,7 @@ impl<R: BufRead> Iterator for Reader<R> {
                 return Some(Err(error));
             }
         }
-        // Without its newline a line may be the beginning of a longer one that reads as well: `1` of `12`.
+        // A line without its newline may be a truncated prefix that still parses, as `1` is of `12`.
         if self.buffer.last() != Some(&b'\n') {
             return self.torn();
         }
@@ -167,7 +167,7 @@ impl<R: BufRead> Iterator for Reader<R> {
             std::str::from_utf8(&self.buffer).map_err(serde::de::Error::custom).and_then(from_line);
         let event = match parsed {
             Ok(event) => event,
-            // A disk that lost power may leave a last line of the right length and the wrong bytes.
+            // After a power loss, the last line may have the right length but the wrong contents.
             Err(_) if self.at_end() => return self.torn(),
             Err(source) => {
                 self.done = true;

@@ -13,26 +13,26 @@ pub struct TermStart {
     pub offset: u64,
 }
 
-/// A part of one replica's copy. A long copy comes in several events of ascending offsets; the last says
-/// `complete`.
+/// A part of one replica's copy of a partition. A long copy spans several events with ascending offsets, and the last
+/// one sets `complete`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     /// The node that has this copy.
     pub node: String,
-    /// Of which partition.
+    /// The key of the partition.
     pub key: Key,
     /// 0 before the final restart of all nodes, 1 after it.
     #[serde(default)]
     pub round: u32,
-    /// The first offset that is still there.
+    /// The log start offset.
     #[serde(default)]
     pub log_start: u64,
-    /// The first offset that is not committed, as this replica knows it.
+    /// The high watermark known to this replica.
     pub high_watermark: u64,
-    /// The records, ascending.
+    /// The records, in offset order.
     #[serde(default)]
     pub records: Vec<Seen>,
-    /// Where terms begin, as this replica has it.
+    /// The first offset of each term in this replica's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub terms: Vec<TermStart>,
     /// Whether this is the last part.

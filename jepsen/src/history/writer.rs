@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use super::line::to_line;
 use super::{Event, Header};
 
-/// Writes a history to `out`, which should be buffered. Nothing is on a disk before the caller has flushed
-/// and synced it: [`Writer::finish`] gives `out` back for that.
+/// Writes a history to `out`, which should be buffered. The data is not durable until the caller flushes and syncs
+/// `out`, which [`Writer::finish`] returns for that purpose.
 pub struct Writer<W> {
     out: W,
     next: u64,
@@ -29,7 +29,7 @@ impl<W: Write> Writer<W> {
         self.out.write_all(&line)
     }
 
-    /// Ends it; a history is whole without any mark.
+    /// Flushes and returns the output. A history needs no end marker.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.flush()?;
         Ok(self.out)

@@ -13,10 +13,10 @@ use crate::history::{
     Tail,
 };
 
-/// Copies that are read at the end are polls of processes that count from here.
+/// The first process number for final reads, which the index treats as polls.
 pub const FINAL_PROCESS_FIRST: u32 = 1_000_000_000;
 
-/// An operation that has begun.
+/// An operation that has been invoked but has not completed.
 struct Open {
     event: u32,
     time: u64,
@@ -24,7 +24,7 @@ struct Open {
     detail: Detail,
 }
 
-/// Both ends of an operation, before it has a place.
+/// The invocation and completion of an operation that is not in the index yet.
 struct Ends<'a> {
     begin: Option<&'a Open>,
     outcome: Outcome,
@@ -40,7 +40,7 @@ struct Ends<'a> {
 pub struct Builder {
     index: Index,
     open: HashMap<u32, Open>,
-    /// Copies whose last part has not come, and those that have: node, key, round, source.
+    /// The position in `Index::copies` of each copy, by node, key, round and source.
     copies: BTreeMap<(u32, Key, u32, Source), usize>,
 }
 
@@ -49,12 +49,12 @@ fn position(index: u64) -> u32 {
 }
 
 impl Builder {
-    /// Begins with a header.
+    /// Creates a builder for a history with this header.
     pub fn new(header: Header) -> Builder {
         Builder { index: Index { header, ..Index::default() }, ..Builder::default() }
     }
 
-    /// Takes the next event.
+    /// Adds the next event.
     pub fn event(&mut self, event: &Event) {
         self.index.events += 1;
         self.index.ended = event.time;
@@ -77,7 +77,7 @@ impl Builder {
                 detail: event.detail.clone(),
             };
             if let Some(earlier) = self.open.insert(process, open) {
-                // A process that begins anew has given its last operation up.
+                // A process that invokes a new operation has abandoned its previous one.
                 self.abandon(process, &earlier);
             }
             return;
@@ -94,7 +94,7 @@ impl Builder {
         });
     }
 
-    /// An operation without an end may have happened.
+    /// Records an operation that never completed as `info`, because it may have taken effect.
     fn abandon(&mut self, process: u32, open: &Open) {
         self.close(&Ends {
             begin: Some(open),
@@ -107,7 +107,7 @@ impl Builder {
         });
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "what it leaves, `said` takes")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`said` handles the remaining operations")]
     fn close(&mut self, ends: &Ends<'_>) {
         let id = OpId::at(self.index.ops.len());
         let end = ends.completed.unwrap_or_default();
@@ -193,7 +193,8 @@ impl Builder {
         }
     }
 
-    /// The sends of an `info` may be told by its beginning only.
+    /// Records the details of a send or poll. For an `info` send, the producer stamp and batch flag may be only in the
+    /// invocation.
     fn notes(&mut self, id: OpId, ends: &Ends<'_>) {
         let detail = ends.detail;
         let begun = ends.begin.map(|open| &open.detail);
@@ -224,7 +225,7 @@ impl Builder {
         self.index.marks.extend(marks);
     }
 
-    /// Takes one part of a copy; returns the process that is to have read it.
+    /// Adds one part of a copy. Returns the synthetic process number under which the copy counts as read.
     fn copy(&mut self, replica: &Replica, source: Source, event: u32) -> u32 {
         let node = self.index.names.number(&replica.node);
         let which = (node, replica.key, replica.round, source);
@@ -244,7 +245,7 @@ impl Builder {
             });
             self.index.copies.len() - 1
         });
-        let copy = self.index.copies.get_mut(place).expect("its place was just given");
+        let copy = self.index.copies.get_mut(place).expect("the copy was inserted above");
         copy.high_watermark = copy.high_watermark.max(replica.high_watermark);
         copy.complete |= replica.complete;
         copy.event = event;
@@ -275,8 +276,8 @@ impl Builder {
         FINAL_PROCESS_FIRST.saturating_add(u32::try_from(place).unwrap_or(u32::MAX))
     }
 
-    /// What was said to groups, topics and settings.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "what it leaves, `metadata` takes")]
+    /// Records an operation on a group, a topic or a setting.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`metadata` handles the remaining operations")]
     fn said(&mut self, op: OpId, ends: &Ends<'_>, operation: &Operation) {
         let begun = ends.begin.map(|open| &open.operation);
         match operation {
@@ -340,7 +341,7 @@ impl Builder {
         self.index.groups.push(GroupAct { op, group, member, said, body });
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others say nothing of metadata")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other operations do not involve metadata")]
     fn metadata(&mut self, op: OpId, operation: &Operation) {
         let mut number = |name: &str| self.index.names.number(name);
         let bodies: Vec<MetadataBody> = match operation {
@@ -370,7 +371,7 @@ impl Builder {
         self.index.metadata.extend(bodies.into_iter().map(|body| MetadataAct { op, body }));
     }
 
-    /// Ends it: what never ended may have happened, and every log is put in order.
+    /// Completes the index: records unfinished operations as `info` and computes the order of every log.
     pub fn finish(mut self, tail: Tail) -> Index {
         let mut open: Vec<(u32, Open)> = self.open.drain().collect();
         open.sort_by_key(|(_, open)| open.event);
@@ -399,7 +400,7 @@ impl Builder {
     }
 }
 
-/// What was sent by operations that ended `info`, and that must have committed.
+/// Returns the records of sends that ended with `info` but must have committed.
 fn proved(index: &Index) -> Vec<SentAt> {
     let infos = index.ops.iter().filter(|op| op.outcome == Outcome::Info && !op.sends.is_empty());
     infos
@@ -409,5 +410,5 @@ fn proved(index: &Index) -> Vec<SentAt> {
         .collect()
 }
 
-// What memory is made of: a history of millions of polls has as many.
-const _: () = assert!(size_of::<Reading>() <= 24, "a reading grew");
+// Readings dominate memory use, because a history has at least one for each of its millions of non-empty polls.
+const _: () = assert!(size_of::<Reading>() <= 24, "`Reading` is larger than 24 bytes");

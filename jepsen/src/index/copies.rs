@@ -1,4 +1,4 @@
-//! What each replica had at the end.
+//! The contents of each replica at the end of a run.
 
 use super::Reading;
 use super::log::Log;
@@ -13,35 +13,36 @@ pub enum Source {
     OnDisk,
 }
 
-/// One replica's copy of one partition, its parts put together.
+/// One replica's copy of one partition, assembled from its parts.
 #[derive(Clone, Debug)]
 pub struct Copy {
     /// The node whose copy it is.
     pub node: u32,
-    /// Of which partition.
+    /// The key of the partition.
     pub key: Key,
     /// 0 before the final restart, 1 after it.
     pub round: u32,
-    /// How it was obtained.
+    /// The source of the copy.
     pub source: Source,
-    /// The first offset that is still there.
+    /// The log start offset.
     pub log_start: u64,
-    /// The first offset that is not committed, as this replica knows it.
+    /// The high watermark known to this replica.
     pub high_watermark: u64,
-    /// The records, in the order they came.
+    /// The records, in the order received.
     pub readings: Vec<Reading>,
-    /// Where terms begin.
+    /// The first offset of each term.
     pub terms: Vec<TermStart>,
-    /// Whether the last part came.
+    /// Whether the history contains the last part.
     pub complete: bool,
     /// The event of its last part.
     pub event: u32,
-    /// CRCs that were not what others saw: offset.
+    /// The offsets at which the CRC differs from the one observed first.
     pub broken: Vec<u64>,
 }
 
 impl Copy {
-    /// The value at an offset, if the copy has it. Parts ascend, or `int-nonmonotonic-poll` tells.
+    /// Returns the value at an offset, if the copy has it. Assumes that the offsets ascend, which
+    /// `int-nonmonotonic-poll` checks.
     pub fn value_at(&self, log: &Log, offset: u64) -> Option<u64> {
         let after = self.readings.partition_point(|reading| reading.first() <= offset);
         let reading = self.readings.get(after.checked_sub(1)?)?;
@@ -52,7 +53,7 @@ impl Copy {
         }
     }
 
-    /// One past the last record.
+    /// Returns the offset after the last record.
     pub fn next(&self) -> u64 {
         self.readings.last().map_or(self.log_start, |reading| reading.last() + 1)
     }

@@ -1,105 +1,105 @@
-//! What was said to groups, topics and settings.
+//! The indexed operations on groups, topics and settings.
 
 use super::OpId;
 use crate::history::Key;
 
-/// Something said to a group, and its answer.
+/// A group request and its response.
 #[derive(Clone, Debug)]
 pub struct GroupAct {
-    /// In which operation.
+    /// The operation that made the request.
     pub op: OpId,
-    /// The number of the group.
+    /// The interned name of the group.
     pub group: u32,
-    /// Which member; `None` for a caller outside it.
+    /// The interned member ID, or `None` for a caller outside the group.
     pub member: Option<u32>,
-    /// The generation that the caller said.
+    /// The generation that the request specified.
     pub said: Option<u64>,
     /// What the operation did.
     pub body: GroupBody,
 }
 
-/// What exactly was said to a group.
+/// The kind and contents of a group operation.
 #[derive(Clone, Debug)]
 pub enum GroupBody {
-    /// A join or heartbeat; what the answer granted.
+    /// A join or heartbeat, with the assignment in its response.
     Hold {
-        /// The generation told.
+        /// The generation in the response.
         generation: Option<u64>,
-        /// The partitions granted.
+        /// The partitions assigned to the member.
         assigned: Vec<Key>,
     },
     /// A member left its group.
     Leave,
     /// The coordinator's view.
     View {
-        /// The generation told.
+        /// The generation in the response.
         generation: Option<u64>,
-        /// Whether every member has taken what was meant for it.
+        /// Whether every member has taken over its target assignment.
         stable: bool,
-        /// What is meant for each.
+        /// The target assignment of each member.
         members: Vec<(u32, Vec<Key>)>,
-        /// What is subscribed to.
+        /// The partitions that the members subscribe to.
         subscribed: Vec<Key>,
     },
     /// A commit of offsets.
     Commit {
         /// The next offset to read, per partition.
         offsets: Vec<(Key, u64)>,
-        /// It may go back.
+        /// Whether this is a reset, which may lower the offsets.
         reset: bool,
     },
-    /// The answer to a question for them.
+    /// The response to an offset fetch.
     Committed {
-        /// What was committed, per partition.
+        /// The committed offset of each partition.
         offsets: Vec<(Key, Option<u64>)>,
     },
 }
 
-/// Something done to a topic, a setting or a log's start.
+/// An operation on a topic, a setting or a log start offset.
 #[derive(Clone, Debug)]
 pub struct MetadataAct {
-    /// In which operation.
+    /// The operation that made the request.
     pub op: OpId,
     /// What the operation did.
     pub body: MetadataBody,
 }
 
-/// What exactly was done.
+/// The kind and contents of a metadata operation.
 #[derive(Clone, Debug)]
 pub enum MetadataBody {
-    /// A topic came to be, or ceased to.
+    /// A topic was created or deleted.
     Exists {
         /// The topic that was created or deleted.
         topic: u32,
         /// Whether it exists from then on.
         exists: bool,
     },
-    /// A topic was looked for.
+    /// A topic was described.
     Described {
         /// The topic that was looked up.
         topic: u32,
-        /// Whether it was there; `None` if the answer does not say.
+        /// Whether the topic existed, or `None` if the response does not indicate it.
         exists: Option<bool>,
     },
-    /// A setting was written; the number names topic and setting.
+    /// A setting was written.
     Set {
-        /// Topic and setting.
+        /// The interned name `topic:setting`.
         setting: u32,
         /// The value of the setting.
         value: Option<u64>,
     },
     /// A setting was read.
     Got {
-        /// Topic and setting.
+        /// The interned name `topic:setting`.
         setting: u32,
         /// The value of the setting.
         value: Option<u64>,
     },
     /// A log was trimmed.
     Trimmed {
-        /// The partition that is described.
+        /// The partition that was trimmed.
         key: Key,
-        /// Nothing below is kept.
+        /// The offset below which records are deleted.
         offset: u64,
     },
 }

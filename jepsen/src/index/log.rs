@@ -1,84 +1,87 @@
-//! The log of one key as all clients together saw it: the version order of everything that must exist.
+//! The log of one partition, merged from the observations of all clients. It is the version order of all records that
+//! must exist.
 //!
-//! A slot is an offset. Its first value is kept in a page of 64; others that somebody saw there are rare and
-//! kept aside. A value *stands* at an offset if a poll of any outcome showed it there, or a send that must
-//! have committed was told so. Slots where something stands, in order, have dense *ranks*: offsets with
-//! the gaps left out, since gaps are legal.
+//! Each offset has a slot. The first value observed in a slot is stored in a page of 64 slots. Conflicting values are
+//! rare and are stored separately.
+//!
+//! A value is *present* at an offset if a poll with any outcome returned it there, or if a send that must have
+//! committed reported that offset. The code calls such values and their slots *standing*. Gaps between offsets are
+//! legal, so the occupied slots are also numbered consecutively by *rank*.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::OpId;
 use crate::history::Outcome;
 
-/// Slots per page: one word of bits.
+/// The number of slots per page, chosen so that a bitmap of them fits in a `u64`.
 const PAGE_SLOTS: u64 = 64;
 
-/// Why a value stands at an offset.
+/// The evidence that a value is at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// Some poll showed it.
+    /// A poll that did not complete with `ok` returned it.
     Polled,
-    /// A poll that ended `ok` showed it; the event of its end.
+    /// An `ok` poll returned it. The field is the poll's completion event.
     Read(u32),
-    /// An acknowledged send was told so.
+    /// An acknowledged send reported the offset.
     Acked,
-    /// A send that ended `info`, and must have committed, was told so.
+    /// A send that ended with `info` but must have committed reported the offset.
     Proved,
-    /// A replica's disk has it; no evidence for the order of what clients saw.
+    /// A replica's disk contains it. This does not affect the order that clients observed.
     OnDisk,
 }
 
 struct Page {
     number: u64,
-    /// The rank of its first standing slot.
+    /// The rank of the page's first occupied slot.
     rank: u64,
     /// Slots with a first value.
     filled: u64,
-    /// Slots whose first value a poll showed.
+    /// Slots whose first value a poll returned.
     polled: u64,
-    /// Slots whose first value an `ok` poll showed.
+    /// Slots whose first value an `ok` poll returned.
     read: u64,
-    /// Slots whose first value a send was told.
+    /// Slots whose offset a send reported for their first value.
     sent: u64,
-    /// Slots where only another than the first value stands.
+    /// Slots in which only a value other than the first is present.
     other: u64,
     crc_known: u64,
     values: [u64; 64],
     crcs: [u32; 64],
-    /// The end of the first `ok` poll that showed it.
+    /// For each slot, the completion event of the first `ok` poll that returned its first value.
     seen: [u32; 64],
 }
 
-/// A value that stands beside the first one.
+/// A value that conflicts with the first value of its slot.
 #[derive(Clone, Copy)]
 struct Other {
     value: u64,
-    /// Why, in the strongest words; `None` if only a disk has it.
+    /// The strongest evidence for the value, or `None` if it was found only on a disk.
     why: Option<Why>,
-    /// The end of the first `ok` poll that showed it.
+    /// The completion event of the first `ok` poll that returned the value.
     read: Option<u32>,
 }
 
-/// Why another value stands; a poll's word weighs more.
+/// The evidence for a conflicting value. A poll (`Shown`) outranks a send's response (`Told`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Why {
     Told,
     Shown,
 }
 
-/// What is known of a value.
+/// The known facts about one value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Note {
-    /// The operation that sent it; the last to end, if it was tried anew.
+    /// The operation that sent the value. If there were several, this is the last to complete.
     pub writer: Option<OpId>,
     /// Whether an operation that ended `ok` read it.
     pub read_ok: bool,
-    /// Where it stands; one of several places if it is a duplicate.
+    /// The offset of the value. For a duplicate, this is the lowest of its offsets.
     pub at: Option<u64>,
     outcomes: u8,
 }
 
-/// A value that stands at several offsets.
+/// A value that appears at several offsets.
 #[derive(Clone, Debug)]
 pub struct Duplicate {
     /// The value that is in the log more than once.
@@ -87,27 +90,27 @@ pub struct Duplicate {
     pub offsets: Vec<u64>,
 }
 
-/// One standing slot.
+/// An occupied offset of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Slot {
     /// The offset of the record.
     pub offset: u64,
-    /// The rank of the record among those that stand in the log.
+    /// The position of the record among the occupied slots of the log.
     pub rank: u64,
-    /// The value that stands there; the first seen, if there are several.
+    /// The value at this offset. If there are several, this is the first one observed.
     pub value: u64,
-    /// Whether any poll showed that value there.
+    /// Whether any poll returned that value at this offset.
     pub polled: bool,
 }
 
-/// What came of one more sighting.
+/// The result of comparing a new observation with the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sighting {
-    /// It shows the first value.
+    /// The observation matches the slot's first value.
     AsTheLog,
-    /// It shows the first value in bytes that others did not see.
+    /// The observation matches the slot's first value, but has a different CRC.
     OtherBytes,
-    /// It shows another value.
+    /// The observation has a different value.
     Odd,
 }
 
@@ -156,7 +159,7 @@ impl Page {
     }
 }
 
-/// Where an offset lies in its page.
+/// Returns the index and the bit mask of an offset within its page.
 fn slot_of(offset: u64) -> (usize, u64) {
     let slot = offset % PAGE_SLOTS;
     (usize::try_from(slot).expect("below 64"), 1 << slot)
@@ -171,12 +174,12 @@ fn bit_of(outcome: Outcome) -> u8 {
 }
 
 impl Note {
-    /// Whether every attempt to write it ended `fail`, so that nobody may ever see it.
+    /// Returns whether every attempt to write the value ended with `fail`, so that it must never be read.
     pub fn aborted(&self) -> bool {
         self.outcomes == bit_of(Outcome::Fail)
     }
 
-    /// Whether some attempt to write it was acknowledged.
+    /// Returns whether any attempt to write the value was acknowledged.
     pub fn acked(&self) -> bool {
         self.outcomes & bit_of(Outcome::Ok) != 0
     }
@@ -197,7 +200,7 @@ impl Log {
         self.pages.get_mut(self.hint).expect("the hint was just set to a page")
     }
 
-    /// Notes that `value` was seen at `offset`.
+    /// Records that `value` was observed at `offset`.
     pub(super) fn sight(
         &mut self,
         offset: u64,
@@ -253,14 +256,14 @@ impl Log {
         other.why = other.why.max(why);
     }
 
-    /// Notes who sent a value and what came of it.
+    /// Records the operation that sent a value, and its outcome.
     pub(super) fn written(&mut self, value: u64, writer: OpId, outcome: Outcome) {
         let note = self.notes.entry(value).or_default();
         note.writer = Some(writer);
         note.outcomes |= bit_of(outcome);
     }
 
-    /// Tells the notes which values were read. All sightings by polls must have been made.
+    /// Sets `read_ok` for every value that was read. All observations by polls must have been recorded first.
     pub(super) fn settle_reads(&mut self) {
         for page in &self.pages {
             let mut left = page.read;
@@ -277,7 +280,8 @@ impl Log {
         }
     }
 
-    /// Gives every standing slot its rank and every value its place. All sightings must have been made.
+    /// Computes the rank of every occupied slot and the offset of every value. All observations must have been recorded
+    /// first.
     pub(super) fn settle(&mut self) {
         self.pages.sort_by_key(|page| page.number);
         self.places.clear();
@@ -324,7 +328,7 @@ impl Log {
         self.suspects.dedup();
     }
 
-    /// Every value that stands at an offset of this page.
+    /// Appends every value that is present at `offset` of this page to `into`.
     fn standing_at(&self, page: &Page, offset: u64, into: &mut Vec<u64>) {
         let (slot, bit) = slot_of(offset);
         if (page.polled | page.sent) & bit != 0 {
@@ -337,7 +341,7 @@ impl Log {
 
     fn page(&self, offset: u64) -> Option<&Page> {
         let number = offset / PAGE_SLOTS;
-        // A log without great gaps has its pages where their numbers say, counted from the first.
+        // Fast path: in a log without large gaps, a page's index is its number minus the first page's number.
         let first = self.pages.first()?.number;
         let guess = usize::try_from(number.checked_sub(first)?).ok()?;
         if let Some(page) = self.pages.get(guess).filter(|page| page.number == number) {
@@ -347,7 +351,7 @@ impl Log {
         self.pages.get(place)
     }
 
-    /// The first value that was seen at an offset, by anyone.
+    /// Returns the first value that was observed at an offset, from any source.
     pub fn primary(&self, offset: u64) -> Option<u64> {
         let (slot, bit) = slot_of(offset);
         let page = self.page(offset)?;
@@ -357,7 +361,7 @@ impl Log {
         page.values.get(slot).copied()
     }
 
-    /// The value that stands at an offset; the first, if there are several.
+    /// Returns the value that is present at an offset, or the first one if there are several.
     pub fn value(&self, offset: u64) -> Option<u64> {
         let (slot, bit) = slot_of(offset);
         let page = self.page(offset)?;
@@ -368,7 +372,7 @@ impl Log {
         others.iter().find(|other| other.why.is_some()).map(|other| other.value)
     }
 
-    /// All values that stand at an offset.
+    /// Returns all values that are present at an offset.
     pub fn values(&self, offset: u64) -> Vec<u64> {
         let mut values = Vec::new();
         if let Some(page) = self.page(offset) {
@@ -377,7 +381,7 @@ impl Log {
         values
     }
 
-    /// Values other than the first that some poll showed: offset and value.
+    /// Returns the offset and value of each polled record that differs from its slot's first value.
     pub fn odd_reads(&self) -> impl Iterator<Item = (u64, u64)> {
         self.others.iter().flat_map(|(offset, others)| {
             let polled = others.iter().filter(|other| other.why == Some(Why::Shown));
@@ -385,7 +389,7 @@ impl Log {
         })
     }
 
-    /// CRC-32C of the bytes at an offset, if somebody told.
+    /// Returns the CRC-32C of the record at an offset, if one was recorded.
     pub fn crc(&self, offset: u64) -> Option<u32> {
         let (slot, bit) = slot_of(offset);
         let page = self.page(offset)?;
@@ -395,7 +399,7 @@ impl Log {
         page.crcs.get(slot).copied()
     }
 
-    /// The event that ended the first `ok` poll which showed `value` at an offset.
+    /// Returns the completion event of the first `ok` poll that returned `value` at `offset`.
     pub fn seen(&self, offset: u64, value: u64) -> Option<u32> {
         let (slot, bit) = slot_of(offset);
         let page = self.page(offset)?;
@@ -405,7 +409,7 @@ impl Log {
         self.others.get(&offset)?.iter().find(|other| other.value == value)?.read
     }
 
-    /// How many standing slots lie below an offset.
+    /// Returns the number of occupied slots below an offset.
     pub fn rank(&self, offset: u64) -> u64 {
         let (_, bit) = slot_of(offset);
         if let Some(page) = self.page(offset) {
@@ -415,7 +419,8 @@ impl Log {
         self.pages.get(after).map_or(self.standing, |page| page.rank)
     }
 
-    /// The rank at which a value stands as the first of its slot; the last, if there are several.
+    /// Returns the rank of the slot whose first present value is `value`, or of the last such slot if there are
+    /// several.
     pub fn position(&self, value: u64) -> Option<u64> {
         let first = |offset: &u64| self.value(*offset) == Some(value);
         let offset = match self.duplicates.get(&value) {
@@ -425,19 +430,19 @@ impl Log {
         Some(self.rank(offset))
     }
 
-    /// The slot of a rank.
+    /// Returns the slot with the given rank.
     pub fn nth(&self, rank: u64) -> Option<Slot> {
         let after = self.pages.partition_point(|page| page.rank <= rank);
         let page = self.pages.get(after.checked_sub(1)?)?;
         self.slots_of(page).find(|slot| slot.rank == rank)
     }
 
-    /// What is known of a value.
+    /// Returns the known facts about a value.
     pub fn note(&self, value: u64) -> Option<&Note> {
         self.notes.get(&value)
     }
 
-    /// All standing slots, ascending.
+    /// Returns all occupied slots in offset order.
     pub fn slots(&self) -> impl Iterator<Item = Slot> {
         self.pages.iter().flat_map(|page| self.slots_of(page))
     }
@@ -458,13 +463,13 @@ impl Log {
             Some(Slot {
                 offset,
                 rank: rank - 1,
-                value: value.expect("something stands in a standing slot"),
+                value: value.expect("an occupied slot has a value"),
                 polled: page.polled & bit != 0,
             })
         })
     }
 
-    /// Offsets at which several values stand.
+    /// Returns the offsets at which several values are present, with those values.
     pub fn conflicts(&self) -> impl Iterator<Item = (u64, Vec<u64>)> {
         self.others
             .keys()
@@ -472,34 +477,34 @@ impl Log {
             .filter(|(_, values)| values.len() > 1)
     }
 
-    /// Values that stand at several offsets.
+    /// Returns the values that appear at several offsets.
     pub fn duplicates(&self) -> impl Iterator<Item = &Duplicate> {
         self.duplicates.values()
     }
 
-    /// The duplicate of a value, if it is one.
+    /// Returns the offsets of a value, if it is duplicated.
     pub fn duplicate(&self, value: u64) -> Option<&Duplicate> {
         self.duplicates.get(&value)
     }
 
-    /// Whether some slot from `first` to `last` conflicts or holds a duplicate, so that a run over it must be
-    /// looked at record by record.
+    /// Returns whether any slot in `first..=last` has a conflict or a duplicate. A run over such a range must be
+    /// checked record by record.
     pub fn is_suspect(&self, first: u64, last: u64) -> bool {
         let after = self.suspects.partition_point(|offset| *offset < first);
         self.suspects.get(after).is_some_and(|offset| *offset <= last)
     }
 
-    /// Whether an offset conflicts or holds a duplicate.
+    /// Returns whether any slot has a conflict or a duplicate.
     pub fn any_suspect(&self) -> bool {
         !self.suspects.is_empty()
     }
 
-    /// How many standing slots there are.
+    /// Returns the number of occupied slots.
     pub fn len(&self) -> u64 {
         self.standing
     }
 
-    /// Whether nothing stands in this log.
+    /// Returns whether the log has no occupied slots.
     pub fn is_empty(&self) -> bool {
         self.standing == 0
     }

@@ -1,15 +1,15 @@
-//! What every check looks at: a history, read once and pressed together.
+//! A compact in-memory form of a history, built in one pass and shared by all checks.
 //!
 //! ```text
-//!   operations   both ends of each, in the order of their completion; those without an end come last
-//!   logs         per key: offset → the first value that was seen there, and the rare other ones
-//!   readings     what an operation read, as runs of offsets that show what the log shows, and the rare rest
-//!   copies       what each replica had at the end, as readings
+//!   operations   the invocation and completion of each, in completion order; unfinished ones come last
+//!   logs         per key: offset → the first value observed there, and any conflicting values
+//!   readings     the records that an operation read: runs of offsets that match the log, and single records that do not
+//!   copies       the contents of each replica at the end, as readings
 //! ```
 //!
-//! - Memory grows with operations and distinct records, not with how often a record is read: a poll of
-//!   a thousand records is one run of 24 bytes unless it contradicts what others saw.
-//! - Positions are the numbers of events. `a.completed < b.invoked` means that `a` was over before `b` began.
+//! - Memory grows with the number of operations and distinct records, not with how often a record is read. A poll of a
+//!   thousand records is one run of 24 bytes unless it contradicts other observations.
+//! - Points in time are event indices. `a.completed < b.invoked` means that `a` completed before `b` began.
 
 mod builder;
 mod copies;
@@ -32,42 +32,42 @@ pub use reading::Reading;
 
 use crate::history::{Alien, Fault, Header, Key, Outcome, Reader, ReaderError, State, Tail};
 
-/// A history, pressed together.
+/// A compact in-memory form of a history.
 #[derive(Default)]
 pub struct Index {
-    /// What the first line said.
+    /// The header of the history.
     pub header: Header,
-    /// How the file ended.
+    /// The state of the file's last line.
     pub tail: Tail,
-    /// How many events there were.
+    /// The number of events.
     pub events: u64,
     /// The time of the last event, in nanoseconds.
     pub ended: u64,
-    /// All client operations; an [`OpId`] is a place in here.
+    /// All client operations. An [`OpId`] is an index into this vector.
     pub ops: Vec<Op>,
-    /// Where copies that are read at the end stand among the operations, and what they hold.
+    /// The replicas' copies that were read at the end of the run.
     pub copies: Vec<Copy>,
-    /// What was done to the cluster: event, time, act.
+    /// The fault events, each with its event index and time.
     pub faults: Vec<(u32, u64, Fault)>,
-    /// What the observer saw: time and state.
+    /// The observer's events, each with its time.
     pub states: Vec<(u64, State)>,
-    /// High watermarks and log starts that came with answers, in the order of completion.
+    /// The high watermarks and log start offsets in responses, in completion order.
     pub marks: Vec<Mark>,
-    /// What members and coordinators said.
+    /// The operations on consumer groups.
     pub groups: Vec<GroupAct>,
-    /// What was done to topics and settings.
+    /// The operations on topics and settings.
     pub metadata: Vec<MetadataAct>,
-    /// Records that were none of ours.
+    /// The records that were read but failed payload validation.
     pub aliens: Vec<(OpId, Alien)>,
-    /// Offsets that were refused as out of range.
+    /// The offsets that were rejected as out of range.
     pub out_of_range: Vec<(OpId, Key, u64)>,
     /// Names of nodes, groups and members.
     pub names: Names,
-    /// Reads that showed the right value in other bytes: by whom, key, offset.
+    /// The reads that returned the expected value with different bytes: operation, key and offset.
     pub clashes: Vec<(OpId, Key, u64)>,
     logs: BTreeMap<Key, Log>,
     trimmed: BTreeMap<Key, u64>,
-    /// Of each partition and key of its records the last offset where one stands; in a compacted topic only.
+    /// The offset of the latest record for each partition and record key. It is filled only for a compacted topic.
     latest: BTreeMap<(Key, u64), u64>,
     sends: Vec<SentAt>,
     readings: Vec<Reading>,
@@ -86,37 +86,37 @@ impl Index {
         Ok(builder.finish(reader.tail()))
     }
 
-    /// The operation of that id.
+    /// Returns the operation with this ID.
     pub fn op(&self, id: OpId) -> &Op {
-        self.ops.get(id.place()).expect("an operation's id is its place in `ops`")
+        self.ops.get(id.place()).expect("an operation's ID is its index in `ops`")
     }
 
-    /// All operations with their ids, in the order of their completion.
+    /// Returns all operations with their IDs, in completion order.
     pub fn numbered(&self) -> impl Iterator<Item = (OpId, &Op)> {
         self.ops.iter().enumerate().map(|(place, op)| (OpId::at(place), op))
     }
 
-    /// What an operation sent.
+    /// Returns the records that an operation sent.
     pub fn sends(&self, op: &Op) -> &[SentAt] {
         self.sends.get(op.sends.clone()).unwrap_or_default()
     }
 
-    /// What an operation read.
+    /// Returns the records that an operation read.
     pub fn readings(&self, op: &Op) -> &[Reading] {
         self.readings.get(op.readings.clone()).unwrap_or_default()
     }
 
-    /// The log of a key, if anything is known of it.
+    /// Returns the log of a partition, if the history mentions any of its records or copies.
     pub fn log(&self, key: Key) -> Option<&Log> {
         self.logs.get(&key)
     }
 
-    /// The logs of all partitions.
+    /// Returns the logs of all partitions.
     pub fn logs(&self) -> impl Iterator<Item = (Key, &Log)> {
         self.logs.iter().map(|(key, log)| (*key, log))
     }
 
-    /// The keys of an assignment or subscription, or those rebalanced during a poll.
+    /// Returns the keys of an assignment or subscription, or the keys that were rebalanced during a poll.
     pub fn keys_of(&self, id: OpId) -> &[Key] {
         match self.keys_of.binary_search_by_key(&id, |(op, _)| *op) {
             Ok(place) => self.keys_of.get(place).map_or(&[], |(_, keys)| keys.as_slice()),
@@ -124,28 +124,28 @@ impl Index {
         }
     }
 
-    /// What is special about a send: a stamp, a batch, several attempts.
+    /// Returns the producer stamp, batch flag and attempts of a send, if it has any of them.
     pub fn send_note(&self, id: OpId) -> Option<&SendNote> {
         let place = self.send_notes.binary_search_by_key(&id, |(op, _)| *op).ok()?;
         self.send_notes.get(place).map(|(_, note)| note)
     }
 
-    /// All sends about which something is special.
+    /// Returns all sends that have a producer stamp, a batch flag or recorded attempts.
     pub fn send_notes(&self) -> &[(OpId, SendNote)] {
         &self.send_notes
     }
 
-    /// Polls that members of groups made: operation, group, member.
+    /// Returns the polls by group members, as operation, group and member.
     pub fn group_polls(&self) -> &[(OpId, u32, u32)] {
         &self.members_of
     }
 
-    /// The value that a log shows first at an offset.
+    /// Returns the first value that was observed at an offset of a partition.
     pub fn value_at(&self, key: Key, offset: u64) -> Option<u64> {
         self.log(key)?.primary(offset)
     }
 
-    /// Whether a send must have happened: it was acknowledged, or something it sent was read.
+    /// Returns whether a send must have committed, because it was acknowledged or one of its records was read.
     pub fn must_have_committed(&self, op: &Op) -> bool {
         match op.outcome {
             Outcome::Ok => true,
@@ -158,8 +158,8 @@ impl Index {
         }
     }
 
-    /// The copy of a key that all others and all reads are compared with: served, of the last round, whole,
-    /// and the one that reaches farthest.
+    /// Returns the reference copy of a partition, against which all other copies and all reads are compared. Among the
+    /// complete served copies of the last round, it is the one with the highest high watermark.
     pub fn final_copy(&self, key: Key) -> Option<&Copy> {
         self.copies
             .iter()
@@ -167,14 +167,14 @@ impl Index {
             .max_by_key(|copy| (copy.round, copy.high_watermark))
     }
 
-    /// The highest log start of a key that anybody ever told or asked for: what lies below may have been removed
-    /// on purpose, at any time.
+    /// Returns the highest log start offset that was ever reported or requested for a partition. Records below it may
+    /// have been deleted legitimately at any time.
     pub fn trimmed_below(&self, key: Key) -> u64 {
         self.trimmed.get(&key).copied().unwrap_or_default()
     }
 
-    /// Whether a record may be missing on purpose from a log that begins at `start`: it lies before that; or, in a
-    /// compacted topic, and whatever `start` is, a later record of its key stands.
+    /// Returns whether a record may legitimately be missing from a log that begins at `start`. In a compacted topic the
+    /// record must be superseded, whatever `start` is. In any other topic its offset must be below `start`.
     pub fn may_be_gone(&self, key: Key, (offset, value): (u64, u64), start: u64) -> bool {
         match self.header.compacted {
             Some(_) => self.is_superseded(key, offset, value),
@@ -182,7 +182,7 @@ impl Index {
         }
     }
 
-    /// Whether a later record of the same key stands; never but in a compacted topic.
+    /// Returns whether the topic is compacted and a later record has the same record key.
     pub fn is_superseded(&self, key: Key, offset: u64, value: u64) -> bool {
         let Some(keys) = self.header.compacted else { return false };
         let of = value.checked_rem(keys).unwrap_or_default();
@@ -216,7 +216,7 @@ impl Index {
         }
     }
 
-    /// The events of these operations, both ends, ascending.
+    /// Returns the invocation and completion events of these operations, in ascending order.
     pub fn events_of(&self, ops: &[OpId]) -> Vec<u64> {
         let mut events: Vec<u64> = ops
             .iter()

@@ -1,8 +1,8 @@
-//! Names as small numbers.
+//! String interning for names.
 
 use std::collections::BTreeMap;
 
-/// Gives each name a number, once.
+/// An interner that maps each name to a small integer.
 #[derive(Default)]
 pub struct Names {
     numbers: BTreeMap<String, u32>,
@@ -10,7 +10,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// The number of a name, given now if it has none.
+    /// Returns the number of a name, assigning a new one on first use.
     pub fn number(&mut self, name: &str) -> u32 {
         if let Some(number) = self.numbers.get(name) {
             return *number;
@@ -21,7 +21,7 @@ impl Names {
         number
     }
 
-    /// The name of a number.
+    /// Returns the name with this number.
     pub fn name(&self, number: u32) -> &str {
         usize::try_from(number)
             .ok()

@@ -1,31 +1,31 @@
-//! One operation, both ends.
+//! An indexed operation, which combines an invocation and its completion.
 
 use std::ops::Range;
 
 use crate::history::{Attempt, Key, Operation, Outcome, ProducerStamp};
 
-/// An operation's place in [`Index::ops`](super::Index::ops): the order of completion.
+/// An operation's index in [`Index::ops`](super::Index::ops), which is in completion order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u32);
 
 impl OpId {
-    /// The id of a place.
+    /// Returns the ID for an index into `Index::ops`.
     pub fn at(place: usize) -> OpId {
         OpId(u32::try_from(place).expect("fewer operations than events, which are u32"))
     }
 
-    /// The place of this id.
+    /// Returns this ID as an index into `Index::ops`.
     pub fn place(self) -> usize {
         usize::try_from(self.0).expect("a u32 fits a usize here")
     }
 }
 
-/// What kind of operation this was.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Act {
     /// The operation has sends only.
     Send,
-    /// Only polls; also every part of a copy that is read at the end.
+    /// The operation has polls only. Each part of a final read also counts as a poll.
     Poll,
     /// Sends and polls.
     Txn,
@@ -33,18 +33,18 @@ pub enum Act {
     Assign,
     /// The client subscribed to topics.
     Subscribe,
-    /// The end of a log, asked for.
+    /// A query for the end offset of a log.
     Latest,
-    /// Something said to a group.
+    /// A consumer group request.
     Group,
-    /// Something done to topics, settings or a log's start.
+    /// An operation on a topic, a setting or a log start offset.
     Metadata,
-    /// Anything that no check of records looks at.
+    /// An operation that the record checks ignore.
     Other,
 }
 
 impl Act {
-    /// What an operation is.
+    /// Returns the kind of `operation`.
     pub fn of(operation: &Operation) -> Self {
         match operation {
             Operation::Send(_) => Act::Send,
@@ -74,37 +74,37 @@ impl Act {
         }
     }
 
-    /// Whether it may carry micro-operations.
+    /// Returns whether this kind of operation contains micro-operations.
     pub fn is_micro(self) -> bool {
         matches!(self, Act::Send | Act::Poll | Act::Txn)
     }
 }
 
-/// An operation, from its begin to its end.
+/// An operation, from its invocation to its completion.
 #[derive(Clone, Debug)]
 pub struct Op {
-    /// The client that did it.
+    /// The client process that performed the operation.
     pub process: u32,
     /// The kind of operation.
     pub act: Act,
-    /// How it ended; one that never ended is `Info`.
+    /// The outcome, which is `Info` if the operation never completed.
     pub outcome: Outcome,
-    /// The event that began it.
+    /// The index of the invocation event.
     pub invoked: u32,
-    /// The event that ended it.
+    /// The index of the completion event.
     pub completed: Option<u32>,
-    /// When it began.
+    /// The time of the invocation, in nanoseconds.
     pub began: u64,
-    /// When it ended; when it began if it never did.
+    /// The time of the completion in nanoseconds, or of the invocation if the operation never completed.
     pub ended: u64,
-    /// Whether it promised no more than what the asked node knows.
+    /// Whether this is a local read, which reflects only the contacted node's state.
     pub local: bool,
     pub(super) sends: Range<usize>,
     pub(super) readings: Range<usize>,
 }
 
 impl Op {
-    /// Whether this was over before `later` began.
+    /// Returns whether this operation completed before `later` began.
     pub fn precedes(&self, later: &Op) -> bool {
         self.completed.is_some_and(|completed| completed < later.invoked)
     }
@@ -113,47 +113,47 @@ impl Op {
 /// One record that was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct SentAt {
-    /// The partition that was sent to or read.
+    /// The partition that the record was sent to.
     pub key: Key,
-    /// CRC-32C of its bytes, if told.
+    /// The CRC-32C of the record's bytes, if it was recorded.
     pub crc: Option<u32>,
     /// The value that was sent.
     pub value: u64,
-    /// Where the broker said it went.
+    /// The offset that the broker reported.
     pub offset: Option<u64>,
 }
 
-/// What is special about a send.
+/// The optional details of a send.
 #[derive(Clone, Debug, Default)]
 pub struct SendNote {
-    /// It was idempotent.
+    /// The producer ID, epoch and sequence number, if the send was idempotent.
     pub stamp: Option<ProducerStamp>,
-    /// The records of one key are one atomic batch.
+    /// Whether the records for each partition form one atomic batch.
     pub batch: bool,
-    /// The tries it took.
+    /// The individual attempts of the send.
     pub attempts: Vec<Attempt>,
 }
 
-/// Which end of a log an answer told.
+/// The end of a log that a response reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkKind {
-    /// The first offset that is not committed.
+    /// The high watermark, which is the first uncommitted offset.
     HighWatermark,
-    /// The first offset that is still there.
+    /// The log start offset.
     LogStart,
 }
 
-/// One end of a log that came with an answer.
+/// A high watermark or log start offset that a response reported.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
-    /// With which answer.
+    /// The operation that received the response.
     pub op: OpId,
-    /// Of which log.
+    /// The key of the partition.
     pub key: Key,
     /// Which end of the log it is.
     pub kind: MarkKind,
     /// The offset at which that end was seen.
     pub offset: u64,
-    /// From which node, if told.
+    /// The node that responded, if it was recorded.
     pub node: Option<u32>,
 }

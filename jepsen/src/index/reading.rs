@@ -1,39 +1,39 @@
-//! What was read, as runs.
+//! Run-length encoding of the records that operations read.
 
 use crate::history::Key;
 
-/// Records that were read one after the other.
+/// A run of consecutive records that were read, or one record that conflicts with the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// Offsets `base..base + count`, each showing the log's first value.
+    /// The offsets `base..base + count`, each read with the first value observed at that offset.
     Run {
-        /// Of which log.
+        /// The key of the partition.
         key: Key,
         /// The first offset.
         base: u64,
-        /// How many; never 0.
+        /// The number of records, which is never 0.
         count: u32,
     },
-    /// One offset that shows another value than the log's first.
+    /// One offset that was read with a different value from the first one observed there.
     Odd {
-        /// Of which log.
+        /// The key of the partition.
         key: Key,
         /// The offset at which the values differ.
         offset: u64,
-        /// What it showed.
+        /// The value that was read.
         value: u64,
     },
 }
 
 impl Reading {
-    /// Of which log.
+    /// Returns the key of the partition.
     pub fn key(&self) -> Key {
         match self {
             Reading::Run { key, .. } | Reading::Odd { key, .. } => *key,
         }
     }
 
-    /// The first offset.
+    /// Returns the first offset.
     pub fn first(&self) -> u64 {
         match self {
             Reading::Run { base, .. } => *base,
@@ -41,7 +41,7 @@ impl Reading {
         }
     }
 
-    /// The last offset.
+    /// Returns the last offset.
     pub fn last(&self) -> u64 {
         match self {
             Reading::Run { base, count, .. } => base + u64::from(*count) - 1,
@@ -50,7 +50,7 @@ impl Reading {
     }
 }
 
-/// Appends one record, lengthening the last run of `readings[floor..]` if it follows it.
+/// Appends one record, extending the last run in `readings[floor..]` if the record directly follows it.
 pub(super) fn push(
     readings: &mut Vec<Reading>,
     floor: usize,

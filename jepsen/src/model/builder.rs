@@ -1,4 +1,5 @@
-//! A history written by hand, for tests: each operation begins and ends at once unless it is told otherwise.
+//! A builder for explicit test histories. Most methods add an invocation that is immediately followed by its
+//! completion.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +10,26 @@ use crate::history::{
 };
 use crate::index::{Builder, Index};
 
-/// A first key.
+/// The first partition in test histories.
 pub const X: Key = Key(0);
-/// A second one.
+/// The second partition in test histories.
 pub const Y: Key = Key(1);
 
-/// Key, offset, value; [`none`] for an offset that nobody told.
+/// A record as key, offset and value. Use [`none`] for an unknown offset.
 pub type Row = (Key, u64, u64);
 
-/// No offset was told.
+/// Returns the placeholder for an unknown offset.
 pub const fn none() -> u64 {
     u64::MAX
 }
 
-/// The micro-operation of one send.
+/// Returns the micro-operation for one send.
 pub fn sent(key: Key, offset: u64, value: u64) -> Micro {
     let offset = Some(offset).filter(|offset| *offset != none());
     Micro::Send(key, Sent { offset, value, crc: None })
 }
 
-/// The micro-operation of one poll.
+/// Returns the micro-operation for one poll.
 pub fn polled(rows: &[Row]) -> Micro {
     let mut polled = BTreeMap::<Key, Vec<Seen>>::new();
     for (key, offset, value) in rows {
@@ -37,27 +38,27 @@ pub fn polled(rows: &[Row]) -> Micro {
     Micro::Poll(Some(polled))
 }
 
-/// An operation of sends.
+/// Returns an operation that sends these records.
 pub fn send(rows: &[Row]) -> Operation {
     Operation::Send(rows.iter().map(|(key, offset, value)| sent(*key, *offset, *value)).collect())
 }
 
-/// An operation of one poll.
+/// Returns an operation that polls these records.
 pub fn poll(rows: &[Row]) -> Operation {
     Operation::Poll(vec![polled(rows)])
 }
 
-/// A history that is being told.
+/// A test history under construction.
 #[derive(Clone, Default)]
 pub struct HistoryBuilder {
-    /// Its first line.
+    /// The header of the history.
     pub header: Header,
-    /// Its events so far.
+    /// The events added so far.
     pub events: Vec<Event>,
 }
 
 impl HistoryBuilder {
-    /// Begins with a header of defaults.
+    /// Creates an empty history with a default header.
     pub fn new() -> HistoryBuilder {
         HistoryBuilder::default()
     }
@@ -69,7 +70,7 @@ impl HistoryBuilder {
         operation: Operation,
         detail: Detail,
     ) -> HistoryBuilder {
-        let index = u64::try_from(self.events.len()).expect("a tale is short");
+        let index = u64::try_from(self.events.len()).expect("a test history is short");
         self.events.push(Event {
             index,
             time: index * 1_000_000,
@@ -81,17 +82,17 @@ impl HistoryBuilder {
         self
     }
 
-    /// An operation begins.
+    /// Adds the invocation of an operation.
     pub fn begin(self, process: u32, operation: Operation) -> HistoryBuilder {
         self.event(Process::Client(process), Kind::Invoke, operation, Detail::default())
     }
 
-    /// An operation ends.
+    /// Adds the completion of an operation.
     pub fn end(self, process: u32, kind: Kind, operation: Operation) -> HistoryBuilder {
         self.end_with(process, kind, operation, |_| {})
     }
 
-    /// One ends, and its answer tells more.
+    /// Adds the completion of an operation, with the details that `tell` sets.
     pub fn end_with(
         self,
         process: u32,
@@ -104,12 +105,12 @@ impl HistoryBuilder {
         self.event(Process::Client(process), kind, operation, detail)
     }
 
-    /// An operation begins and ends.
+    /// Adds the invocation and completion of an operation.
     pub fn op(self, process: u32, kind: Kind, operation: Operation) -> HistoryBuilder {
         self.begin(process, operation.clone()).end(process, kind, operation)
     }
 
-    /// An operation begins and ends, and its answer tells more.
+    /// Adds an `ok` operation, with the details that `tell` sets on its completion.
     pub fn op_with(
         self,
         process: u32,
@@ -119,44 +120,44 @@ impl HistoryBuilder {
         self.begin(process, operation.clone()).end_with(process, Kind::Ok, operation, tell)
     }
 
-    /// An answer that tells where the log starts.
+    /// Adds an empty poll whose response reports `log_start` as the log start offset of `X`.
     pub fn starts_at(self, log_start: u64) -> HistoryBuilder {
         self.op_with(1, poll(&[]), |detail| {
             detail.log_starts.insert(X, log_start);
         })
     }
 
-    /// The end of a send.
+    /// Adds a send with the outcome `kind`.
     pub fn send(self, process: u32, kind: Kind, rows: &[Row]) -> HistoryBuilder {
         self.op(process, kind, send(rows))
     }
 
-    /// The end of a poll.
+    /// Adds a poll with the outcome `kind`.
     pub fn poll(self, process: u32, kind: Kind, rows: &[Row]) -> HistoryBuilder {
         self.begin(process, Operation::Poll(vec![Micro::Poll(None)])).end(process, kind, poll(rows))
     }
 
-    /// The end of a transaction.
+    /// Adds a transaction with the outcome `kind`.
     pub fn txn(self, process: u32, kind: Kind, micros: Vec<Micro>) -> HistoryBuilder {
         self.op(process, kind, Operation::Txn(micros))
     }
 
-    /// A client assigns itself partitions.
+    /// Adds a successful manual assignment.
     pub fn assign(self, process: u32, keys: &[Key]) -> HistoryBuilder {
         self.assign_as(process, Kind::Ok, keys)
     }
 
-    /// An assignment with another outcome.
+    /// Adds a manual assignment with the outcome `kind`.
     pub fn assign_as(self, process: u32, kind: Kind, keys: &[Key]) -> HistoryBuilder {
         self.op(process, kind, Operation::Assign(keys.to_vec()))
     }
 
-    /// A client subscribes to topics.
+    /// Adds a successful subscription.
     pub fn subscribe(self, process: u32, keys: &[Key]) -> HistoryBuilder {
         self.op(process, Kind::Ok, Operation::Subscribe(keys.to_vec()))
     }
 
-    /// A heartbeat of the group `g`, which says a generation and is granted these partitions in it.
+    /// Adds a heartbeat in the group `g` that specifies `generation` and is assigned these partitions.
     pub fn hold(
         self,
         process: u32,
@@ -178,7 +179,7 @@ impl HistoryBuilder {
         )
     }
 
-    /// The coordinator's view of the group `g`, which it calls stable.
+    /// Adds a description of the group `g` in which the coordinator reports it as stable.
     pub fn view(
         self,
         generation: u64,
@@ -196,7 +197,7 @@ impl HistoryBuilder {
         self.op(99, Kind::Ok, Operation::DescribeGroup(view))
     }
 
-    /// A member of the group `g` commits, in the generation it says.
+    /// Adds a commit in the group `g` by the member and generation in `by`.
     pub fn commit(
         self,
         process: u32,
@@ -215,14 +216,14 @@ impl HistoryBuilder {
         self.op(process, kind, Operation::Commit(commit))
     }
 
-    /// Somebody asks what the group `g` has committed.
+    /// Adds an offset fetch for the group `g` that returns `offsets`.
     pub fn committed(self, process: u32, offsets: &[(Key, Option<u64>)]) -> HistoryBuilder {
         let committed =
             Committed { group: "g".to_owned(), offsets: offsets.iter().copied().collect() };
         self.op(process, Kind::Ok, Operation::Committed(committed))
     }
 
-    /// A member of the group `g` polls.
+    /// Adds a poll by a member of the group `g`.
     pub fn group_poll(
         self,
         process: u32,
@@ -241,19 +242,19 @@ impl HistoryBuilder {
         )
     }
 
-    /// What the nemesis or the observer does.
+    /// Adds an event of the nemesis or the observer.
     pub fn told(self, process: Process, operation: Operation) -> HistoryBuilder {
         self.event(process, Kind::Info, operation, Detail::default())
     }
 
-    /// The index of it.
+    /// Builds the index of the history.
     pub fn index(&self) -> Index {
         let mut builder = Builder::new(self.header.clone());
         self.events.iter().for_each(|event| builder.event(event));
         builder.finish(Tail::Whole)
     }
 
-    /// What one check finds in it: `name key: what`.
+    /// Runs one check and returns its anomalies, each formatted as `name key: what`.
     pub fn found(&self, check: fn(&Index) -> Found) -> Vec<String> {
         let found = check(&self.index());
         let key = |key: Option<Key>| key.map_or_else(String::new, |key| format!(" {key}"));
@@ -264,13 +265,13 @@ impl HistoryBuilder {
             .collect()
     }
 
-    /// What all checks find in it.
+    /// Runs all checks and returns the summary.
     pub fn summary(&self) -> Summary {
         crate::check::check(&self.index())
     }
 }
 
-/// A whole copy of a log that ends with the last of these records: offset and value.
+/// Returns a complete copy of a log with these offsets and values. The log ends after the last record.
 pub fn final_read(node: &str, key: Key, rows: &[(u64, u64)]) -> crate::history::Replica {
     let records: Vec<Seen> = rows
         .iter()

@@ -1,4 +1,4 @@
-//! One client of the model: what it believes, and what it wants next.
+//! A client in the model: its state and its choice of the next operation.
 
 use std::collections::BTreeMap;
 
@@ -16,27 +16,27 @@ use crate::history::{
 /// How an operation will end.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PlannedOutcome {
-    /// It takes effect, and its answer arrives.
+    /// The operation takes effect and the response arrives.
     Ok,
-    /// It does not, and says so.
+    /// The operation has no effect and the client receives an error.
     Fail,
-    /// It takes effect, and its answer is lost.
+    /// The operation takes effect but the response is lost.
     Lost,
-    /// Its answer is lost, and it takes effect later or never.
+    /// The client times out, and the operation takes effect later or never.
     Late,
 }
 
-/// What came of an operation.
+/// The effect of an operation on the cluster.
 pub(super) enum Effect {
-    /// It has not happened yet.
+    /// The operation has not taken effect yet.
     Pending,
-    /// It was refused.
+    /// The cluster rejected the operation.
     Refused,
-    /// It has happened; this is the answer.
+    /// The operation took effect and produced this response.
     Taken(Operation, Box<Detail>),
 }
 
-/// An operation under way.
+/// An operation in flight.
 pub(super) struct Busy {
     pub(super) intent: Operation,
     pub(super) detail: Detail,
@@ -50,13 +50,13 @@ pub(super) struct Client {
     pub(super) process: u32,
     pub(super) positions: BTreeMap<Key, u64>,
     pub(super) busy: Option<Busy>,
-    /// Its id and epoch, if it is idempotent.
+    /// The producer ID and epoch, which the idempotent workload uses.
     pub(super) producer: (u64, u32),
     pub(super) seqs: BTreeMap<Key, u64>,
     pub(super) member: String,
     pub(super) generation: Option<u64>,
     pub(super) assigned: Vec<Key>,
-    /// Partitions that came or went since the last poll.
+    /// The partitions that were assigned or revoked since the last poll.
     pub(super) rebalanced: Vec<Key>,
 }
 
@@ -79,7 +79,7 @@ impl Client {
         Key(rng.random_range(0..shape.keys))
     }
 
-    /// What it wants next.
+    /// Chooses the client's next operation.
     pub(super) fn intent(
         &mut self,
         shape: &Shape,
@@ -187,7 +187,7 @@ impl Client {
         (operation, Detail::default())
     }
 
-    /// Hears what it may read from now on.
+    /// Applies a new generation and assignment from the coordinator.
     pub(super) fn granted(&mut self, generation: u64, assigned: &[Key]) {
         self.generation = Some(generation);
         let changed = self.assigned.iter().filter(|key| !assigned.contains(key));

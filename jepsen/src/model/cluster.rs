@@ -1,4 +1,4 @@
-//! A cluster that does right: logs that take effect at one instant, topics, settings and a group.
+//! A model of a correct cluster, with atomically updated logs, topics, settings and one consumer group.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,7 +8,7 @@ use rand::rngs::ChaCha8Rng;
 use super::group::Group;
 use crate::history::{Key, Seen};
 
-/// How many records a poll returns per key, at most.
+/// The maximum number of records that a poll returns per partition.
 const POLL_RECORDS_MAX: usize = 20;
 
 /// The log of one partition.
@@ -22,13 +22,13 @@ pub(super) struct Log {
 /// The producer, its epoch, the key and the sequence number.
 type Stamped = (u64, u32, Key, u64);
 
-/// All that a cluster knows.
+/// The state of the model cluster.
 pub(super) struct Cluster {
     pub(super) logs: BTreeMap<Key, Log>,
     pub(super) group: Group,
     pub(super) exists: BTreeMap<String, bool>,
     pub(super) settings: BTreeMap<String, u64>,
-    /// What each node knows of high watermarks.
+    /// The high watermark that each node knows for each partition.
     local: BTreeMap<(usize, Key), u64>,
     taken: HashMap<Stamped, u64>,
     /// The newest epoch of each producer that wrote to a key.
@@ -57,8 +57,9 @@ impl Cluster {
         self.logs.entry(key).or_default()
     }
 
-    /// Appends records at consecutive offsets, perhaps after a gap; returns the first. What an idempotent
-    /// producer sent before stays where it is; an epoch that has a newer one here is refused.
+    /// Appends records at consecutive offsets, sometimes after a gap, and returns the first offset. A retry by an
+    /// idempotent producer returns the original offset. Returns `None` if a newer epoch of the producer has written to
+    /// the partition.
     pub(super) fn append(
         &mut self,
         key: Key,
@@ -94,7 +95,7 @@ impl Cluster {
         Some(base)
     }
 
-    /// Takes away what has a later record of its key, all of it below an offset.
+    /// Compacts the log below `upto`, keeping only the latest record of each record key in that range.
     pub(super) fn compact(&mut self, key: Key, keys: u64, upto: u64) {
         let log = self.log(key);
         let below = log.records.iter().filter(|seen| seen.offset < upto);
@@ -104,7 +105,7 @@ impl Cluster {
         log.records.retain(|seen| seen.offset >= upto || stays(seen));
     }
 
-    /// Records from a position, below a high watermark.
+    /// Returns records from offset `from`, up to the high watermark `below`.
     pub(super) fn read(&self, key: Key, from: u64, below: u64) -> Vec<Seen> {
         let Some(log) = self.logs.get(&key) else { return Vec::new() };
         let place = log.records.partition_point(|seen| seen.offset < from.max(log.start));
@@ -112,7 +113,7 @@ impl Cluster {
         rest.iter().take(POLL_RECORDS_MAX).take_while(|seen| seen.offset < below).copied().collect()
     }
 
-    /// What a node knows of a high watermark, which it may learn late but never forgets.
+    /// Returns the high watermark that a node knows. It may lag, but never decreases.
     pub(super) fn local_high_watermark(
         &mut self,
         node: usize,

@@ -1,4 +1,5 @@
-//! A consumer group that does right: a partition has a new owner only when its old one has let go or is expelled.
+//! A model of a correct consumer group. A partition gets a new owner only after the old owner has released it or been
+//! removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,15 +37,15 @@ impl Group {
         self.rebalance();
     }
 
-    /// A member goes, or is expelled.
+    /// Removes a member that has left or been evicted.
     pub(super) fn remove(&mut self, member: &str) {
         if self.members.remove(member).is_some() {
             self.rebalance();
         }
     }
 
-    /// A heartbeat that says a generation; the current one is acknowledged by it. Returns what the member may
-    /// read from now on.
+    /// Handles a heartbeat, which acknowledges the current generation if `says` equals it. Returns the partitions that
+    /// the member may now read, or `None` for an unknown member.
     pub(super) fn beat(
         &mut self,
         member: &str,
@@ -76,7 +77,7 @@ impl Group {
         self.owner.get(&key).is_some_and(|owner| owner == member)
     }
 
-    /// The positions of what a member owns.
+    /// Returns the positions of the partitions that a member owns.
     pub(super) fn positions(&mut self, member: &str) -> BTreeMap<Key, u64> {
         let owned: BTreeSet<Key> =
             self.keys.iter().copied().filter(|key| self.owns(member, *key)).collect();
@@ -88,7 +89,7 @@ impl Group {
         self.positions.insert(key, position);
     }
 
-    /// Whether the commit was taken.
+    /// Commits offsets if the member owns all their partitions. Returns whether the commit was accepted.
     pub(super) fn commit(&mut self, member: &str, offsets: &BTreeMap<Key, u64>) -> bool {
         let may =
             self.members.contains_key(member) && offsets.keys().all(|key| self.owns(member, *key));

@@ -1,5 +1,5 @@
-//! Histories that no cluster made: clean ones from a model that does right, clean ones with one thing wrong, and
-//! tales told by hand.
+//! Synthetic histories for testing the checks: clean histories from a correct model, mutations that add one defect, and
+//! a builder for explicit histories.
 
 pub mod builder;
 mod client;

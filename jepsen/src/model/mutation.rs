@@ -1,8 +1,7 @@
-//! One thing that goes wrong: each mutation takes a clean history, spoils it, and says under which name that must
-//! be found.
+//! Mutations, each of which adds one defect to a clean history and names the anomaly that the checks must report.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "each looks for the one operation that it spoils"
+    reason = "each mutation matches only the operation that it corrupts"
 )]
 
 mod groups;
@@ -17,18 +16,17 @@ use groups::{
 use crate::check::Name;
 use crate::history::{Event, Key, Kind, Micro, Operation, Polled, Seen};
 
-/// A mutation: what it is called, how it must be found, and how it is made. It is false if the history has no
-/// place for it.
+/// A defect to add to a history, and the anomaly that it must cause.
 pub struct Mutation {
-    /// What goes wrong.
+    /// A description of the defect.
     pub what: &'static str,
-    /// Under which name that must be found.
+    /// The anomaly that the checks must report.
     pub name: Name,
     spoil: fn(&mut [Event]) -> bool,
 }
 
 impl Mutation {
-    /// Spoils a history; false if there is no place for it.
+    /// Applies the mutation. Returns `false` if the history has no suitable event.
     pub fn apply(&self, events: &mut [Event]) -> bool {
         (self.spoil)(events)
     }
@@ -36,7 +34,7 @@ impl Mutation {
 
 macro_rules! mutations {
     ($($spoil:ident $name:ident $what:literal,)*) => {
-        /// All of them.
+        /// All available mutations.
         pub const MUTATIONS: &[Mutation] =
             &[$(Mutation { what: $what, name: Name::$name, spoil: $spoil },)*];
     };
@@ -49,35 +47,35 @@ mutations! {
     ack_early Unseen "a record is acknowledged and never written",
     ack_early LostWrite "a record is acknowledged and never written, and later ones are",
     drop_in_poll IntPollSkip "a record is dropped from a poll",
-    swap_in_poll IntNonmonotonicPoll "two records of a poll change places",
+    swap_in_poll IntNonmonotonicPoll "two records of a poll are swapped",
     empty_poll PollSkip "all records of a poll are dropped",
-    repeat_poll NonmonotonicPoll "a poll is answered like the last one",
-    replace_in_poll InconsistentOffsets "a poll shows another record",
-    invent InventedRecord "a record becomes one that nobody sent",
-    dirty_read UnstableRead "a poll shows a record that is never committed",
-    aborted_read G1a "a poll shows a record whose send had failed",
-    foresee G1cProcess "a poll shows a record before it is sent",
-    swap_in_replica ReplicaDivergence "two records of one replica change places",
-    shift_offset Duplicate "an acknowledgement tells the next offset",
-    reuse_offset NonlinearAppend "an acknowledgement tells offset 0",
-    stale_watermark StaleFetch "a high watermark is told that is old",
-    stale_watermark HighWatermarkBack "a high watermark is told that is older than one told before",
+    repeat_poll NonmonotonicPoll "a poll returns the same records as the previous one",
+    replace_in_poll InconsistentOffsets "a poll returns a different record",
+    invent InventedRecord "a record is replaced by one that was never sent",
+    dirty_read UnstableRead "a poll returns a record that is never committed",
+    aborted_read G1a "a poll returns a record whose send failed",
+    foresee G1cProcess "a poll returns a record before it is sent",
+    swap_in_replica ReplicaDivergence "two records of one replica are swapped",
+    shift_offset Duplicate "an acknowledgement reports the next offset",
+    reuse_offset NonlinearAppend "an acknowledgement reports offset 0",
+    stale_watermark StaleFetch "a read returns a stale high watermark",
+    stale_watermark HighWatermarkBack "a read returns a lower high watermark than an earlier read",
     tear_batch TornBatch "half a batch is dropped everywhere",
-    retry_elsewhere IdempotenceBroken "a retry is told another offset",
-    outlive ZombieWrite "a batch is one of a newer epoch, and the old one goes on",
-    start_back LogStartBack "a log start goes back",
-    refuse_inside RefusedInside "an offset inside the log is refused",
-    commit_back CommitBack "a committed offset goes back",
-    commit_back NonlinearCommit "a committed offset goes back, which no order of commits explains",
+    retry_elsewhere IdempotenceBroken "a retry returns a different offset",
+    outlive ZombieWrite "one batch has a newer epoch, and the old epoch continues to write",
+    start_back LogStartBack "a log start offset moves backwards",
+    refuse_inside RefusedInside "an offset within the log is rejected",
+    commit_back CommitBack "a committed offset moves backwards",
+    commit_back NonlinearCommit "a committed offset moves backwards, which no order of commits explains",
     commit_too_far CommitTooFar "more is committed than was polled",
-    forget_delivery Undelivered "what is committed was never given to a member",
+    forget_delivery Undelivered "committed records were never delivered to a member",
     two_owners TwoOwners "a partition has two owners",
-    unowned UnownedPartition "a stable group forgets a partition",
-    mismatch AssignmentMismatch "a member holds what is meant for another",
-    generation_back GenerationBack "a generation goes back",
-    unfence Unfenced "a commit of an old owner is taken",
-    redeliver Redelivered "a member is given a record again",
-    forget_setting NonlinearRegister "a setting reads as it never was",
+    unowned UnownedPartition "a stable group leaves a partition unassigned",
+    mismatch AssignmentMismatch "a member holds a partition outside its target assignment",
+    generation_back GenerationBack "a generation decreases",
+    unfence Unfenced "a commit from a previous owner is accepted",
+    redeliver Redelivered "a member receives a record again",
+    forget_setting NonlinearRegister "a setting returns a value that was never written",
 }
 
 fn polled(event: &Event) -> Option<&Polled> {
@@ -100,7 +98,7 @@ fn polled_mut(event: &mut Event) -> Option<&mut Polled> {
     }
 }
 
-/// All records that an event shows, by key.
+/// Returns the records that an event contains, by key.
 fn shown_mut(event: &mut Event) -> Vec<(Key, &mut Vec<Seen>)> {
     match &mut event.operation {
         Operation::FinalRead(replica) | Operation::ReplicaDump(replica) => {
@@ -118,7 +116,7 @@ fn shown_mut(event: &mut Event) -> Vec<(Key, &mut Vec<Seen>)> {
     }
 }
 
-/// Sends of an outcome: event, key, offset, value.
+/// Returns the records in send events of type `kind`, as event position, key, offset and value.
 fn sends(events: &[Event], kind: Kind) -> Vec<(usize, Key, Option<u64>, u64)> {
     let mut sends = Vec::new();
     for (place, event) in events.iter().enumerate().filter(|(_, event)| event.kind == kind) {
@@ -133,12 +131,12 @@ fn sends(events: &[Event], kind: Kind) -> Vec<(usize, Key, Option<u64>, u64)> {
     sends
 }
 
-/// Something from the middle of a list: there is much before it and after it.
+/// Returns the middle element, so that a defect has many events before and after it.
 fn middle<T: Copy>(of: &[T]) -> Option<T> {
     of.get(of.len() / 2).copied()
 }
 
-/// An acknowledged send whose value was polled, from the middle.
+/// Returns an acknowledged send from the middle of the history whose value was polled.
 fn acked(events: &[Event]) -> Option<(usize, Key, u64)> {
     let mut seen = std::collections::BTreeSet::new();
     for (key, records) in events.iter().filter_map(polled).flatten() {
@@ -156,7 +154,7 @@ fn acked(events: &[Event]) -> Option<(usize, Key, u64)> {
     middle(&acked)
 }
 
-/// Where the final logs begin.
+/// Returns the log start offset of each final log.
 fn trimmed(events: &[Event]) -> BTreeMap<Key, u64> {
     let mut starts = BTreeMap::new();
     for event in events {
@@ -211,7 +209,7 @@ fn ack_early(events: &mut [Event]) -> bool {
     true
 }
 
-/// A poll, from the middle, that shows at least `count` records of a key.
+/// Returns a poll from the middle of the history with at least `count` records of one key.
 fn poll_of(events: &[Event], count: usize) -> Option<(usize, Key)> {
     let trimmed = trimmed(events);
     let polls: Vec<(usize, Key)> = events
@@ -244,7 +242,7 @@ fn swap_in_poll(events: &mut [Event]) -> bool {
     in_poll(events, 2, |records| records.swap(0, 1))
 }
 
-/// A poll and the next one of its process that shows the same key, with nothing but polls in between.
+/// Returns two consecutive polls of the same key by one process, with no assignment between them.
 fn two_polls(events: &[Event]) -> Option<(usize, usize, Key)> {
     let trimmed = trimmed(events);
     let mut last: BTreeMap<(crate::history::Process, Key), usize> = BTreeMap::new();
@@ -268,7 +266,7 @@ fn two_polls(events: &[Event]) -> Option<(usize, usize, Key)> {
 
 fn empty_poll(events: &mut [Event]) -> bool {
     let Some((_, middle, key)) = two_polls(events) else { return false };
-    // The one before it and the one after it remain, if there is one; else its own last record does.
+    // Keep the poll's last record, so that the skip is visible even if no later poll follows.
     let polled = events.get_mut(middle).and_then(polled_mut);
     let Some(records) = polled.and_then(|polled| polled.get_mut(&key)) else { return false };
     let last = records.last().copied();
@@ -310,7 +308,7 @@ fn invent(events: &mut [Event]) -> bool {
     true
 }
 
-/// Puts a value behind the last record of a late poll that reached the end of a log.
+/// Appends a value to the first poll that reached the highest polled offset of a partition.
 fn append_to_poll(events: &mut [Event], key: Key, value: u64) -> bool {
     let last = |event: &Event| Some(polled(event)?.get(&key)?.last()?.offset);
     let Some(end) = events.iter().filter_map(last).max() else { return false };

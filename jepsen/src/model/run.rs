@@ -1,10 +1,10 @@
-//! Runs the model: clients that overlap, faults that hold them up, and copies at the end.
+//! Runs the model with concurrent clients, faults that delay them, and final reads of all replicas.
 //!
-//! Each operation begins, takes effect at one instant, and ends; between these others go on. One whose answer is
-//! lost has taken effect, or will later, or never.
+//! Each operation is invoked, takes effect atomically and completes. Other operations can interleave between these
+//! steps. An operation whose response is lost may have taken effect, may do so later, or may never do so.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "each place knows the few operations that it acts on"
+    reason = "each match handles only a few operations"
 )]
 
 use std::collections::BTreeMap;
@@ -21,10 +21,10 @@ use crate::history::{
     TermStart,
 };
 
-/// Records per part of a copy.
+/// The number of records in each part of a copy.
 const PART_RECORDS: usize = 1_000;
 const NODES: usize = 3;
-/// Keys of records, where they have any.
+/// The number of distinct record keys in the compacted workload.
 const RECORD_KEYS: u64 = 7;
 
 struct Run<'a> {
@@ -32,15 +32,15 @@ struct Run<'a> {
     rng: ChaCha8Rng,
     cluster: Cluster,
     clients: Vec<Client>,
-    /// Operations without an answer that may still take effect.
+    /// The operations that timed out but may still take effect.
     late: Vec<(Client, Busy)>,
-    /// Members that nobody stands behind any more.
+    /// The group members whose client has been replaced.
     zombies: Vec<String>,
     value: u64,
     processes: u32,
     index: u64,
     time: u64,
-    /// Until when no record can be sent to a partition.
+    /// For each partition, the time until which sends are blocked.
     blocked: BTreeMap<Key, u64>,
     term: u64,
     faults: u64,
@@ -48,7 +48,7 @@ struct Run<'a> {
     sink: &'a mut dyn FnMut(Event),
 }
 
-/// The header of such a history.
+/// Returns the header of the history that `shape` describes.
 pub fn header(shape: &Shape) -> Header {
     let group = shape.workload == Workload::Group;
     Header {
@@ -63,14 +63,14 @@ pub fn header(shape: &Shape) -> Header {
     }
 }
 
-/// All events of such a history.
+/// Returns all events of the history that `shape` describes.
 pub fn events(shape: &Shape) -> Vec<Event> {
     let mut events = Vec::new();
     run(shape, &mut |event| events.push(event));
     events
 }
 
-/// Makes such a history, one event at a time.
+/// Generates the history that `shape` describes, passing each event to `sink`.
 pub fn run(shape: &Shape, sink: &mut dyn FnMut(Event)) {
     let mut run = Run {
         shape: *shape,
@@ -96,7 +96,7 @@ fn node_name(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "an effect is refused by `None`")]
+#[expect(clippy::unnecessary_wraps, reason = "callers use `None` for a rejected operation")]
 fn answer(operation: Operation) -> Option<(Operation, Detail)> {
     Some((operation, Detail::default()))
 }
@@ -153,7 +153,7 @@ impl Run<'_> {
         client.busy = Some(Busy { intent, detail, fate, node, effect: Effect::Pending });
     }
 
-    /// Takes effect, or ends; true if it ended.
+    /// Advances a client's operation by one step: applies its effect or completes it. Returns whether it completed.
     fn proceed(&mut self, client: &mut Client) -> bool {
         let Some(mut busy) = client.busy.take() else { return false };
         let held_up = busy.intent.micros().into_iter().flatten().any(|micro| match micro {
@@ -184,7 +184,7 @@ impl Run<'_> {
                 self.emit(process, Kind::Fail, busy.intent, Detail { error, ..busy.detail });
                 if matches!(self.shape.workload, Workload::Group) && busy.fate == PlannedOutcome::Ok
                 {
-                    // A member that is told so is none any more.
+                    // The coordinator rejected the request, so the client stops acting as this member.
                     self.retire(client);
                 }
             }
@@ -201,7 +201,8 @@ impl Run<'_> {
         true
     }
 
-    /// Replaces a client by a new one; as a producer it may be the same, an epoch later.
+    /// Replaces a client with a new one and returns the old one. The new client may be the same producer with the next
+    /// epoch.
     fn retire(&mut self, client: &mut Client) -> Client {
         self.processes += 1;
         let mut next = Client::new(self.processes);
@@ -213,7 +214,7 @@ impl Run<'_> {
         gone
     }
 
-    /// Compacts a log up to somewhere, now and then.
+    /// Occasionally compacts a random log up to a random offset.
     fn compact(&mut self) {
         if self.shape.workload == Workload::Compacted && self.rng.random_bool(0.01) {
             let key = Key(self.rng.random_range(0..self.shape.keys));
@@ -222,7 +223,7 @@ impl Run<'_> {
         }
     }
 
-    /// What hangs may come, and who is gone is expelled.
+    /// Occasionally applies or drops a timed-out operation, and evicts group members.
     fn settle_late(&mut self) {
         if !self.late.is_empty() && self.rng.random_bool(0.05) {
             let (mut client, busy) = self.late.swap_remove(0);
@@ -236,7 +237,7 @@ impl Run<'_> {
         }
         let group = self.shape.workload == Workload::Group;
         if group && self.rng.random_bool(0.001) {
-            // A session ends that its member still believes in.
+            // Expire the session of a member that may still be active.
             let members: Vec<String> = self.cluster.group.members.keys().cloned().collect();
             if let Some(member) = members.get(self.rng.random_range(0..members.len().max(1))) {
                 self.cluster.group.remove(member);
@@ -244,7 +245,7 @@ impl Run<'_> {
         }
     }
 
-    /// What a client learns from an answer.
+    /// Updates a client's state from a response.
     fn heard(&mut self, client: &mut Client, operation: &Operation, detail: &Detail) {
         match operation {
             Operation::Assign(keys) => {
@@ -278,7 +279,7 @@ impl Run<'_> {
         }
     }
 
-    /// The instant at which it happens; `None` if it is refused.
+    /// Applies an operation to the cluster atomically. Returns the response, or `None` if the operation is rejected.
     fn effect(&mut self, client: &mut Client, busy: &Busy) -> Option<(Operation, Detail)> {
         match &busy.intent {
             Operation::Send(micros) => self.send(micros, &busy.detail),
@@ -370,7 +371,7 @@ impl Run<'_> {
             let stamp = asked.producer.map(|stamp| (stamp.id, stamp.epoch, stamp.seq));
             let base = self.cluster.append(key, &values, stamp, &mut self.rng)?;
             if stamp.is_some() && self.rng.random_bool(0.3) {
-                // Its first answer was lost, and it was sent again.
+                // Simulate a retry after the first response was lost.
                 let again = self.cluster.append(key, &values, stamp, &mut self.rng)?;
                 let attempt = |kind, bases| Attempt { node: "n1".to_owned(), kind, bases };
                 detail.attempts.push(attempt(Kind::Info, BTreeMap::new()));
@@ -427,7 +428,7 @@ impl Run<'_> {
         self.emit(Process::Observer, Kind::Info, Operation::State(state), Detail::default());
     }
 
-    /// Now and then a leader dies, and comes back a little later.
+    /// Periodically kills a leader, elects a successor and restarts the node.
     fn harm(&mut self, begun: u64) {
         let every = self.shape.fault_every;
         if every == 0 {
@@ -490,7 +491,7 @@ impl Run<'_> {
         self.emit(Process::Observer, Kind::Info, Operation::State(state), Detail::default());
     }
 
-    /// Every replica's copy, before and after a restart, served and on its disk.
+    /// Emits the copy that each replica serves before and after a restart, and the copy on its disk.
     fn copies(&mut self) {
         let logs = std::mem::take(&mut self.cluster.logs);
         for (key, log) in &logs {

@@ -1,32 +1,32 @@
-//! The kinds of histories that the model makes.
+//! The parameters of a generated history.
 
-/// What clients do.
+/// The workload of the model's clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// Send, assign, poll; topics and settings.
+    /// Sends, assignments and polls, and operations on topics and settings.
     Log,
-    /// The same, with idempotent producers.
+    /// The `Log` workload with idempotent producers.
     Idempotent,
-    /// Send, and poll as members of one group.
+    /// Sends, and polls by the members of one group.
     Group,
-    /// As the first, in a compacted topic.
+    /// The `Log` workload on a compacted topic.
     Compacted,
 }
 
-/// What kind of history to make.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// All choices follow from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// How many operations.
+    /// The number of operations.
     pub operations: u64,
-    /// How many partitions.
+    /// The number of partitions.
     pub keys: u32,
-    /// How many clients at a time.
+    /// The number of concurrent clients.
     pub clients: usize,
-    /// What they do.
+    /// The workload of the clients.
     pub workload: Workload,
-    /// Operations between two faults; 0 for none.
+    /// The number of operations between two faults, or 0 for no faults.
     pub fault_every: u64,
     /// How many replicas are read at the end.
     pub replicas: u32,

@@ -1,4 +1,4 @@
-//! When partitions took no records.
+//! The periods in which partitions were unavailable for writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,26 +6,26 @@ use std::time::Duration;
 use crate::history::{FaultStage, Key, Outcome};
 use crate::index::Index;
 
-/// A shorter time without an acknowledgement is no gap.
+/// The minimum length of a gap, in nanoseconds.
 const GAP_MIN: u64 = 100_000_000;
-/// Nor is one that is not this much longer than the partition's median.
+/// The minimum length of a gap, as a multiple of the partition's median time between acknowledgements.
 const GAP_MEDIANS: u64 = 20;
 
-/// Nanoseconds as seconds.
+/// Converts nanoseconds to seconds.
 pub(super) fn seconds(nanos: u64) -> f64 {
     Duration::from_nanos(nanos).as_secs_f64()
 }
 
-/// A time in which a partition acknowledged nothing though it was asked to.
+/// A period in which clients sent records to a partition but received no acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The partition that was unavailable.
     pub key: Key,
-    /// When it was asked first after the last acknowledgement before.
+    /// The time of the first send after the last acknowledgement.
     pub from: u64,
-    /// The first one after.
+    /// The time of the next acknowledgement.
     pub to: u64,
-    /// The faults that were at work, or had been healed shortly before.
+    /// The faults that were active, or had been healed shortly before.
     pub causes: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Span<'a> {
     pub(super) keys: &'a [Key],
 }
 
-/// All faults; one that never healed lasts to the end.
+/// Returns the time span of every fault. A fault that was never healed lasts until the end of the run.
 pub(super) fn spans(index: &Index) -> Vec<Span<'_>> {
     let mut spans: Vec<Span<'_>> = Vec::new();
     let mut open: BTreeMap<(&str, u64), usize> = BTreeMap::new();
@@ -63,7 +63,7 @@ pub(super) fn spans(index: &Index) -> Vec<Span<'_>> {
     spans
 }
 
-/// Acknowledgements per partition, ascending: when sent, when acknowledged.
+/// Returns the send time and acknowledgement time of each acknowledged send, by partition, in completion order.
 pub(super) fn acks(index: &Index) -> BTreeMap<Key, Vec<(u64, u64)>> {
     let mut acks: BTreeMap<Key, Vec<(u64, u64)>> = BTreeMap::new();
     for op in index.ops.iter().filter(|op| op.outcome == Outcome::Ok) {
@@ -77,7 +77,7 @@ pub(super) fn acks(index: &Index) -> BTreeMap<Key, Vec<(u64, u64)>> {
     acks
 }
 
-/// When something was sent to each partition, ascending, whatever came of it.
+/// Returns the times of all sends to each partition in ascending order, whatever their outcome.
 fn asked(index: &Index) -> BTreeMap<Key, Vec<u64>> {
     let mut asked: BTreeMap<Key, Vec<u64>> = BTreeMap::new();
     for op in &index.ops {
@@ -93,14 +93,14 @@ fn asked(index: &Index) -> BTreeMap<Key, Vec<u64>> {
     asked
 }
 
-/// All gaps, in the order in which they began.
+/// Returns all gaps, ordered by start time.
 pub fn gaps(index: &Index) -> Vec<Gap> {
     let spans = spans(index);
     let mut gaps = Vec::new();
     let asked = asked(index);
     for (key, acks) in acks(index) {
         let asked = asked.get(&key).map(Vec::as_slice).unwrap_or_default();
-        // Nobody sends anything between the load and the finale, and nothing is lacking then.
+        // A gap starts at a send, so the idle time between the load phase and the final phase does not count.
         let first_asked = |after: u64| {
             asked.get(asked.partition_point(|began| *began < after)).copied().unwrap_or(after)
         };
@@ -112,7 +112,8 @@ pub fn gaps(index: &Index) -> Vec<Gap> {
         let floor = GAP_MIN.max(median.saturating_mul(GAP_MEDIANS));
         let waits = pairs().map(|(one, next)| (one.1, first_asked(one.1).min(next.1), next.1));
         for (since, from, to) in waits.filter(|(_, from, to)| to - from >= floor) {
-            // A fault's shadow: what it broke may take as long again as it lasted to come back.
+            // Recovery from a fault may take as long again as the fault lasted, so attribute that period to the fault
+            // too.
             let near = spans.iter().filter(|span| {
                 span.from <= to && span.to.saturating_add(span.to - span.from).max(span.to) >= since
             });

@@ -9,29 +9,29 @@ use super::failover::Failover;
 use crate::history::Outcome;
 use crate::index::{FINAL_PROCESS_FIRST, Index, Op};
 
-/// The whole width, and where time begins and ends.
+/// The width of a chart, and the left and right ends of its time axis.
 pub(super) const WIDTH: f64 = 1320.0;
 pub(super) const LEFT: f64 = 120.0;
 const RIGHT: f64 = 1300.0;
 const PLOT_HEIGHT: f64 = 150.0;
 const BUCKETS: usize = 300;
-/// More points than this nobody can tell apart.
+/// The maximum number of plotted points. More would be indistinguishable.
 const POINTS_MAX: usize = 4_000;
 
 /// Appends to a string, which cannot fail.
 macro_rules! put {
     ($text:expr, $($arguments:tt)*) => {
-        write!($text, $($arguments)*).expect("a string takes everything")
+        write!($text, $($arguments)*).expect("writing to a string cannot fail")
     };
 }
 pub(super) use put;
 
-/// A count as a length; exact below 2^53.
+/// Converts a count to `f64`. The result is exact below 2^53.
 pub(super) fn float(count: u64) -> f64 {
     Duration::from_secs(count).as_secs_f64()
 }
 
-/// Where time lies.
+/// The time axis, which maps times to x coordinates.
 #[derive(Clone, Copy)]
 pub(super) struct Axis {
     end: f64,
@@ -46,7 +46,7 @@ impl Axis {
         LEFT + (RIGHT - LEFT) * (seconds(time) / self.end).min(1.0)
     }
 
-    /// Seconds between two ticks: 1, 2 or 5 of some power of ten, about ten ticks.
+    /// Returns the seconds between ticks: 1, 2 or 5 times a power of ten, chosen to give about ten ticks.
     fn step(self) -> f64 {
         let rough = self.end / 10.0;
         let power = 10_f64.powf(rough.log10().floor());
@@ -54,7 +54,7 @@ impl Axis {
         step.unwrap_or(10.0) * power
     }
 
-    /// The line of time, below everything.
+    /// Draws the grid lines and labels of the time axis.
     pub(super) fn ticks(self, svg: &mut String, top: f64, bottom: f64) {
         let step = self.step();
         let mut at = 0.0;
@@ -70,7 +70,7 @@ impl Axis {
         }
     }
 
-    /// What was done to the cluster, behind everything.
+    /// Draws a background band for each fault.
     pub(super) fn bands(self, svg: &mut String, spans: &[Span<'_>], bottom: f64) {
         for span in spans {
             let (from, to) = (self.x(span.from), self.x(span.to));
@@ -87,7 +87,7 @@ impl Axis {
     }
 }
 
-/// Opens a drawing.
+/// Returns the opening `svg` tag, with `what` as its accessible label.
 pub(super) fn open(height: f64, what: &str) -> String {
     let what = escaped(what);
     format!(
@@ -99,7 +99,7 @@ fn of_clients(index: &Index) -> impl Iterator<Item = &Op> {
     index.ops.iter().filter(|op| op.process < FINAL_PROCESS_FIRST && op.act.is_micro())
 }
 
-/// Operations per second by outcome.
+/// Draws the operations per second, by outcome.
 pub(super) fn throughput(index: &Index, spans: &[Span<'_>]) -> String {
     let axis = Axis::new(index.ended);
     let mut counts = vec![[0_u64; 3]; BUCKETS];
@@ -144,7 +144,7 @@ fn float_buckets() -> u64 {
     u64::try_from(BUCKETS).unwrap_or(1)
 }
 
-/// How long operations took, each a point, on a scale of powers of ten.
+/// Draws a scatter plot of operation latencies on a logarithmic scale.
 pub(super) fn latency(index: &Index, spans: &[Span<'_>]) -> String {
     let axis = Axis::new(index.ended);
     let count = of_clients(index).count();
@@ -186,7 +186,7 @@ pub(super) fn latency(index: &Index, spans: &[Span<'_>]) -> String {
     svg + "</svg>"
 }
 
-/// How many failovers took at most so long.
+/// Draws the cumulative distribution of failover times.
 pub(super) fn distribution(failovers: &[Failover]) -> String {
     let mut nanos: Vec<u64> = failovers.iter().map(|failover| failover.nanos).collect();
     nanos.sort_unstable();

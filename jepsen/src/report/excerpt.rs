@@ -1,4 +1,5 @@
-//! The lines of a history around its anomalies, found in a second pass: the index keeps no lines.
+//! The history lines that demonstrate the anomalies. They are read in a second pass, because the index does not keep
+//! lines.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -6,36 +7,36 @@ use std::io::BufRead;
 use crate::check::Summary;
 use crate::history::{Event, Kind, Micro, Operation, Reader, ReaderError};
 
-/// Anomalies of each name that are shown with their lines.
+/// The maximum number of anomalies of each kind that are shown with their history lines.
 const ANOMALIES_MAX: usize = 4;
-/// Records of one key that a line shows.
+/// The maximum number of records that a line shows per partition.
 const RECORDS_MAX: usize = 12;
 
-/// Events, as a person reads them, by their number.
+/// Selected events of a history, formatted for display.
 #[derive(Default)]
 pub struct Excerpt {
-    /// The lines, by the number of their event.
+    /// The lines, by event index.
     pub lines: BTreeMap<u64, Line>,
 }
 
-/// One event in words.
+/// One event, formatted for display.
 pub struct Line {
     /// The time of the event.
     pub time: u64,
-    /// The process that did it.
+    /// The process that recorded the event.
     pub process: String,
-    /// Beginning or end.
+    /// The event type: `invoke`, `ok`, `fail` or `info`.
     pub kind: &'static str,
-    /// The function that was called.
+    /// The name of the operation.
     pub f: String,
-    /// The record's value.
+    /// The operation's arguments or result, and its error message if any.
     pub value: String,
-    /// The node that gave it.
+    /// The node that handled the request.
     pub node: String,
 }
 
 impl Excerpt {
-    /// Reads the lines that the anomalies of a summary point at.
+    /// Reads the lines that the anomalies in `summary` refer to.
     pub fn read<R: BufRead>(summary: &Summary, reader: Reader<R>) -> Result<Excerpt, ReaderError> {
         let mut excerpt = Excerpt::default();
         let mut wanted = std::collections::BTreeSet::new();
@@ -70,7 +71,7 @@ fn line(event: &Event) -> Line {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others say it themselves")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "other operations use a generic format")]
 fn words(event: &Event) -> String {
     let mut words = match &event.operation {
         Operation::FinalRead(replica) | Operation::ReplicaDump(replica) => {

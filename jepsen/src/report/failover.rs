@@ -1,9 +1,8 @@
-//! How soon after a fault the partition that it hit acknowledged again.
+//! Failover times: how soon a partition acknowledged writes again after a fault.
 //!
-//! A strike that aims at a leader names the partition that it led. Its failover lasts from the moment of the
-//! strike to the first acknowledgement of something that was sent after it: what clients waited, with
-//! detection, election, and the way to the new leader in it. A partition that nobody wrote to until the end has
-//! none.
+//! A fault that targets a leader names the partition that it led. The failover lasts from the injection to the first
+//! acknowledgement of a record sent after it. This is the delay that clients see, including failure detection, election
+//! and discovery of the new leader. A partition without a later acknowledged write has no failover time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,20 +13,20 @@ use super::availability::{acks, seconds, spans};
 use crate::history::Key;
 use crate::index::Index;
 
-/// How soon a partition acknowledged again what was sent after a fault had hit it.
+/// The recovery of one partition after a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
     /// The fault that caused the failover.
     pub fault: String,
     /// The partition that lost its leader.
     pub key: Key,
-    /// When the fault came.
+    /// The time of the injection, in nanoseconds.
     pub at: u64,
-    /// How long it took.
+    /// The duration of the failover, in nanoseconds.
     pub nanos: u64,
 }
 
-/// All failovers, in the order of the faults.
+/// Returns all failovers, in the order of their faults.
 pub fn failovers(index: &Index) -> Vec<Failover> {
     let acks = acks(index);
     let mut failovers = Vec::new();
@@ -49,21 +48,21 @@ pub fn failovers(index: &Index) -> Vec<Failover> {
     failovers
 }
 
-/// How long failovers took.
+/// Statistics of failover times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Waits {
-    /// How many there were.
+    /// The number of failovers.
     pub count: usize,
-    /// Half of them took no longer.
+    /// The median, in milliseconds.
     pub p50_ms: f64,
-    /// Of a hundred, ninety-nine took no longer.
+    /// The 99th percentile, in milliseconds.
     pub p99_ms: f64,
-    /// None took longer.
+    /// The maximum, in milliseconds.
     pub max_ms: f64,
 }
 
 impl Waits {
-    /// Those that took so many milliseconds.
+    /// Computes the statistics of durations given in milliseconds.
     pub fn of_millis(millis: impl IntoIterator<Item = u64>) -> Waits {
         Waits::of(millis.into_iter().map(|millis| millis * 1_000_000).collect())
     }
@@ -89,17 +88,17 @@ impl fmt::Display for Waits {
     }
 }
 
-/// How long the failovers of a run took, all together and apart.
+/// The failover statistics of a run, overall and by fault.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Failovers {
-    /// All of them.
+    /// The statistics over all failovers.
     pub all: Waits,
-    /// Those of each fault.
+    /// The statistics for each kind of fault.
     pub by_fault: BTreeMap<String, Waits>,
 }
 
 impl Failovers {
-    /// Those of a history.
+    /// Computes the failover statistics of a history.
     pub fn of(index: &Index) -> Failovers {
         let failovers = failovers(index);
         let mut by_fault: BTreeMap<String, Vec<u64>> = BTreeMap::new();
@@ -113,7 +112,7 @@ impl Failovers {
     }
 }
 
-/// The time that a share of all, in hundredths, did not exceed, in milliseconds.
+/// Returns a percentile of sorted nanosecond durations, in milliseconds.
 fn percentile(sorted: &[u64], hundredths: usize) -> f64 {
     let place = (sorted.len() * hundredths).div_ceil(100).saturating_sub(1);
     sorted.get(place).copied().map_or(0.0, seconds) * 1e3

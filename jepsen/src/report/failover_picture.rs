@@ -1,4 +1,4 @@
-//! How long failovers took over many runs, as a drawing that stands alone.
+//! A standalone SVG chart of the failover times of many runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,15 +8,15 @@ use super::chart::{float, put};
 use super::{Waits, escaped};
 use crate::soak::{Entry, Intensity};
 
-/// A panel for each engine and load, two in a row.
+/// The width and height of a panel. There is one panel per engine and load, two to a row.
 const PANEL: (f64, f64) = (430.0, 230.0);
-/// Where the plot lies in its panel.
+/// The x and y ranges of the plot within its panel.
 const PLOT: (Range<f64>, Range<f64>) = (50.0..415.0, 30.0..190.0);
-/// The axis of time: from 10 ms to 100 s, each power of ten as wide as the next.
+/// The logarithmic time axis from 10 ms to 100 s, as powers of ten of milliseconds.
 const POWERS: Range<i32> = 1..5;
 const TICKS: [(i32, &str); 5] =
     [(1, "10 ms"), (2, "100 ms"), (3, "1 s"), (4, "10 s"), (5, "100 s")];
-/// Colours that are told apart by everybody, on white as on black (Okabe and Ito, 2008).
+/// A colour-blind-safe palette for light and dark backgrounds (Okabe and Ito, 2008).
 const COLOURS: [&str; 7] =
     ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#8a8f98"];
 const LEGEND_LINE: f64 = 20.0;
@@ -26,7 +26,7 @@ const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#1d2329}.tick{fill
 
 type Times = BTreeMap<String, Vec<u64>>;
 
-/// Which share of failovers took no longer than a time, for each fault; a panel for each engine and load.
+/// Draws the cumulative distribution of failover times for each fault, with one panel per engine and load.
 pub fn failover_picture(entries: &[Entry]) -> String {
     let mut panels: BTreeMap<(&str, Intensity), Times> = BTreeMap::new();
     for entry in entries {
@@ -94,7 +94,7 @@ fn draw(svg: &mut String, times: &Times, colours: &BTreeMap<&String, &str>) {
         let mut millis = millis.clone();
         millis.sort_unstable();
         let count = float(u64::try_from(millis.len()).unwrap_or(1)).max(1.0);
-        // Thousands of them: one step for each unit of the drawing.
+        // There may be thousands of samples, so draw at most one step per unit of the x axis.
         let mut steps: Vec<(f64, f64)> = Vec::new();
         for (place, millis) in (1..).zip(&millis) {
             let at = x(*millis).round();
@@ -122,7 +122,7 @@ mod tests {
             ..Entry::new("ottla 1".to_owned(), 1, Intensity::Heavy)
         };
         let picture = failover_picture(&[entry("segment", &[1_000, 100]), entry("sled", &[10])]);
-        // Half of them took no more than 100 ms, which is a quarter of the axis; all no more than a second.
+        // Half of the failovers took at most 100 ms, which is at a quarter of the axis. All took at most a second.
         assert!(picture.contains("M141 190H141V110.0H233V30.0"), "{picture}");
         assert!(picture.contains("kill-leader: 3, median 100 ms"), "{picture}");
         for panel in ["segment, heavy load", "sled, heavy load"] {

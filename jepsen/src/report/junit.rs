@@ -1,4 +1,5 @@
-//! The result in `JUnit`'s XML: one test case per anomaly name, and one for the proof.
+//! The result as `JUnit` XML: one test case per kind of anomaly, and a `proof` case that fails if the run is
+//! inconclusive.
 
 use std::fmt::Write as _;
 
@@ -44,5 +45,5 @@ pub(super) fn junit(summary: &Summary) -> String {
 }
 
 fn put(text: &mut String, more: &str) {
-    text.write_str(more).expect("a string takes everything");
+    text.write_str(more).expect("writing to a string cannot fail");
 }

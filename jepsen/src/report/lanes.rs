@@ -1,4 +1,4 @@
-//! Lanes over the time of a run: one per node, one per partition.
+//! Timeline charts of a run, with one row per node or per partition.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,12 +11,12 @@ use crate::history::{Key, NodeState};
 use crate::index::Index;
 
 const LANE_HEIGHT: f64 = 20.0;
-/// Partitions that get a lane; the others are only counted.
+/// The maximum number of partitions that get a row.
 const PARTITIONS_MAX: usize = 48;
-/// Colours of leaders; the ninth node has the first one's again.
+/// The number of leader colours. The ninth node reuses the first colour.
 const COLOURS: usize = 8;
 
-/// A state from one time to another.
+/// A time interval with one state.
 struct Stretch {
     from: u64,
     to: u64,
@@ -34,7 +34,7 @@ fn state_class(state: NodeState) -> (&'static str, &'static str) {
     }
 }
 
-/// Closes the last stretch of a lane and begins another.
+/// Ends the last interval of a row and starts a new one.
 fn turn(lane: &mut Vec<Stretch>, time: u64, class: String, words: String) {
     if let Some(last) = lane.last_mut() {
         last.to = time;
@@ -78,7 +78,7 @@ fn end(lanes: &mut BTreeMap<String, Vec<Stretch>>, at: u64) {
     }
 }
 
-/// One lane per node: up, down, paused, cut off, with a disk fault.
+/// Draws one row per node that shows when it was up, down, paused, cut off or had a disk fault.
 pub(super) fn nodes(index: &Index, spans: &[Span<'_>]) -> String {
     let mut lanes: BTreeMap<String, Vec<Stretch>> =
         index.header.nodes.iter().map(|node| (node.clone(), Vec::new())).collect();
@@ -92,8 +92,8 @@ pub(super) fn nodes(index: &Index, spans: &[Span<'_>]) -> String {
     draw(&lanes.into_iter().collect::<Vec<_>>(), index, spans, "nodes over time")
 }
 
-/// One lane per partition: its leader in the colour of that node, nothing while there is none, and where no
-/// record was acknowledged a line.
+/// Draws one row per partition. The colour shows the leader and is blank while there is none. A line marks the periods
+/// without acknowledgements.
 pub(super) fn partitions(index: &Index, spans: &[Span<'_>], gaps: &[Gap]) -> String {
     let mut lanes: BTreeMap<Key, Vec<Stretch>> = BTreeMap::new();
     for (time, state) in &index.states {
@@ -123,14 +123,14 @@ pub(super) fn partitions(index: &Index, spans: &[Span<'_>], gaps: &[Gap]) -> Str
             from: gap.from,
             to: gap.to,
             class: "gap".to_owned(),
-            words: format!("acknowledged nothing ({})", gap.causes.join(", ")),
+            words: format!("no acknowledgements ({})", gap.causes.join(", ")),
         }));
         drawn.push((index.header.name_of(key), lane));
     }
     draw(&drawn, index, spans, "partitions over time")
 }
 
-/// The colour of a node.
+/// Returns the index of a node's colour.
 pub(super) fn colour(index: &Index, node: &str) -> usize {
     index.header.nodes.iter().position(|name| name == node).unwrap_or_default() % COLOURS
 }

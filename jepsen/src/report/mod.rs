@@ -1,4 +1,4 @@
-//! What a person reads of a run: one self-contained page, and the result for a build server.
+//! The reports of a run: a self-contained HTML page, and machine-readable results for CI.
 
 mod availability;
 mod chart;
@@ -19,23 +19,23 @@ use serde::Serialize;
 use crate::check::Summary;
 use crate::index::Index;
 
-/// Everything that a report tells of.
+/// The inputs of a report.
 pub struct Report<'a> {
-    /// The history that was judged.
+    /// The history that was checked.
     pub index: &'a Index,
-    /// What it was found to be.
+    /// The result of the checks.
     pub summary: &'a Summary,
-    /// The lines around its anomalies.
+    /// The history lines that demonstrate the anomalies.
     pub excerpt: &'a Excerpt,
 }
 
 impl Report<'_> {
-    /// The report as a page.
+    /// Renders the report as an HTML page.
     pub fn html(&self) -> String {
         page::page(self)
     }
 
-    /// What a program reads: the summary, and how long failovers took.
+    /// Renders the summary and the failover statistics as JSON.
     pub fn json(&self) -> serde_json::Result<String> {
         #[derive(Serialize)]
         struct Told<'a> {
@@ -47,13 +47,13 @@ impl Report<'_> {
         serde_json::to_string_pretty(&Told { summary: self.summary, failovers })
     }
 
-    /// One test case per anomaly name, in `JUnit`'s XML.
+    /// Renders the report as `JUnit` XML, with one test case per kind of anomaly.
     pub fn junit(&self) -> String {
         junit::junit(self.summary)
     }
 }
 
-/// Text that means nothing to HTML or XML.
+/// Escapes text for HTML and XML.
 fn escaped(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -63,7 +63,7 @@ fn escaped(text: &str) -> String {
             '&' => safe.push_str("&amp;"),
             '"' => safe.push_str("&quot;"),
             '\'' => safe.push_str("&#39;"),
-            // XML 1.0 knows no other control characters, not even escaped.
+            // XML 1.0 does not allow these control characters, even when escaped.
             '\u{0}'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' => safe.push('\u{fffd}'),
             other => safe.push(other),
         }
@@ -117,7 +117,7 @@ mod tests {
         let of_kills = &told["failovers"]["by_fault"]["kill-leader"];
         assert!(of_kills["count"].as_u64() > Some(0), "{of_kills}");
         let median = format!("{:.0} ms", of_kills["p50_ms"].as_f64().unwrap());
-        assert!(page.contains(&median), "the page has the same: {median}");
+        assert!(page.contains(&median), "the page should show the same median: {median}");
         let junit = report.junit();
         assert!(junit.contains(r#"<failure message="missing-acked"#), "{junit}");
         assert_eq!(junit.matches("<testcase").count(), crate::check::Name::ALL.len() + 1);

@@ -1,4 +1,4 @@
-//! The page: verdict first, then what proves it, then what happened.
+//! The HTML report: the verdict, the evidence for it, and the timeline of the run.
 
 use super::availability::{gaps, seconds, spans};
 use super::chart::{distribution, latency, put, throughput};
@@ -11,9 +11,9 @@ use crate::index::Index;
 use std::fmt::Write as _;
 
 const STYLE: &str = include_str!("page.css");
-/// Anomalies of each name that are shown with their lines.
+/// The maximum number of anomalies of each kind that are shown with their history lines.
 const ANOMALIES_MAX: usize = 4;
-/// Gaps that are listed, the longest first.
+/// The maximum number of gaps that are listed, longest first.
 const GAPS_MAX: usize = 20;
 
 pub(super) fn page(report: &Report<'_>) -> String {
@@ -33,14 +33,14 @@ pub(super) fn page(report: &Report<'_>) -> String {
     page + "</body></html>\n"
 }
 
-/// What a verdict says, to somebody who sees it for the first time.
+/// Returns an explanation of a verdict for first-time readers.
 fn meaning(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Valid => {
-            "Nothing that clients saw contradicts what was promised, and every fault measurably did something."
+            "No client observation violates the cluster's guarantees, and every kind of injected fault had a measurable effect."
         }
-        Verdict::Invalid => "Clients saw what must not be: the operations that prove it are below.",
-        Verdict::Unknown => "Too little was seen to tell: neither a pass nor a failure.",
+        Verdict::Invalid => "The cluster violated its guarantees. The operations that demonstrate this are listed below.",
+        Verdict::Unknown => "The run is inconclusive: it is neither a pass nor a failure.",
     }
 }
 
@@ -62,14 +62,14 @@ fn verdict(report: &Report<'_>, page: &mut String) {
         (summary.lost.to_string(), "of them lost"),
         (bad.to_string(), "anomalies"),
         (injected.to_string(), "faults injected"),
-        (format!("{:.1} s", summary.seconds), "of run"),
+        (format!("{:.1} s", summary.seconds), "run time"),
         (summary.events.to_string(), "events"),
     ] {
         put!(page, "<div><b>{number}</b>{words}</div>");
     }
     page.push_str("</section>");
     if !summary.reasons.is_empty() {
-        page.push_str("<section class=\"doubt\"><h2>What this run does not prove</h2><ul>");
+        page.push_str("<section class=\"doubt\"><h2>Why this run is inconclusive</h2><ul>");
         for reason in &summary.reasons {
             put!(page, "<li>{}</li>", escaped(reason));
         }
@@ -85,7 +85,7 @@ fn verdict(report: &Report<'_>, page: &mut String) {
 }
 
 fn coverage(report: &Report<'_>, page: &mut String) {
-    page.push_str("<section><h2>Faults and what they did</h2>");
+    page.push_str("<section><h2>Faults and their effects</h2>");
     if report.summary.faults.is_empty() {
         page.push_str("<p>No fault was injected.</p></section>");
         return;
@@ -118,7 +118,7 @@ fn anomalies(report: &Report<'_>, page: &mut String) {
     let summary = report.summary;
     put!(page, "<section><h2>Anomalies</h2>");
     if summary.anomalies.is_empty() {
-        put!(page, "<p>None of {} kinds.</p>", Name::ALL.len());
+        put!(page, "<p>None found among the {} kinds checked.</p>", Name::ALL.len());
     }
     for (name, count) in &summary.anomalies {
         put!(
@@ -132,7 +132,7 @@ fn anomalies(report: &Report<'_>, page: &mut String) {
         }
     }
     if !summary.allowed.is_empty() {
-        page.push_str("<h3>Allowed, and counted</h3><table>");
+        page.push_str("<h3>Allowed anomalies</h3><table>");
         for (name, count) in &summary.allowed {
             put!(
                 page,
@@ -173,7 +173,7 @@ fn over_time(report: &Report<'_>, page: &mut String) {
     let index = report.index;
     let spans = spans(index);
     let gaps = gaps(index);
-    page.push_str("<section><h2>Over time</h2><p class=\"key\"><i class=\"ok\"></i>ok <i class=\"info\"></i>unknown <i class=\"fail\"></i>failed <i class=\"band\"></i>a fault at work</p>");
+    page.push_str("<section><h2>Over time</h2><p class=\"key\"><i class=\"ok\"></i>ok <i class=\"info\"></i>unknown <i class=\"fail\"></i>failed <i class=\"band\"></i>active fault</p>");
     put!(page, "<h3>Operations per second</h3>{}", throughput(index, &spans));
     put!(page, "<h3>Latency</h3>{}", latency(index, &spans));
     page.push_str("<h3>Nodes</h3><p class=\"key\"><i class=\"up\"></i>up <i class=\"down\"></i>down <i class=\"paused\"></i>paused <i class=\"cut\"></i>cut off <i class=\"disk\"></i>disk fault</p>");
@@ -183,7 +183,7 @@ fn over_time(report: &Report<'_>, page: &mut String) {
         put!(page, "<i class=\"leader{}\"></i>led by {} ", colour(index, node), escaped(node));
     }
     page.push_str(
-        "<i class=\"none\"></i>without leader <i class=\"gap\"></i>acknowledged nothing</p>",
+        "<i class=\"none\"></i>without leader <i class=\"gap\"></i>no acknowledgements</p>",
     );
     page.push_str(&partitions(index, &spans, &gaps));
     page.push_str("</section>");
@@ -195,7 +195,7 @@ fn over_time(report: &Report<'_>, page: &mut String) {
         longest.sort_by_key(|gap| std::cmp::Reverse(gap.to - gap.from));
         put!(
             page,
-            "<section><h2>Unavailability</h2><p>{} times a partition acknowledged nothing for much longer than usual; the longest:</p>",
+            "<section><h2>Unavailability</h2><p>There were {} periods in which a partition went much longer than usual without an acknowledgement. The longest:</p>",
             longest.len()
         );
         page.push_str("<table><tr><th>partition</th><th class=\"n\">from</th><th class=\"n\">for</th><th>cause</th></tr>");
@@ -219,7 +219,7 @@ fn failover(index: &Index, page: &mut String) {
     let Failovers { all, by_fault } = Failovers::of(index);
     put!(
         page,
-        "<section><h2>Failover</h2><p>From a strike at a partition's leader to the first acknowledgement of something sent after it: {all}.</p>"
+        "<section><h2>Failover</h2><p>Time from a fault on a partition's leader to the first acknowledgement of a record sent after it: {all}.</p>"
     );
     page.push_str("<table><tr><th>fault</th><th class=\"n\">partitions</th><th class=\"n\">median</th><th class=\"n\">99 %</th><th class=\"n\">at most</th></tr>");
     for (name, waits) in &by_fault {

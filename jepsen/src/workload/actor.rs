@@ -1,7 +1,7 @@
-//! What every client of every workload is: a process number, connections, draws.
+//! The state that the clients of all workloads share: a process number, connections and a random number generator.
 //!
-//! After an `info` a client throws itself away: its next operation has a new process number and connections
-//! of its own, so that a late effect of the old one is nobody's retry.
+//! After an `info` outcome, a client continues with a new process number and new connections. A late effect of the old
+//! operation therefore cannot be mistaken for a retry.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,21 +17,21 @@ use crate::client::{Client, Failure};
 use crate::history::{Detail, Kind, Operation, Process};
 use crate::recorder::Recorder;
 
-/// One client at a time, in a place of which there are as many as there are clients.
+/// One of a run's concurrent client slots, which holds one client process at a time.
 pub(super) struct Actor {
     places: u32,
     process: u32,
     pub(super) client: Client,
     source: Option<IpAddr>,
     nodes: Vec<u8>,
-    /// Who answered last.
+    /// The node that responded last.
     pub(super) answered: Option<u8>,
     pub(super) dice: ChaCha8Rng,
     recorder: Arc<Recorder>,
 }
 
 impl Actor {
-    /// The first client of a place.
+    /// Creates the first client process of slot `place`.
     pub(super) fn new(
         rules: &Rules,
         place: u32,
@@ -51,17 +51,18 @@ impl Actor {
         })
     }
 
-    /// The number of the client in the history.
+    /// Returns the client's process number in the history.
     pub(super) fn process(&self) -> u32 {
         self.process
     }
 
-    /// Writes a line of its own.
+    /// Records an event for this client in the history.
     pub(super) fn record(&self, kind: Kind, operation: Operation, detail: Detail) {
         self.recorder.record(Process::Client(self.process), kind, operation, detail);
     }
 
-    /// Mostly the one that answered last: a client that keeps asking one that hangs does little else.
+    /// Chooses a node, preferring the one that responded last. Otherwise the client would spend most of its time
+    /// waiting for a hung node.
     pub(super) fn node(&mut self) -> u8 {
         match self.answered {
             Some(node) if self.dice.random_ratio(3, 4) => node,
@@ -69,12 +70,12 @@ impl Actor {
         }
     }
 
-    /// Any of them.
+    /// Chooses a node at random.
     pub(super) fn any_node(&mut self) -> u8 {
         self.nodes.choose(&mut self.dice).copied().unwrap_or(1)
     }
 
-    /// Throws itself away; who comes after it has another number.
+    /// Replaces the client process, taking a new process number and new connections.
     pub(super) fn be_somebody_else(&mut self) {
         self.process = self.process.saturating_add(self.places);
         if let Ok(client) = self.client.fresh(self.source) {
@@ -82,7 +83,7 @@ impl Actor {
         }
     }
 
-    /// Writes how an operation failed. After `info` it is somebody else.
+    /// Records an unsuccessful operation and returns its outcome. After `info`, it also replaces the client process.
     pub(super) fn ended_badly(
         &mut self,
         operation: Operation,

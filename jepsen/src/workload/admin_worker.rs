@@ -1,5 +1,5 @@
-//! Who keeps house while others write: topics of its own come, grow and go, logs are trimmed, and what is kept
-//! changes.
+//! An administrative client that runs alongside the writers. It creates, expands and deletes auxiliary topics, trims
+//! logs and changes retention.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use crate::client::{Done, Failure};
 use crate::cluster::name_of;
 use crate::history::{Detail, Key, Kind, Operation, Setting, Topic};
 
-/// How many topics all clients create and delete.
+/// The number of topic names that all administrative clients create and delete.
 const TOPICS: u32 = 3;
-/// The setting that is changed, and what it becomes: from a few segments to all.
+/// The setting that is changed, and the range of its values: from a few segments to the whole log.
 const KEPT: &str = "retention.bytes";
 const KEPT_BYTES: std::ops::Range<u64> = 256 << 10..8 << 20;
-/// How much of a log's end is never trimmed.
+/// The number of records at the end of a log that are never trimmed.
 const TAIL_RECORDS: u64 = 300;
-/// Of so many turns one is used: topics are no stream of records.
+/// The worker acts on one in this many ticks, because topic changes are much rarer than writes.
 const IDLE_TURNS: u32 = 12;
 
 /// A client that changes topics.
@@ -53,7 +53,7 @@ impl AdminWorker {
         Topic { topic: format!("side-{number}"), exists: None }
     }
 
-    /// A topic that comes has one partition, and gets more at once.
+    /// Creates a topic with one partition and immediately adds more.
     async fn create(&mut self) {
         let (topic, node) = (self.topic(), self.actor.node());
         let name = topic.topic.clone();
@@ -62,7 +62,7 @@ impl AdminWorker {
         let made = self.actor.client.create_topic(node, &name).await;
         if self.ends(node, operation, detail, made) {
             let partitions = self.actor.dice.random_range(2..5);
-            // Not a register: how many there are is not asked for.
+            // The partition count is never read back, so this request is not recorded in the history.
             drop(self.actor.client.add_partitions(node, &name, partitions).await);
         }
     }
@@ -87,7 +87,7 @@ impl AdminWorker {
         self.ends(node, operation, detail, done.map(|()| Done::Now));
     }
 
-    /// Asks where a log ends, and trims it somewhere before.
+    /// Reads the end offset of a log, and trims the log to a random earlier offset.
     async fn trim(&mut self) {
         let node = self.actor.node();
         let Some(key) = self.keys.choose(&mut self.actor.dice).copied() else { return };
@@ -120,7 +120,7 @@ impl AdminWorker {
         detail
     }
 
-    /// Whether it was done.
+    /// Records the completion of an operation. Returns whether the operation made the change.
     fn ends(
         &mut self,
         node: u8,
@@ -134,9 +134,10 @@ impl AdminWorker {
                 self.actor.record(Kind::Ok, operation, detail);
                 true
             }
-            // By somebody else, or by an attempt of the broker whose answer was lost: nobody knows.
+            // Either another client or an internal attempt of the broker whose response was lost made the change, so
+            // the outcome is unknown.
             Ok(Done::Before) => {
-                let failure = Failure::Info("it was so already".to_owned());
+                let failure = Failure::Info("the requested state already existed".to_owned());
                 self.actor.ended_badly(operation, detail, failure);
                 false
             }

@@ -1,16 +1,16 @@
-//! Members of a consumer group that fetch by themselves.
+//! Consumer group members that fetch their own records.
 //!
 //! ```text
-//!   join ──► heartbeat ──► what is assigned ──► where the group has come ──► poll, poll, commit
+//!   join ──► heartbeat ──► assignment ──► fetch committed offsets ──► poll, poll, commit
 //!               ▲  │
-//!               └──┴─ a newer generation: commit what is revoked, stop reading it, say the generation
+//!               └──┴─ a newer generation: commit and release the revoked partitions, acknowledge the generation
 //! ```
 //!
-//! A member says a generation once it has let go of what that revoked. Now and then it leaves, vanishes without
-//! a word, or sleeps until it must have been expelled and commits as if nothing had happened.
+//! A member acknowledges a generation after releasing the partitions that it revokes. Occasionally a member leaves,
+//! crashes without leaving, or sleeps until it must have been evicted and then tries to commit.
 //!
-//! Members by Kafka's protocol have a group of their own, in which they assign by themselves. There a heartbeat only says
-//! that the group rebalances: then a member commits, lets go of everything, and joins anew.
+//! Members that use the Kafka protocol form a separate group with client-side assignment. There, a heartbeat only
+//! signals that the group is rebalancing. The member then commits, releases all its partitions and rejoins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,41 +29,41 @@ use crate::history::{
     Commit, Committed, Detail, GroupView, Key, Kind, Membership, Micro, Operation, ReadMode,
 };
 
-/// How long a member may be silent, and keep what it is to give away. An election must fit into it.
+/// The session timeout, which also limits how long a member may keep revoked partitions. It must outlast an election.
 const SESSION: Duration = Duration::from_secs(5);
-/// Between two signs of life.
+/// The interval between heartbeats.
 const BEAT_EVERY: Duration = Duration::from_millis(700);
-/// How long a member sleeps that is to be expelled meanwhile.
+/// How long a member sleeps to make its session expire.
 const NAP: Duration = Duration::from_millis(6500);
-/// The most records of one poll.
+/// The maximum number of records per poll.
 const POLL_MAX: u32 = 200;
-/// The longest a poll waits for its first record.
+/// The maximum time that a poll waits for its first record.
 const POLL_WAIT: Duration = Duration::from_millis(50);
 
-/// One member after the other.
+/// A client that acts as a succession of group members.
 pub(super) struct Consumer {
     actor: Actor,
     keys: Vec<Key>,
     group: &'static str,
     member: Option<Member>,
-    /// By Kafka's protocol, a member that the group may still know and that is to join anew; empty if there is none.
+    /// With the Kafka protocol, the member ID to use when rejoining, or empty if there is none.
     known_as: String,
 }
 
-/// What a member knows.
+/// The state of one group member.
 struct Member {
     group: &'static str,
     name: String,
-    /// The generation whose revocations it has followed: it says this one.
+    /// The latest generation whose revocations the member has completed. Its requests specify this generation.
     generation: u64,
-    /// What it reads, and from where on; `None` until it has asked where the group has come.
+    /// The position in each assigned partition, or `None` until the committed offset has been fetched.
     held: BTreeMap<Key, Option<u64>>,
-    /// How far it was given records that it has not committed.
+    /// The offset to commit for each partition with records that were received but not yet committed.
     given: BTreeMap<Key, u64>,
-    /// What came and went since its last poll.
+    /// The partitions that were assigned or revoked since the last poll.
     rebalanced: BTreeSet<Key>,
     beat_at: Instant,
-    /// Whether it was told to join anew.
+    /// Whether the coordinator has asked the member to rejoin.
     is_outdated: bool,
 }
 
@@ -128,7 +128,7 @@ impl Consumer {
         }
     }
 
-    /// Whom to ask about the group: its coordinator, if members find it by themselves.
+    /// Chooses the node for a group request. This is the coordinator if the client has discovered it.
     fn node(&mut self) -> u8 {
         self.actor.client.coordinator().unwrap_or_else(|| self.actor.node())
     }
@@ -138,7 +138,7 @@ impl Consumer {
         let name = if self.group == KAFKA_GROUP {
             std::mem::take(&mut self.known_as)
         } else {
-            // A process joins once: its number makes the member's name unique.
+            // Each process joins only once, so its number makes the member ID unique.
             format!("m{}", self.actor.process())
         };
         let said = Membership {
@@ -175,7 +175,7 @@ impl Consumer {
         }
     }
 
-    /// Commits in the old generation what was given in it, lets go of everything, and joins the next one.
+    /// Commits the received records in the old generation, releases all partitions and rejoins the group.
     async fn join_anew(&mut self) {
         self.commit().await;
         if let Some(member) = self.member.take() {
@@ -184,7 +184,7 @@ impl Consumer {
         }
     }
 
-    /// A sign of life. Whatever came of it, the member says the same again: it changes nothing twice.
+    /// Sends a heartbeat. Heartbeats are idempotent, so the member can repeat one after an unknown outcome.
     async fn heartbeat(&mut self) {
         let node = self.node();
         let Some(member) = &mut self.member else { return };
@@ -205,7 +205,8 @@ impl Consumer {
         }
     }
 
-    /// Follows what a heartbeat told: what is revoked is committed and let go of before the generation is said.
+    /// Applies the assignment from a heartbeat. Revoked partitions are committed and released before the member adopts
+    /// the new generation.
     async fn take(&mut self, share: Share) {
         let Some(member) = &mut self.member else { return };
         let assigned: BTreeSet<Key> = share.assigned.into_iter().collect();
@@ -245,7 +246,8 @@ impl Consumer {
         self.commit_these(commit).await;
     }
 
-    /// After an unknown commit the member is given up: a late one must not overtake a later one.
+    /// Sends a commit. If its outcome is unknown, the member is abandoned so that a delayed commit cannot overwrite a
+    /// later one.
     async fn commit_these(&mut self, commit: Commit) {
         let node = self.node();
         let detail = Detail { node: Some(name_of(node)), ..Detail::default() };
@@ -263,8 +265,8 @@ impl Consumer {
         }
     }
 
-    /// The member is over if it is gone, and after `info` unless what was said may be said again. It goes on otherwise,
-    /// if need be by joining anew.
+    /// Handles a failed request. The member is abandoned if the group no longer accepts it, or if the outcome is
+    /// unknown and the request cannot be repeated. Otherwise it continues, rejoining if necessary.
     fn member_failed(
         &mut self,
         operation: Operation,
@@ -283,7 +285,7 @@ impl Consumer {
         }
     }
 
-    /// The member is no more; the next one has a process of its own.
+    /// Abandons the member. The next member uses a new process number.
     fn give_up(&mut self, after: Kind) {
         self.member = None;
         if after != Kind::Info {
@@ -328,7 +330,7 @@ impl Consumer {
         }
     }
 
-    /// Where the group has come, of everything; a partition that is new to the member begins there.
+    /// Fetches the group's committed offsets for all partitions, and uses them as the positions of newly assigned ones.
     async fn ask_where(&mut self) {
         let node = self.node();
         let asked = Committed { group: self.group.to_owned(), offsets: BTreeMap::new() };
@@ -383,14 +385,15 @@ impl Consumer {
         self.give_up(kind);
     }
 
-    /// Is gone without a word: the coordinator must notice.
+    /// Crashes the member without leaving the group, so that the coordinator must detect the failure.
     fn vanish(&mut self) {
         self.actor.record(Kind::Invoke, Operation::Crash, Detail::default());
         self.actor.record(Kind::Info, Operation::Crash, Detail::default());
         self.give_up(Kind::Ok);
     }
 
-    /// Sleeps until others must have what it had, and commits what it was given before.
+    /// Sleeps until the member's partitions must have been reassigned, and then tries to commit the records received
+    /// earlier.
     async fn nap(&mut self) {
         sleep(NAP).await;
         self.commit().await;

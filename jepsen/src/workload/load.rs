@@ -1,4 +1,4 @@
-//! All clients of a run, as long as it loads the cluster.
+//! Starts and stops all clients for the load phase of a run.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use crate::client::Client;
 use crate::history::Key;
 use crate::recorder::Recorder;
 
-/// One of so many clients changes topics and settings, where any does.
+/// In the `topics` workload, one in this many clients changes topics and settings.
 const CLIENTS_PER_ADMIN_WORKER: u32 = 4;
 
-/// What a client does.
+/// The role of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Job {
     Write,
@@ -33,12 +33,12 @@ enum Job {
 pub struct Load {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    /// Numbers that nobody else has.
+    /// The counter from which writers take unique record values.
     values: Arc<AtomicU64>,
 }
 
 impl Load {
-    /// Starts the clients: those of HTTP, and of Kafka's protocol in their places.
+    /// Starts the clients. Each is a copy of either the HTTP client or the Kafka protocol client.
     pub fn start(
         rules: Rules,
         (http, kafka): (&Client, &Client),
@@ -55,7 +55,7 @@ impl Load {
         for place in 0..rules.clients {
             let client = if speaks_kafka(rules.workload, place) { kafka } else { http };
             let actor = Actor::new(&rules, place, client, source, recorder)?;
-            // They begin one after the other.
+            // Stagger the start times.
             let share = f64::from(place) / f64::from(rules.clients);
             let next = Instant::now() + gap.mul_f64(share);
             let pace = Pace { gap, next, stop: stop.subscribe() };
@@ -72,7 +72,7 @@ impl Load {
         Ok(Self { stop, tasks, values })
     }
 
-    /// Lets every client end its operation and go. Returns who gives out numbers.
+    /// Stops every client after its current operation. Returns the counter for unique record values.
     pub async fn stop(mut self) -> Arc<AtomicU64> {
         self.stop.send_replace(true);
         while self.tasks.join_next().await.is_some() {}
@@ -92,14 +92,16 @@ fn job_of(workload: Workload, place: u32) -> Job {
     }
 }
 
-/// The partitions of one of so many writers. The first ones have a partition each, and further ones have all. Where there are
-/// fewer writers than partitions, the last has those that are left.
+/// Returns the partitions of writer number `writer` out of `writers`. The first writers get one partition each, and any
+/// further writers get all partitions. If there are fewer writers than partitions, the last writer gets the remaining
+/// ones.
 fn written_by(writer: usize, writers: usize, keys: &[Key]) -> Vec<Key> {
     let own = if writer + 1 == writers { keys.get(writer..) } else { keys.get(writer..=writer) };
     own.filter(|own| !own.is_empty()).unwrap_or(keys).to_vec()
 }
 
-/// Whether the client of a place speaks Kafka's protocol: every other pair does, where records need no keys.
+/// Returns whether the client in slot `place` uses the Kafka protocol. Every second pair of clients does, unless the
+/// workload needs record keys.
 fn speaks_kafka(workload: Workload, place: u32) -> bool {
     workload != Workload::Compacted && (place / 2) % 2 == 1
 }

@@ -1,4 +1,4 @@
-//! What clients do while harm is done to the cluster.
+//! The client workloads that run while faults are injected.
 
 mod actor;
 mod admin_worker;
@@ -20,29 +20,30 @@ use admin_worker::AdminWorker;
 use consumer::Consumer;
 use writer::Writer;
 
-/// The group of the workload `group` in which the coordinator assigns.
+/// The group of the `group` workload that uses coordinator-side assignment.
 const GROUP: &str = "jepsen";
-/// The one whose members come by Kafka's protocol and assign by themselves.
+/// The group whose members use the Kafka protocol and client-side assignment.
 pub const KAFKA_GROUP: &str = "jepsen-kafka";
 /// All groups of the workload.
 pub const GROUPS: [&str; 2] = [GROUP, KAFKA_GROUP];
 
-/// Few enough that most records go, and enough that some stay long.
+/// The number of record keys in the compacted workload. It is small enough that most records are compacted away, and
+/// large enough that some survive for long.
 const RECORD_KEYS: u64 = 40;
 
-/// What the clients do.
+/// The workload that the clients run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// They append and read.
+    /// Clients append and read records.
     #[default]
     Log,
-    /// They append with sequence numbers, again and again until they are answered, and read.
+    /// Clients append with sequence numbers, retry appends whose outcome is unknown, and read.
     Idempotent,
-    /// Half of them append and read, the others are members of a consumer group.
+    /// Half of the clients append and read, and the others are consumer group members.
     Group,
-    /// They append records of few keys to a topic that keeps the last of each, and read.
+    /// Clients append records with a small set of keys to a compacted topic, and read.
     Compacted,
-    /// Most append and read, the others create and delete topics, trim logs and change how long they are kept.
+    /// Most clients append and read. The others create and delete topics, trim logs and change retention.
     Topics,
 }
 
@@ -59,22 +60,22 @@ impl fmt::Display for Workload {
 }
 
 impl Workload {
-    /// How many keys the records of a partition have, if all but the last of each may go.
+    /// Returns the number of distinct record keys per partition, if the topic is compacted.
     pub fn record_keys(self) -> Option<u64> {
         (self == Self::Compacted).then_some(RECORD_KEYS)
     }
 
-    /// The consumer groups that its clients are members of.
+    /// Returns the consumer groups that the workload uses.
     pub fn groups(self) -> &'static [&'static str] {
         if self == Self::Group { &GROUPS } else { &[] }
     }
 
-    /// Says in the header of a history what its clients do, and what that means for who judges it.
+    /// Records the workload in a history header, with the settings that the checks need for it.
     pub fn describe(self, header: &mut Header) {
         header.workload = self.to_string();
         header.compacted = self.record_keys();
         header.kept = match self {
-            // It changes how long they are.
+            // Retention or compaction deletes records in these workloads.
             Self::Topics | Self::Compacted => Kept::Limited,
             Self::Log | Self::Idempotent | Self::Group => Kept::UntilTrimmed,
         };
@@ -85,15 +86,15 @@ impl Workload {
     }
 }
 
-/// How much is done.
+/// The parameters of the client load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// What the clients do.
+    /// The workload that the clients run.
     pub workload: Workload,
-    /// How many clients.
+    /// The number of concurrent clients.
     pub clients: u32,
-    /// How many operations all of them begin in a second, at most.
+    /// The maximum number of operations per second across all clients.
     pub rate: u32,
-    /// All choices follow from it.
+    /// The seed for all random choices.
     pub seed: u64,
 }

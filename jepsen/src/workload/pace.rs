@@ -1,4 +1,4 @@
-//! The times of a client's operations, and its own random choices.
+//! Rate limiting and per-client random number streams.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rand::rngs::ChaCha8Rng;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// When a client begins its operations, and when it ends.
+/// The schedule of a client's operations, and its stop signal.
 pub(super) struct Pace {
     pub(super) gap: Duration,
     pub(super) next: Instant,
@@ -15,16 +15,17 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Waits for the next operation's time; false if there is none.
+    /// Waits until the next operation is due. Returns `false` if the client must stop.
     pub(super) async fn next(&mut self) -> bool {
         sleep_until(self.next).await;
-        // An open loop: what took long is not made up for in a burst.
+        // After a slow operation, do not catch up in a burst.
         self.next = (self.next + self.gap).max(Instant::now());
         !*self.stop.borrow()
     }
 }
 
-/// Draws from the seed of a run for one of its parts: more draws in one do not shift the others.
+/// Returns an independent random stream derived from the run's seed. Extra draws from one stream do not affect the
+/// others.
 pub(crate) fn dice(seed: u64, stream: u64) -> ChaCha8Rng {
     let mut dice = ChaCha8Rng::seed_from_u64(seed);
     dice.set_stream(stream);

@@ -1,13 +1,13 @@
-//! Which producer an idempotent client is, and which epoch of it went before.
+//! The producer ID, epoch and sequence numbers of an idempotent client.
 //!
-//! Who comes after a client that threw itself away is another producer, or the same one in its next epoch. The
-//! epoch before is not dead then: now and then it wakes and writes on, where it must have been fenced.
+//! A client's replacement is either a new producer or the same producer with the next epoch. In the second case the
+//! previous epoch stays active as a zombie, and occasionally writes to partitions where it must be fenced.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Key, ProducerStamp};
 
-/// The next sequence number of each partition that something was acknowledged in.
+/// The next sequence number of each partition in which a write was acknowledged.
 type Sequences = BTreeMap<Key, u64>;
 
 /// A producer in one of its epochs.
@@ -16,37 +16,37 @@ pub(super) struct Producer {
     id: u64,
     epoch: u32,
     sequences: Sequences,
-    /// The epoch before, and where it was.
+    /// The previous epoch and its sequence numbers.
     outlived: Option<(u32, Sequences)>,
 }
 
 impl Producer {
-    /// One that never wrote.
+    /// Creates a producer that has not written yet.
     pub(super) fn new(id: u64) -> Self {
         Self { id, epoch: 0, sequences: Sequences::new(), outlived: None }
     }
 
-    /// The same in its next epoch.
+    /// Returns this producer with its next epoch.
     pub(super) fn succeeded(self) -> Self {
         let Self { id, epoch, sequences, .. } = self;
         let outlived = Some((epoch, sequences));
         Self { id, epoch: epoch + 1, sequences: Sequences::new(), outlived }
     }
 
-    /// What its next batch says.
+    /// Returns the stamp for the next batch to a partition.
     pub(super) fn stamp(&self, key: Key) -> ProducerStamp {
         ProducerStamp { id: self.id, epoch: self.epoch, seq: due(&self.sequences, key) }
     }
 
-    /// What the next batch of the epoch before says, if this one was acknowledged in the partition: nobody
-    /// may take it any more.
+    /// Returns the stamp for the previous epoch's next batch, if the current epoch has an acknowledged write in the
+    /// partition. The cluster must reject that batch.
     pub(super) fn zombie(&self, key: Key) -> Option<ProducerStamp> {
         let (epoch, sequences) = self.outlived.as_ref()?;
         let fenced = self.sequences.contains_key(&key);
         fenced.then(|| ProducerStamp { id: self.id, epoch: *epoch, seq: due(sequences, key) })
     }
 
-    /// So many records of this epoch were acknowledged.
+    /// Advances a partition's sequence number after `records` records were acknowledged in this epoch.
     pub(super) fn wrote(&mut self, key: Key, records: u32) {
         *self.sequences.entry(key).or_default() += u64::from(records);
     }

@@ -1,8 +1,8 @@
-//! Clients that append unique values and read them back, each with at most one operation under way.
+//! Clients that append unique values and read them back, each with at most one operation in flight.
 //!
-//! One client per partition stays at home: it has to do with that partition alone, and asks its leader. The others
-//! roam. A node that hangs soon holds all who roam, one request each; those at home show what the other
-//! partitions do meanwhile.
+//! One client per partition is pinned: it uses only that partition and contacts its leader. The other clients use all
+//! partitions and nodes, so a hung node soon blocks each of them on one request. The pinned clients show how the other
+//! partitions behave in the meantime.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,26 +19,26 @@ use crate::client::{Appended, Failure, Page, Told, Wanted, payload};
 use crate::cluster::name_of;
 use crate::history::{Attempt, Detail, Key, Kind, Micro, Operation, ProducerStamp, ReadMode, Sent};
 
-/// The most records of one batch.
+/// The maximum number of records per batch.
 const BATCH_MAX: u32 = 4;
-/// The most records of one poll.
+/// The maximum number of records per poll.
 const POLL_MAX: u32 = 500;
-/// The longest a poll waits for its first record.
+/// The maximum time that a poll waits for its first record.
 const POLL_WAIT_MS_MAX: u64 = 200;
 /// How far before the known end a new reader may begin.
 const TAIL_RECORDS: u64 = 200;
-/// How often an idempotent batch is sent before its client gives up.
+/// The maximum number of attempts for an idempotent batch.
 const ATTEMPTS_MAX: u32 = 6;
 
 /// A client that appends and reads.
 pub(super) struct Writer {
     actor: Actor,
-    /// What it has to do with: one, if it stays at home.
+    /// The partitions that the client uses. A pinned client has exactly one.
     keys: Vec<Key>,
     positions: BTreeMap<Key, u64>,
-    /// The furthest offset seen, over all identities.
+    /// The highest end offset seen in each partition, kept when the client process is replaced.
     ends: BTreeMap<Key, u64>,
-    /// Who this is if sends are idempotent, and tried again.
+    /// The producer state, if sends are idempotent and retried.
     producer: Option<Producer>,
     values: Arc<AtomicU64>,
 }
@@ -87,7 +87,7 @@ impl Writer {
         }
     }
 
-    /// Whom to ask next: who was asked, or at home who leads.
+    /// Sets the preferred node for the next request: `node`, or the reported leader for a pinned client.
     fn answered(&mut self, node: u8, told: &Told) {
         let leader = told.leader.filter(|_| self.is_at_home());
         self.actor.answered = Some(leader.unwrap_or(node));
@@ -97,12 +97,14 @@ impl Writer {
         self.keys.choose(&mut self.actor.dice).copied().unwrap_or_default()
     }
 
-    /// Reads some partitions from now on: where it was, or near the end, or from the beginning.
+    /// Assigns a random set of partitions. Each is read from its previous position, from near the end or from the
+    /// beginning.
     fn assign(&mut self) {
         let count = self.actor.dice.random_range(1..=self.keys.len());
         let mut keys = self.keys.iter().copied().sample(&mut self.actor.dice, count);
         keys.sort_unstable();
-        // Who goes back while it reads sees old records again, which nobody could tell from an error.
+        // Only a client without positions may seek to the beginning. Otherwise the checks could not distinguish the
+        // repeated records from an anomaly.
         let from_beginning = self.positions.is_empty() && self.actor.dice.random_ratio(1, 4);
         let begin = |key: &Key| {
             let end = self.ends.get(key).copied().unwrap_or(0);
@@ -116,7 +118,7 @@ impl Writer {
         self.actor.record(Kind::Ok, Operation::Assign(keys), detail);
     }
 
-    /// Throws itself away for no reason.
+    /// Simulates a client crash and replaces the client process.
     fn crash(&mut self) {
         self.actor.record(Kind::Invoke, Operation::Crash, Detail::default());
         self.actor.record(Kind::Info, Operation::Crash, Detail::default());
@@ -128,7 +130,8 @@ impl Writer {
         self.forget();
     }
 
-    /// What its successor does not take over. It may be the same producer, an epoch later.
+    /// Resets the state that a replacement client does not inherit. The replacement may be the same producer with the
+    /// next epoch.
     fn forget(&mut self) {
         self.positions.clear();
         if let Some(producer) = self.producer.take() {
@@ -188,14 +191,15 @@ impl Writer {
         }
     }
 
-    /// Now and then the epoch before writes instead.
+    /// Occasionally returns a stamp of the previous epoch, so that the next write must be fenced.
     fn zombie(&mut self, key: Key) -> Option<ProducerStamp> {
         let zombie = self.producer.as_ref()?.zombie(key)?;
         self.actor.dice.random_ratio(1, 8).then_some(zombie)
     }
 
-    /// Sends the same batch until it is answered, and now and then once more: it must be there once, and be told
-    /// at the same offset. What was unknown once stays unknown until it is acknowledged.
+    /// Retries a batch until it has a definite outcome or the attempts run out, and occasionally resends it after an
+    /// acknowledgement. The batch must be appended once, and every acknowledgement must report the same offset. After
+    /// one unknown outcome, only an acknowledgement makes the result definite.
     async fn insist(
         &mut self,
         first: u8,
@@ -258,7 +262,7 @@ impl Writer {
                 detail.high_watermarks.extend(high_watermark.map(|end| (key, end)));
                 detail.log_starts.extend(log_start.map(|start| (key, start)));
                 self.actor.record(Kind::Fail, asked, detail);
-                // What was trimmed is skipped; what is not there yet is asked for again.
+                // Skip trimmed records, but retry an offset that does not exist yet.
                 let next = log_start.map_or(from, |start| from.max(start));
                 self.positions.insert(key, next);
             }
@@ -293,7 +297,7 @@ impl Writer {
     }
 }
 
-/// A detail with what the answer told.
+/// Adds the leader, term and log offsets of a response to `detail`.
 pub(crate) fn with(mut detail: Detail, key: Key, told: &Told) -> Detail {
     detail.node = told.leader.map(name_of).or(detail.node);
     detail.term = told.term;
@@ -302,7 +306,7 @@ pub(crate) fn with(mut detail: Detail, key: Key, told: &Told) -> Detail {
     detail
 }
 
-/// A page as an operation; what is none of ours goes into the detail.
+/// Converts a fetched page to a poll operation. Records that fail payload validation are added to `detail` instead.
 pub(super) fn polled(key: Key, page: &Page, detail: &mut Detail) -> Operation {
     let mut seen = Vec::with_capacity(page.records.len());
     for (offset, text) in &page.records {

@@ -1,4 +1,4 @@
-//! What goes wrong in consumer groups: who owns what, and what was committed.
+//! Mutations of consumer group ownership and committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(super) fn forget_delivery(events: &mut [Event]) -> bool {
     done
 }
 
-/// Heartbeats that granted something: event, member, generation, what.
+/// Returns the heartbeats with a non-empty assignment, as event position, member, generation and partitions.
 fn holds(events: &[Event]) -> Vec<(usize, String, u64, Vec<Key>)> {
     let acts = events.iter().enumerate().filter(|(_, event)| event.kind == Kind::Ok);
     acts.filter_map(|(place, event)| match &event.operation {
@@ -100,7 +100,7 @@ pub(super) fn generation_back(events: &mut [Event]) -> bool {
     true
 }
 
-/// A commit becomes one of the member that held the partition before, in the generation of that time.
+/// Attributes a commit to a previous owner of the partition, in the generation in which that member held it.
 pub(super) fn unfence(events: &mut [Event]) -> bool {
     let holds = holds(events);
     let mut begun: BTreeMap<Process, usize> = BTreeMap::new();
