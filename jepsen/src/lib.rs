@@ -1,38 +1,39 @@
-//! Fault injection for Ottla clusters: histories under faults, and the checker that judges them.
+//! Fault injection for Ottla clusters: records client histories under faults, and checks them for anomalies.
 //!
 //! ```text
-//!   history       what clients did and the nemesis did to them: NDJSON, streamed; EDN for a second verdict
-//!   index         a history pressed together: logs, runs, copies
+//!   history       client operations and faults, streamed as NDJSON; EDN export for an independent check
+//!   index         a compact form of a history: logs, runs, replica contents
 //!   check         one anomaly per file, each a pure function over the index; the verdict
-//!   model         histories that no cluster made: clean ones, and clean ones with one thing wrong
-//!   report        the page, and the result for a build server
-//!   environment   where a cluster lives: namespaces, switch, volumes, or loopback and proxies
-//!   doctor        which of it this machine allows
-//!   cluster       the nodes' processes, and what an administrator sees of them
-//!   fault         one harm per file: it is done, undone, and its effect measured
-//!   client        one request, one outcome: ok, fail, info
-//!   workload      what clients do meanwhile
-//!   run           a schedule from a seed, the finale, the history
+//!   model         synthetic histories: valid ones, and valid ones with a single mutation
+//!   report        the HTML report, and the result for a CI server
+//!   environment   where a cluster runs: namespaces, switch and volumes, or loopback and proxies
+//!   doctor        probes which environments and faults this machine supports
+//!   cluster       the node processes, and an admin client to observe them
+//!   fault         one family of faults per file: inject, heal, measure the effect
+//!   client        sends one request and classifies its outcome: ok, fail, info
+//!   workload      the operations that clients perform during a run
+//!   run           a fault schedule from a seed, the final checks, the history
 //!   clients       real Kafka clients under faults
-//!   soak          runs that add up, by the thousand faults
-//!   sabotage      bugs that are planted, and have to be found
+//!   soak          repeated runs that accumulate thousands of faults
+//!   sabotage      planted bugs that the harness must detect
 //! ```
 //!
-//! What joins the parts, so that whoever runs clusters need not ask:
+//! The contract between the code that runs clusters and the checker:
 //!
-//! - A run writes one [`history::Event`] per line through [`history::Writer`], in the order of real time: it hands
-//!   the lines of all clients, the nemesis and the observer to one place, which stamps time and index.
-//! - A client process has one operation under way. After `info` it is never used again; a late answer is dropped.
-//! - A retry is an attempt inside its operation ([`history::Attempt`]), not a new one: an operation is what the
-//!   caller wanted. `fail` is only what certainly never happens.
-//! - Values are unique per key, and records carry who sent them, for which key, and a CRC; what does not decode
-//!   is told as an [`history::Alien`].
-//! - `assigned` in a heartbeat's answer is what the member may read from then on, in the generation of the answer; the
-//!   generation it *says* is one that it has acknowledged. A member that joins anew has a new name.
-//! - A fault tells what it measurably did, with its heal or at once; the observer tells nodes and leaders as
-//!   they change. [`check::Summary`] makes a run without effects `unknown`.
-//! - At the end every replica's copy is read, all nodes restart, and it is read again, served and from disk
-//!   ([`history::Replica`]); the header says how many replicas that must be.
+//! - A run writes one [`history::Event`] per line through [`history::Writer`], in real-time order. Events from all
+//!   clients, the nemesis and the observer go through one recorder, which assigns the time and the index.
+//! - A client process has at most one operation in flight. After an `info` outcome the process is never reused, and a
+//!   late response is dropped.
+//! - A retry is an attempt within its operation ([`history::Attempt`]), not a new operation: an operation represents
+//!   the caller's intent. `fail` is used only if the operation can never take effect.
+//! - Values are unique per key. Each record carries its sender, its key and a CRC. A record that does not decode is
+//!   reported as an [`history::Alien`].
+//! - `assigned` in a heartbeat response is what the member may read from then on, in the response's generation. The
+//!   generation that a member *sends* is one that it has acknowledged. A member that rejoins uses a new name.
+//! - A fault records its measured effect when it heals, or immediately if it has no duration. The observer records
+//!   changes of node state and leadership. [`check::Summary`] rates a run without effects as `unknown`.
+//! - At the end, every replica is read, all nodes restart, and every replica is read again. The history holds both
+//!   served data and data read from disk ([`history::Replica`]). The header states the expected number of replicas.
 
 pub mod check;
 pub mod client;

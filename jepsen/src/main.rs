@@ -1,4 +1,4 @@
-//! The `jepsen` command: reads the command line, returns the exit code.
+//! The `jepsen` command: parses the command line and dispatches to a subcommand.
 
 mod command;
 
@@ -8,31 +8,31 @@ use clap::Parser;
 
 use command::{check, clients, doctor, janitor, run, sabotage, simulate, soak};
 
-/// Does harm to Ottla clusters, and judges what came of it.
+/// Inject faults into Ottla clusters and check the resulting histories.
 #[derive(Debug, Parser)]
 #[command(name = "jepsen", version, max_term_width = 100)]
 enum Command {
-    /// Says which environment and which faults this machine allows, and what is missing
+    /// Show which environment and faults this machine supports, and what is missing
     Doctor(doctor::Arguments),
-    /// Does harm to a cluster under load, and records what came of it
+    /// Inject faults into a cluster under load, then check the recorded history
     Run(Box<run::RunArguments>),
-    /// Does again what a run did, at the same times
+    /// Repeat the fault schedule of an earlier run
     Replay(Box<run::ReplayArguments>),
-    /// Plays one of the schedules that broke others
+    /// Run a fixed fault schedule of a kind that has broken other systems
     Scenario(Box<run::ScenarioArguments>),
-    /// Runs real Kafka clients under faults: 0 valid, 1 invalid, 2 unknown
+    /// Run real Kafka clients under faults; exit code 0 is valid, 1 invalid, 2 unknown
     Clients(clients::Arguments),
-    /// Run after run, until there were thousands of faults; goes on where it was stopped
+    /// Repeat runs until thousands of faults were injected; resumes where it was stopped
     Soak(soak::Arguments),
-    /// Runs clusters in one thread, by simulated time: the same seed gives the same run
+    /// Run clusters deterministically on one thread in simulated time; the same seed gives the same run
     Simulate(simulate::Arguments),
-    /// Judges a history: 0 valid, 1 invalid, 2 unknown
+    /// Check a history; exit code 0 is valid, 1 invalid, 2 unknown
     Check(check::Arguments),
-    /// Writes a history that no cluster made, from a model that does right
+    /// Generate a synthetic history from a correct model
     Imagine(check::Imagine),
-    /// Plants bugs in the server, and fails unless every one of them is found
+    /// Enable planted bugs in the server, and fail unless every one is detected
     Sabotage(sabotage::Arguments),
-    /// Clears away what a run made, once its standard input ends
+    /// Clean up the resources of a run when standard input closes
     #[command(hide = true)]
     Janitor,
 }
@@ -57,13 +57,13 @@ fn main() -> ExitCode {
 mod tests {
     use super::*;
 
-    /// They take hours; `.ci/nightly` runs the most important ones.
+    /// The documented commands take hours, so this only parses them. `.ci/nightly` runs the most important ones.
     #[test]
     fn the_commands_of_the_documentation_are_understood() {
         let lines = include_str!("../../docs/faults.md").lines();
         let commands = lines.filter_map(|line| line.strip_prefix("cargo run --release -p jepsen "));
         let parsed = commands.map(|command| {
-            // `--` stands where the name of the program does.
+            // The `--` takes the position of the program name.
             let words = command.split_whitespace().take_while(|word| *word != "#");
             Command::try_parse_from(words).unwrap_or_else(|error| panic!("{command}: {error}"))
         });

@@ -1,8 +1,8 @@
-//! How long the harness waits for a condition before it gives up.
+//! Timeouts that scale with the machine's load.
 //!
-//! A deadline is there for what never comes. It must not end a wait because the machine is busy with something
-//! else, or the verdict would say how busy it was. So patience is spent by the share of a processor that each
-//! process gets: beside sixteen busy loops on two processors it lasts more than eight times as long.
+//! A timeout exists to detect conditions that never become true. It must not expire just because the machine is busy,
+//! or the verdict would depend on the load. A timeout is therefore consumed in proportion to the CPU share that each
+//! process gets: with sixteen busy loops on two processors, it lasts more than eight times as long.
 
 use std::fs;
 use std::future::Future;
@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-/// The load of the machine: averages over 1, 5 and 15 minutes, and `processes that want to run/all processes`.
+/// The file with the load averages over 1, 5 and 15 minutes, followed by `runnable processes/all processes`.
 const LOAD: &str = "/proc/loadavg";
-/// Between two looks at a condition that nothing announces.
+/// The polling interval for conditions that have no notification.
 pub const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// What is left of the time that a wait may take.
+/// The remaining time of a load-scaled timeout.
 #[derive(Debug)]
 pub struct Patience {
     left: Duration,
@@ -25,12 +25,12 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// So much of it, on a machine with nothing else to do.
+    /// Creates a timeout that lasts `left` on an idle machine.
     pub fn of(left: Duration) -> Self {
         Self { left, looked: Instant::now() }
     }
 
-    /// Whether nothing is left.
+    /// Returns whether the timeout has expired.
     pub fn is_over(&mut self) -> bool {
         let now = Instant::now();
         let spent = (now - self.looked).div_f64(crowding());
@@ -39,7 +39,7 @@ impl Patience {
         self.left.is_zero()
     }
 
-    /// Looks until `condition` holds; its last objection if nothing is left before.
+    /// Polls `condition` until it succeeds. On timeout, returns its last error.
     pub async fn until<T>(
         &mut self,
         mut condition: impl AsyncFnMut() -> Result<T, String>,
@@ -53,7 +53,7 @@ impl Patience {
         }
     }
 
-    /// Waits for the end of something; `None` if nothing is left before.
+    /// Waits for `work` to complete. Returns `None` on timeout.
     pub async fn within<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         loop {
@@ -66,20 +66,20 @@ impl Patience {
     }
 }
 
-/// How long something may take now that takes `time` on a machine with nothing else to do.
+/// Scales `time`, a duration on an idle machine, by the current load.
 pub fn stretched(time: Duration) -> Duration {
     time.mul_f64(crowding())
 }
 
-/// Whether time is simulated: then it goes on when nothing is left to be done, however busy the machine is.
+/// Whether time is simulated. Simulated time advances only when no task is runnable, so the load is irrelevant.
 static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
 
-/// From now on waits last as long as they say.
+/// Disables load scaling for the rest of the process, for use with simulated time.
 pub fn simulate_time() {
     IS_SIMULATED.store(true, Ordering::Relaxed);
 }
 
-/// How many processes want each processor, at least one.
+/// Returns the number of runnable processes per processor, at least 1.
 fn crowding() -> f64 {
     if IS_SIMULATED.load(Ordering::Relaxed) {
         return 1.0;
@@ -90,7 +90,7 @@ fn crowding() -> f64 {
     (wanting / processors).max(1.0)
 }
 
-/// Processes that want to run: now, or on average over the last minute if that is more.
+/// Parses the number of runnable processes: the current count or the one-minute average, whichever is higher.
 fn wanting(text: &str) -> Option<f64> {
     let mut fields = text.split_whitespace();
     let average: f64 = fields.next()?.parse().ok()?;

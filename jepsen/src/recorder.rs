@@ -1,5 +1,5 @@
-//! Writes a run's history as it happens. Every line gets its time while the file is held, so the order of
-//! lines is the order of time.
+//! Writes a run's history as it happens. Each event gets its timestamp while the writer is locked, so the lines are in
+//! time order.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::history::{Detail, Event, Header, Key, Kind, Micro, Operation, Process, Writer};
 use crate::index::Act;
 
-/// The history of a run that goes on.
+/// Records the history of a run in progress.
 pub struct Recorder {
     began: Instant,
     inner: Mutex<Inner>,
@@ -19,16 +19,16 @@ pub struct Recorder {
 
 struct Inner {
     writer: Option<Writer<BufWriter<File>>>,
-    /// Why it could not be written.
+    /// The first write error, if any.
     failure: Option<io::Error>,
     counts: Counts,
 }
 
-/// What a run looks at while it goes on.
+/// Counters that a run uses to track its progress.
 #[derive(Default)]
 struct Counts {
     ended: BTreeMap<Act, Tally>,
-    /// The newest epoch of a producer that was acknowledged in a partition.
+    /// The highest acknowledged epoch, by partition and producer id.
     epochs: HashMap<(Key, u64), u32>,
     fenced: u64,
     /// Commits that were acknowledged, by group.
@@ -58,19 +58,19 @@ impl Counts {
     }
 }
 
-/// How many operations of a kind ended how.
+/// The number of operations of one kind, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Operations that were acknowledged.
     pub ok: u64,
-    /// Certainly not appended.
+    /// Operations that certainly had no effect.
     pub fail: u64,
-    /// Operations of which it is not known.
+    /// Operations whose outcome is unknown.
     pub unknown: u64,
 }
 
 impl Recorder {
-    /// Begins a history.
+    /// Creates the history file and writes its header.
     pub fn begin(path: &Path, header: &Header) -> io::Result<Self> {
         let writer = Writer::begin(BufWriter::new(File::create(path)?), header)?;
         Ok(Self {
@@ -83,12 +83,12 @@ impl Recorder {
         })
     }
 
-    /// How long the run goes on.
+    /// Returns the time since the history began.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Writes one line. A history that cannot be written fails the run at its end.
+    /// Writes one event. A write error is returned later by `finish`, which fails the run.
     pub fn record(&self, process: Process, kind: Kind, operation: Operation, detail: Detail) {
         let mut inner = self.lock();
         inner.counts.note(kind, &operation, &detail);
@@ -104,22 +104,22 @@ impl Recorder {
         self.inner.lock()
     }
 
-    /// How the operations of a kind ended so far.
+    /// Returns the outcomes so far of one kind of operation.
     pub fn tally(&self, act: Act) -> Tally {
         self.lock().counts.ended.get(&act).copied().unwrap_or_default()
     }
 
-    /// How many writes failed whose producer had written in a newer epoch.
+    /// Returns the number of failed writes whose producer had already written with a newer epoch.
     pub fn fenced(&self) -> u64 {
         self.lock().counts.fenced
     }
 
-    /// How many commits of a group were acknowledged.
+    /// Returns the number of acknowledged offset commits of a group.
     pub fn commits(&self, group: &str) -> u64 {
         self.lock().counts.commits.get(group).copied().unwrap_or_default()
     }
 
-    /// Ends it; it is on the disk then.
+    /// Completes the history and syncs it to disk.
     pub fn finish(&self) -> io::Result<()> {
         let mut inner = self.lock();
         if let Some(error) = inner.failure.take() {

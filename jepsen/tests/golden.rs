@@ -1,4 +1,4 @@
-//! Histories with expected verdicts: `golden/NAME.ndjson`, and beside it `NAME.txt` with the verdict and the names.
+//! Checks each history `golden/NAME.ndjson` against the expected verdict and anomaly names in `NAME.txt`.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -1,4 +1,4 @@
-//! Histories survive their file: what is written is read, and a torn last line is left out and told.
+//! Tests of the history file format: events round-trip, and a torn last line is skipped and reported.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

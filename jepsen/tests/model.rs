@@ -1,4 +1,4 @@
-//! Histories of the model never fail.
+//! Tests that the checker accepts the model's histories and detects every mutation of them.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -42,7 +42,7 @@ proptest! {
     }
 }
 
-/// Each mutation is tried on histories of every workload until enough had a place for it.
+/// Applies each mutation to the first three histories, across workloads, that it is applicable to.
 #[test]
 fn each_mutation_is_found_under_its_name() {
     let workloads = [Workload::Log, Workload::Idempotent, Workload::Group];
@@ -65,14 +65,14 @@ fn each_mutation_is_found_under_its_name() {
                         found.chain(summary.allowed.keys().map(|name| name.word())).collect();
                     let (name, seed) = (mutation.name, header.seed);
                     missed.push(format!(
-                        "{} ({}, {seed}): not {name}, but {found:?}",
+                        "{} ({}, {seed}): expected {name}, found {found:?}",
                         mutation.what, header.workload
                     ));
                 }
             }
         }
         if tried == 0 {
-            missed.push(format!("{}: no history had a place for it", mutation.what));
+            missed.push(format!("{}: not applicable to any history", mutation.what));
         }
     }
     assert!(missed.is_empty(), "{}", missed.join("\n"));

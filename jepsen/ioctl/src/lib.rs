@@ -1,5 +1,5 @@
-//! Two system calls that no crate offers safely: the power cut of a file system, and a TUN device. All
-//! `unsafe` code of this workspace is in this file and in `raft/entropy`.
+//! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to simulate a power cut, and
+//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `raft/entropy`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -7,18 +7,18 @@ use std::path::Path;
 
 use rustix::ioctl::{Opcode, Setter, Updater, ioctl};
 
-/// `_IOR('X', 125, __u32)` of `linux/fs.h`; ext4, XFS and f2fs know it.
+/// `_IOR('X', 125, __u32)` from `linux/fs.h`; supported by ext4, XFS and f2fs.
 const FS_IOC_SHUTDOWN: Opcode = 0x8004_587D;
-/// Stop at once: neither data nor journal that is still in memory reaches the device.
+/// Shuts down immediately, without flushing cached data or the journal to the device.
 const SHUTDOWN_NOLOGFLUSH: u32 = 2;
 /// `_IOW('T', 202, int)` of `linux/if_tun.h`.
 const TUNSETIFF: Opcode = 0x4004_54CA;
-/// A device of layer 3.
+/// Selects a layer 3 (IP) device.
 const IFF_TUN: i16 = 0x0001;
-/// Packets come bare, without four bytes of flags and protocol in front.
+/// Omits the four-byte flags and protocol prefix from each packet.
 const IFF_NO_PI: i16 = 0x1000;
 
-/// The longest name of a network device, with its closing zero.
+/// The maximum length of a network device name, including the terminating NUL.
 const DEVICE_NAME_BYTES: usize = 16;
 
 /// `struct ifreq` of `linux/if.h`, as `TUNSETIFF` reads it: 40 bytes on 64-bit Linux.
@@ -29,8 +29,9 @@ struct InterfaceRequest {
     rest: [u8; 22],
 }
 
-/// Cuts the power of the file system mounted at `mount`: what was not flushed to its device is gone. Until
-/// it is unmounted, everything on it fails with `EIO`.
+/// Simulates a power cut of the file system mounted at `mount`, discarding all unflushed data.
+///
+/// Every operation on the file system fails with `EIO` until it is unmounted.
 pub fn cut_power(mount: &Path) -> io::Result<()> {
     let root = File::open(mount)?;
     // SAFETY: this opcode reads a `__u32` through its argument, and that is what the setter points at.
@@ -41,8 +42,10 @@ pub fn cut_power(mount: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a TUN device called `name` in the calling thread's network namespace. Each read of the file gives
-/// one IP packet that was sent into the device, each write delivers one. It is gone when the file is closed.
+/// Creates a TUN device called `name` in the calling thread's network namespace.
+///
+/// Each read from the returned file yields one IP packet that was sent to the device, and each write delivers one.
+/// Closing the file removes the device.
 pub fn open_tun(name: &str) -> io::Result<File> {
     let mut request = InterfaceRequest {
         name: [0; DEVICE_NAME_BYTES],
@@ -50,7 +53,7 @@ pub fn open_tun(name: &str) -> io::Result<File> {
         rest: [0; 22],
     };
     if name.is_empty() || name.len() >= DEVICE_NAME_BYTES {
-        let message = format!("device name {name:?}: 1 to {} bytes", DEVICE_NAME_BYTES - 1);
+        let message = format!("device name {name:?} must be 1 to {} bytes", DEVICE_NAME_BYTES - 1);
         return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
     for (to, from) in request.name.iter_mut().zip(name.bytes()) {

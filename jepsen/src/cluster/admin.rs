@@ -1,4 +1,4 @@
-//! What an administrator sees and orders over HTTP, on links that no fault touches.
+//! The harness's HTTP admin client, which queries and changes the cluster over links that faults never affect.
 
 use protocol::api::ClusterView;
 use std::collections::BTreeMap;
@@ -17,27 +17,27 @@ use crate::history::Key;
 use crate::patience::stretched;
 use ::client::Security;
 
-/// How long a question may take.
+/// The timeout for connecting and for read requests.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long an order may take: topics may have hundreds of partitions.
+/// The timeout for requests that change the cluster. It is long because topics may have hundreds of partitions.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a broker tries to append one record: then another one may be asked.
+/// How long one broker tries to append a record before the caller can try another broker.
 const APPEND_TIMEOUT_MS: u64 = 3000;
-/// How much longer than the first node the others may take to tell what they see.
+/// How long to wait for the remaining nodes once the first node has responded.
 const OTHERS_PATIENCE: Duration = Duration::from_millis(300);
 
-/// A partition as a broker tells it.
+/// The state of a partition, as reported by a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct PartitionView {
-    /// The number of the partition.
+    /// The partition number.
     pub partition: u32,
-    /// Its leader, if it has one.
+    /// The id of the leader, if there is one.
     pub leader: Option<u64>,
     /// The leader's term.
     pub leader_epoch: Option<u64>,
-    /// The nodes that have the partition.
+    /// The nodes that host a replica.
     pub replicas: Vec<u64>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub in_sync: Vec<u64>,
     /// The offset after the last committed record.
     pub high_watermark: Option<u64>,
@@ -82,7 +82,7 @@ struct HealthView {
     broken: Vec<String>,
 }
 
-/// The client of the harness itself, which no fault reaches.
+/// The harness's own HTTP client, which is never affected by network faults.
 #[derive(Clone, Debug)]
 pub struct Admin {
     http: Client,
@@ -107,12 +107,12 @@ impl Admin {
         Ok(Self { http, addresses, scheme: scheme(security), source })
     }
 
-    /// The same links, with another login.
+    /// Returns a client for the same nodes that uses the credentials in `security`.
     pub(super) fn with(&self, security: &Security) -> io::Result<Self> {
         Self::new(self.addresses.clone(), self.source, security)
     }
 
-    /// Orders something, through any node that does it.
+    /// Sends an admin request to each node in turn until one accepts it.
     pub async fn order(
         &self,
         method: Method,
@@ -126,7 +126,7 @@ impl Admin {
         .await
     }
 
-    /// What a node answers to a request.
+    /// Sends a request to node `id` and returns the response status.
     pub async fn status(
         &self,
         method: Method,
@@ -140,7 +140,7 @@ impl Admin {
         Ok(answer.status())
     }
 
-    /// The records of a partition as they come, from now on.
+    /// Opens a server-sent event stream of a partition's new records.
     pub async fn follow(&self, id: u8, path: &str) -> Result<reqwest::Response, String> {
         let asked = self.http.get(self.url(id, path)).header("accept", "text/event-stream");
         let answer = asked.send().await.and_then(reqwest::Response::error_for_status);
@@ -153,7 +153,7 @@ impl Admin {
             .map_or_else(String::new, |(_, address)| format!("{}://{address}{path}", self.scheme))
     }
 
-    /// A question or an order to a node; its deadline allows for a busy machine.
+    /// Builds a request to node `id`, with a timeout that scales with the machine's load.
     fn ask(&self, method: Method, id: u8, path: &str) -> RequestBuilder {
         let patience = if method == Method::GET { PATIENCE } else { ORDER_PATIENCE };
         self.http.request(method, self.url(id, path)).timeout(stretched(patience))
@@ -166,19 +166,19 @@ impl Admin {
         answer.json().await.map_err(|error| words(&error))
     }
 
-    /// Whether a node finds the cluster healthy; why not.
+    /// Checks whether node `id` reports the cluster as healthy. The error lists the reasons.
     pub async fn healthy(&self, id: u8) -> Result<(), String> {
         let health: HealthView = self.get(id, "/v1/cluster/health").await?;
         if health.healthy { Ok(()) } else { Err(health.reasons.join("; ")) }
     }
 
-    /// Replicas that stopped, as a node tells them: `topic-partition on node id: why`.
+    /// Returns the stopped replicas that node `id` reports, each as `topic-partition on node id: why`.
     pub async fn broken(&self, id: u8) -> Vec<String> {
         let health: Result<HealthView, String> = self.get(id, "/v1/cluster/health").await;
         health.map_or_else(|_| Vec::new(), |health| health.broken)
     }
 
-    /// Whether a node says that it can serve.
+    /// Checks whether node `id` reports that it is ready.
     pub async fn ready(&self, id: u8) -> Result<(), String> {
         let answer = self.ask(Method::GET, id, "/readyz").send().await;
         let answer = answer.map_err(|error| words(&error))?;
@@ -188,7 +188,7 @@ impl Admin {
         Err(answer.text().await.unwrap_or_default())
     }
 
-    /// Who leads the metadata, as the first node that knows tells it.
+    /// Returns the controller, as reported by the first node that knows it.
     pub async fn controller(&self) -> Option<u8> {
         for (id, _) in &self.addresses {
             if let Ok(ClusterView { controller: Some(leader), .. }) =
@@ -200,7 +200,7 @@ impl Admin {
         None
     }
 
-    /// Who coordinates a group, as the first node that knows tells it.
+    /// Returns a group's coordinator, as reported by the first node that knows it.
     pub async fn coordinator(&self, group: &str) -> Option<u8> {
         let path = format!("/v1/groups/{group}");
         for (id, _) in &self.addresses {
@@ -211,15 +211,15 @@ impl Admin {
         None
     }
 
-    /// The clock of a node, as its answers tell it.
+    /// Returns a node's wall-clock time, taken from the `Date` header of its response.
     pub async fn date(&self, id: u8) -> Result<String, String> {
         let answer = self.ask(Method::GET, id, "/livez").send().await;
         let answer = answer.map_err(|error| words(&error))?;
         let date = answer.headers().get("date").and_then(|date| date.to_str().ok());
-        date.map(str::to_owned).ok_or_else(|| "its answer has no date".to_owned())
+        date.map(str::to_owned).ok_or_else(|| "the response has no Date header".to_owned())
     }
 
-    /// Makes a topic, through any node that does it.
+    /// Creates a topic through the first node that accepts the request.
     pub async fn create_topic(
         &self,
         topic: &str,
@@ -235,7 +235,7 @@ impl Admin {
         .await
     }
 
-    /// Gives a topic more partitions, through any node that does it.
+    /// Increases a topic's partition count through the first node that accepts the request.
     pub async fn add_partitions(&self, topic: &str, partitions: u32) -> Result<(), String> {
         let path = format!("/v1/topics/{topic}");
         self.by_any(async |id| {
@@ -246,7 +246,7 @@ impl Admin {
         .await
     }
 
-    /// Has a partition's replicas move to these nodes, through any node that does it.
+    /// Starts reassigning a partition to the nodes in `replicas`.
     pub async fn move_partition(
         &self,
         topic: &str,
@@ -259,12 +259,12 @@ impl Admin {
         .await
     }
 
-    /// Has all replicas of a node go to others, through any node that does it.
+    /// Starts moving all replicas off `node`.
     pub async fn move_away_from(&self, node: u8) -> Result<(), String> {
         self.order_moves(&json!({"away_from": [node]})).await
     }
 
-    /// Has each partition of a topic get so many replicas, through any node that does it.
+    /// Starts changing the replication factor of every partition of a topic.
     pub async fn set_replicas(&self, topic: &str, replicas: usize) -> Result<(), String> {
         self.order_moves(&json!({"topic": topic, "replication_factor": replicas})).await
     }
@@ -277,26 +277,26 @@ impl Admin {
         .await
     }
 
-    /// Whether a broker belongs to the cluster and answers, as any other node tells it.
+    /// Checks whether some node reports `broker` as a live member of the cluster.
     pub async fn has_joined(&self, broker: u8) -> Result<(), String> {
         self.by_any(async |id| {
             let BrokersView { brokers } = self.get(id, "/v1/brokers").await?;
             let is_there = brokers.iter().any(|view| view.id == broker && view.alive);
-            if is_there { Ok(()) } else { Err(format!("broker {broker} does not answer")) }
+            if is_there { Ok(()) } else { Err(format!("broker {broker} does not respond")) }
         })
         .await
     }
 
-    /// Whether no replica is moving, as any node tells it.
+    /// Checks whether some node reports that no replica move is in progress.
     pub async fn nothing_moves(&self) -> Result<(), String> {
         self.by_any(async |id| {
             let MovesView { moves } = self.get(id, "/v1/moves").await?;
-            if moves.is_empty() { Ok(()) } else { Err(format!("{} groups move", moves.len())) }
+            if moves.is_empty() { Ok(()) } else { Err(format!("{} moves pending", moves.len())) }
         })
         .await
     }
 
-    /// Whether a node can be stopped while everything goes on; else what is in the way.
+    /// Checks whether `node` can be stopped without loss of availability. The error lists the blockers.
     pub async fn safe_to_stop(&self, node: u8) -> Result<(), String> {
         let path = format!("/v1/brokers/{node}/safe-to-stop");
         self.by_any(async |id| {
@@ -306,7 +306,7 @@ impl Admin {
         .await
     }
 
-    /// Deletes a topic, through any node that does it; one that is gone already is as good.
+    /// Deletes a topic through the first node that accepts the request. Succeeds if the topic does not exist.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), String> {
         let path = format!("/v1/topics/{topic}");
         let done =
@@ -317,13 +317,13 @@ impl Admin {
         .await
     }
 
-    /// Appends a record to partition 0 of a topic, through the first node; else the code of the error and its words.
+    /// Appends a record to partition 0 of a topic through the first node. The error holds the error code and message.
     pub async fn append(&self, topic: &str) -> Result<(), (Option<u64>, String)> {
         let first = self.addresses.first().ok_or_else(|| (None, "no node".to_owned()))?;
         self.append_through(first.0, topic).await
     }
 
-    /// The same through another node.
+    /// Appends a record to partition 0 of a topic through node `id`. The error holds the error code and message.
     pub async fn append_through(&self, id: u8, topic: &str) -> Result<(), (Option<u64>, String)> {
         let path =
             format!("/v1/topics/{topic}/partitions/0/records?timeout_ms={APPEND_TIMEOUT_MS}");
@@ -349,8 +349,9 @@ impl Admin {
         Err(last)
     }
 
-    /// Every partition of a topic. All nodes are asked at once; of two that name a leader, the one of the
-    /// newer term is believed.
+    /// Returns the state of every partition of a topic.
+    ///
+    /// Queries all nodes concurrently. If they disagree about a leader, the report with the higher term wins.
     pub async fn partitions(
         &self,
         topic: &str,
@@ -365,7 +366,7 @@ impl Admin {
         let mut deadline = Instant::now() + stretched(patience);
         while let Ok(Some(told)) = timeout_at(deadline, asked.join_next()).await {
             if matches!(told, Ok(Some(_))) {
-                // One that hangs is not waited for.
+                // Once one node has responded, do not wait long for a node that hangs.
                 deadline = deadline.min(Instant::now() + stretched(OTHERS_PATIENCE));
             }
             for view in told.ok().flatten().into_iter().flat_map(|topic| topic.partitions) {
@@ -395,12 +396,12 @@ async fn accepted(
     Err(format!("{status}: {}", answer.text().await.unwrap_or_default()))
 }
 
-/// How a cluster is reached that is known by this.
+/// Returns the URL scheme for `security`: `https` if it has a CA certificate, otherwise `http`.
 pub(crate) fn scheme(security: &Security) -> &'static str {
     if security.authority.is_some() { "https" } else { "http" }
 }
 
-/// An error with its causes.
+/// Formats an error with its chain of sources.
 pub(crate) fn words(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

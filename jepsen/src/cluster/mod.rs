@@ -1,5 +1,4 @@
-//! The cluster under test: its nodes' processes on the ground of an [`Environment`], and what an
-//! administrator sees of it.
+//! The cluster under test: the node processes that run in an [`Environment`], and an admin client to observe them.
 
 mod admin;
 
@@ -23,39 +22,39 @@ use crate::history::{Header, Key, Leadership, Partition};
 use crate::patience::Patience;
 use ::client::Security;
 
-/// What the nodes prove to each other, and who is a stranger to their groups only.
+/// The shared secret for peer authentication. The `stranger` fault uses it too, to connect as a non-member.
 pub(crate) const CLUSTER_SECRET: &str = "the secret of a cluster under test";
-/// The file with it, beside a node's data.
+/// The name of the file that holds the cluster secret, next to a node's data directory.
 const SECRET_FILE: &str = "secret";
-/// How long a node may take to end in good order.
+/// The timeout for a graceful shutdown.
 const END_PATIENCE: Duration = Duration::from_mins(1);
-/// Lines of the log of a node that ended: what it said last.
+/// The number of final log lines to report for a node that has exited.
 const LAST_LINES: usize = 10;
-/// How long the observer's look may take: a broker waits two seconds for those that are silent.
+/// The timeout for querying partition state. It allows for a broker waiting two seconds for unresponsive peers.
 const VIEW_PATIENCE: Duration = Duration::from_secs(4);
 
-/// What is started.
+/// The server under test and its configuration.
 #[derive(Clone, Debug)]
 pub struct Product {
     /// The server's binary.
     pub binary: PathBuf,
-    /// Its storage engine.
+    /// The storage engine.
     pub engine: String,
-    /// More flags for every node.
+    /// Additional command-line flags for every node.
     pub flags: Vec<String>,
-    /// More variables of every node's environment.
+    /// Additional environment variables for every node.
     pub variables: Vec<(String, String)>,
-    /// The topic that everything is about.
+    /// The topic that the workload uses.
     pub topic: String,
-    /// How many partitions it has.
+    /// The topic's partition count.
     pub partitions: u32,
-    /// Whether it encrypts all connections, and has its clients log in.
+    /// Whether the cluster is secured: all connections use TLS and clients must authenticate.
     pub is_closed: bool,
 }
 
-/// A node: its place outlives its process.
+/// A node of the cluster. Its addresses and data persist across process restarts.
 pub struct Node {
-    /// Where it is.
+    /// The node's addresses and directories.
     pub site: Site,
     server: Mutex<Server>,
     variables: parking_lot::Mutex<Vec<(String, String)>>,
@@ -63,29 +62,29 @@ pub struct Node {
 
 /// The cluster under test.
 pub struct Cluster {
-    /// In the order of their ids.
+    /// The nodes, ordered by id.
     pub nodes: Vec<Node>,
-    /// The place of guests: nodes that a fault has join, one after the other.
+    /// The slot for guests: temporary nodes that a fault adds to the cluster, one at a time.
     guest: Node,
     guests: AtomicU8,
-    /// What passes between them.
+    /// The network links between all hosts.
     pub links: Arc<Links>,
-    /// Who looks on.
+    /// The admin client that observes the cluster.
     pub admin: Admin,
     /// The server that its nodes run.
     pub product: Product,
-    /// Clears everything away in the end.
+    /// Releases all resources when the run ends.
     pub janitor: Arc<Janitor>,
-    /// What clients show it, and what they believe; nothing of it unless it is closed.
+    /// The client credentials and trusted CA. Empty for an unsecured cluster.
     pub security: Security,
 }
 
 impl Cluster {
-    /// On this ground, not started.
+    /// Sets up a cluster in `environment` without starting its nodes.
     pub fn prepare(environment: &mut Environment, product: Product) -> io::Result<Self> {
         let source = environment.source(Host::Admin);
         let sites = std::mem::take(&mut environment.sites);
-        let guest = environment.guest.take().ok_or_else(|| io::Error::other("no place is left"))?;
+        let guest = environment.guest.take().ok_or_else(|| io::Error::other("no guest site left"))?;
         let node = |site: Site, host| Node {
             server: Mutex::new(environment.server(host)),
             site,
@@ -114,31 +113,31 @@ impl Cluster {
         })
     }
 
-    /// What a user sees and orders; without a name, somebody who does not log in.
+    /// Returns an admin client that authenticates as `user`, or an anonymous one for `None`.
     pub fn as_user(&self, user: Option<(&str, &str)>) -> io::Result<Admin> {
         let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
         self.admin.with(&Security { user, ..self.security.clone() })
     }
 
-    /// How many nodes may fail.
+    /// Returns the number of node failures that the cluster tolerates.
     pub fn minority(&self) -> usize {
         self.nodes.len().saturating_sub(1) / 2
     }
 
-    /// Every node's id.
+    /// Returns the ids of all nodes.
     pub fn ids(&self) -> impl Iterator<Item = u8> {
         self.nodes.iter().map(|node| node.site.id)
     }
 
-    /// The id of the next guest, which no node ever had; none once they are used up.
+    /// Allocates a new id for a guest node. Returns `None` when the ids are exhausted.
     pub fn next_guest(&self) -> Option<u8> {
         GUEST_FIRST.checked_add(self.guests.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A node, or the guest.
+    /// Returns the node with this id, or the guest slot for a guest id.
     ///
     /// # Panics
-    /// If there is none with this id.
+    /// Panics if no node has this id.
     pub fn node(&self, id: u8) -> &Node {
         if id >= GUEST_FIRST {
             return &self.guest;
@@ -146,12 +145,12 @@ impl Cluster {
         self.nodes.iter().find(|node| node.site.id == id).expect("ids come from this cluster")
     }
 
-    /// A key per partition.
+    /// Returns the history key of each partition.
     pub fn keys(&self) -> impl Iterator<Item = Key> + use<> {
         (0..self.product.partitions).map(Key)
     }
 
-    /// What a history's header says of it.
+    /// Records the nodes, partitions, engine and binary in a history header.
     pub fn describe(&self, header: &mut Header) {
         header.nodes = self.nodes.iter().map(|node| name_of(node.site.id)).collect();
         let topic = &self.product.topic;
@@ -184,7 +183,7 @@ impl Cluster {
             say("initial", all.collect::<Vec<_>>().join(","));
         }
         say("engine", self.product.engine.clone());
-        // Replicas move when a fault moves them.
+        // Disable automatic balancing, so that only faults move replicas.
         say("balance-every-ms", "0".to_owned());
         say("cluster-secret-file", site.data.with_file_name(SECRET_FILE).display().to_string());
         if self.product.is_closed {
@@ -202,13 +201,13 @@ impl Cluster {
         }
     }
 
-    /// Sets variables of a node's environment, from its next start on.
+    /// Sets a node's environment variables. They take effect at its next start.
     pub fn set_variables(&self, id: u8, variables: Vec<(String, String)>) {
         let of_node = &self.node(id).variables;
         *of_node.lock() = variables;
     }
 
-    /// Starts a node, on the data it has.
+    /// Starts a node with its existing data.
     pub async fn start(&self, id: u8) -> io::Result<()> {
         let node = self.node(id);
         fs::create_dir_all(&node.site.data)?;
@@ -217,47 +216,47 @@ impl Cluster {
         node.server.lock().await.start(&launch)
     }
 
-    /// `kill -9`; nothing if it has no process.
+    /// Kills a node with SIGKILL. Does nothing if it is not running.
     pub async fn kill(&self, id: u8) -> io::Result<()> {
         self.node(id).server.lock().await.kill().await
     }
 
-    /// Stops a node where it stands.
+    /// Pauses a node with SIGSTOP.
     pub async fn pause(&self, id: u8) -> io::Result<()> {
         self.node(id).server.lock().await.pause()
     }
 
-    /// Lets it go on.
+    /// Resumes a paused node with SIGCONT.
     pub async fn resume(&self, id: u8) -> io::Result<()> {
         self.node(id).server.lock().await.resume()
     }
 
-    /// Ends a node in good order.
+    /// Shuts a node down gracefully with SIGTERM. Fails unless it exits successfully.
     pub async fn terminate(&self, id: u8) -> io::Result<()> {
         let status = self.node(id).server.lock().await.terminate(END_PATIENCE).await?;
         if status.success() {
             return Ok(());
         }
-        Err(io::Error::other(format!("{} ended with {status} after SIGTERM", name_of(id))))
+        Err(io::Error::other(format!("{} exited with {status} after SIGTERM", name_of(id))))
     }
 
-    /// Waits until a node has ended by itself; whether it did.
+    /// Waits for a node to exit on its own, and returns whether it did so before the timeout.
     pub async fn ends_within(&self, id: u8, patience: Duration) -> bool {
         self.node(id).server.lock().await.until_ended(patience).await.is_ok()
     }
 
-    /// What a node's process does.
+    /// Returns the state of a node's process.
     pub async fn life(&self, id: u8) -> Life {
         self.node(id).server.lock().await.life().unwrap_or(Life::None)
     }
 
-    /// A node's process id, if it runs.
+    /// Returns a node's process id. Fails if it is not running.
     pub async fn process(&self, id: u8) -> io::Result<u32> {
         let process = self.node(id).server.lock().await.process();
         process.ok_or_else(|| io::Error::other(format!("{} has no process", name_of(id))))
     }
 
-    /// Starts all nodes, waits until they are one healthy cluster, and makes the topic.
+    /// Starts all nodes, waits until the cluster is healthy, and creates the topic.
     pub async fn found(&self, patience: Duration) -> io::Result<()> {
         for id in self.ids() {
             self.start(id).await?;
@@ -268,12 +267,13 @@ impl Cluster {
         let made = patience.until(async || {
             self.admin.create_topic(&self.product.topic, self.product.partitions, replicas).await
         });
-        made.await.map_err(|why| io::Error::other(format!("the topic cannot be made: {why}")))?;
+        made.await.map_err(|why| io::Error::other(format!("cannot create the topic: {why}")))?;
         self.until_in_sync(&mut patience).await
     }
 
-    /// Waits until every node finds the cluster healthy. Not for a node that has ended: nobody starts it again, and
-    /// the last lines of its log say why.
+    /// Waits until every node reports the cluster as healthy.
+    ///
+    /// Fails immediately if a node has exited, because nothing would restart it. The error includes the end of its log.
     pub async fn until_healthy(&self, patience: &mut Patience) -> io::Result<()> {
         for id in self.ids() {
             let healthy = patience.until(async || match self.first_ended().await {
@@ -288,18 +288,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// How the first node ended that has no process, with the last lines of its log.
+    /// Describes the first node that is not running: its exit status and the last lines of its log.
     async fn first_ended(&self) -> Option<String> {
         for id in self.ids() {
             let how = match self.life(id).await {
                 Life::Runs | Life::Paused => continue,
-                Life::Ended(status) => format!("ended with {status}"),
-                Life::None => "has ended".to_owned(),
+                Life::Ended(status) => format!("exited with {status}"),
+                Life::None => "has exited".to_owned(),
             };
             let text = self.log_text(id);
             let lines: Vec<&str> = text.lines().collect();
             let last = lines.get(lines.len().saturating_sub(LAST_LINES)..).unwrap_or_default();
-            return Some(format!("{} {how}; its log ends so:\n{}", name_of(id), last.join("\n")));
+            return Some(format!("{} {how}; last log lines:\n{}", name_of(id), last.join("\n")));
         }
         None
     }
@@ -321,17 +321,17 @@ impl Cluster {
         in_sync.await.map_err(|why| io::Error::other(format!("not in sync: {why}")))
     }
 
-    /// Every partition as the leader of the newest term sees it.
+    /// Returns the state of every partition of the workload's topic, preferring reports with the highest term.
     pub async fn view(&self) -> BTreeMap<Key, PartitionView> {
         self.view_of(&self.product.topic).await
     }
 
-    /// The same of another topic.
+    /// Returns the state of every partition of `topic`, preferring reports with the highest term.
     pub async fn view_of(&self, topic: &str) -> BTreeMap<Key, PartitionView> {
         self.admin.partitions(topic, VIEW_PATIENCE).await
     }
 
-    /// Who leads what.
+    /// Returns the leader and term of each partition.
     pub async fn leaders(&self) -> BTreeMap<Key, Leadership> {
         let seen = self.view().await.into_iter().filter_map(|(key, view)| {
             let term = view.leader_epoch?;
@@ -340,21 +340,21 @@ impl Cluster {
         seen.collect()
     }
 
-    /// The node that leads a partition, with its term.
+    /// Returns a partition's leader and term.
     pub async fn leader_of(&self, key: Key) -> Option<(u8, u64)> {
         let view = self.view().await;
         let partition = view.get(&key)?;
         Some((u8::try_from(partition.leader?).ok()?, partition.leader_epoch?))
     }
 
-    /// What a node has said so far.
+    /// Returns everything that a node has logged so far.
     pub fn log_text(&self, id: u8) -> String {
         fs::read(&self.node(id).site.log)
             .map_or_else(|_| String::new(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 }
 
-/// A node's name in histories.
+/// Returns the name that histories use for a node.
 pub fn name_of(id: u8) -> String {
     Host::Node(id).to_string()
 }
@@ -363,15 +363,15 @@ fn name_of_u64(id: u64) -> String {
     format!("n{id}")
 }
 
-/// Where the certificates of a cluster are: beside the logs of its nodes, under a name that no real cluster's have.
+/// Returns the cluster's certificate directory. It is next to the node logs, under a name that no real cluster uses.
 pub(crate) fn security_folder(site: &Site) -> PathBuf {
     site.log.with_file_name("jepsen-certificates")
 }
 
-/// Has the product make the certificates of its nodes, and its first administrator.
+/// Runs `ottla security init` to create the node certificates and the first administrator.
 fn close(product: &Product, nodes: &[Node]) -> io::Result<Security> {
     let folder = nodes.first().map(|node| security_folder(&node.site)).unwrap_or_default();
-    // Those of an earlier run in this directory, whose other files are replaced too.
+    // Remove the certificates of an earlier run in this directory; its other files are overwritten too.
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
     }
@@ -384,7 +384,7 @@ fn close(product: &Product, nodes: &[Node]) -> io::Result<Security> {
     let output = command.output()?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(io::Error::other(format!("no certificates: {why}")));
+        return Err(io::Error::other(format!("cannot create certificates: {why}")));
     }
     let user = fs::read_to_string(folder.join("admin.password"))?;
     let authority = Some(fs::read(folder.join("ca.crt"))?);

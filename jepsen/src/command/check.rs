@@ -1,4 +1,4 @@
-//! `jepsen check`: judges a history; `jepsen imagine`: writes one that no cluster made.
+//! `jepsen check`, which checks a history, and `jepsen imagine`, which generates a synthetic one.
 
 use std::error::Error;
 use std::fs::File;
@@ -15,58 +15,58 @@ use jepsen::report::{Excerpt, Failover, Failovers, Report, failovers};
 
 use super::{UNKNOWN, failed, say};
 
-/// What is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Lines for a person
+    /// Human-readable text
     Text,
     /// The summary as JSON
     Json,
 }
 
-/// What `check` takes.
+/// The arguments of `jepsen check`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// The history, as newline-delimited JSON
     history: PathBuf,
-    /// What to print
+    /// The output format
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
-    /// Write it as `jepsen.tests.kafka` reads it, for a second verdict
+    /// Export the history as EDN, for an independent check by `jepsen.tests.kafka`
     #[arg(long, value_name = "FILE")]
     edn: Option<PathBuf>,
-    /// Write the report, one self-contained page
+    /// Write the report as a self-contained HTML page
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Write the result for a build server
+    /// Write the result as a test report in XML, for a CI server
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
     /// Write the summary as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Print how long it took and how much memory at most
+    /// Print the checker's run time and peak memory use
     #[arg(long)]
     measure: bool,
 }
 
-/// What `imagine` takes.
+/// The arguments of `jepsen imagine`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Imagine {
-    /// Where to write it
+    /// The file to write the history to
     history: PathBuf,
-    /// All choices follow from it
+    /// The seed for all random choices
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many operations
+    /// The number of operations
     #[arg(long, default_value_t = 10_000)]
     operations: u64,
-    /// What clients do: log, idempotent, group, compacted
+    /// The workload: log, idempotent, group or compacted
     #[arg(long, default_value = "log", value_parser = workload)]
     workload: Workload,
-    /// Operations between two faults; 0 for none
+    /// The number of operations between faults; 0 disables faults
     #[arg(long, default_value_t = 2_000)]
     fault_every: u64,
-    /// Spoil it with the n-th mutation
+    /// Corrupt the history with the N-th mutation
     #[arg(long, value_name = "N")]
     mutation: Option<usize>,
 }
@@ -77,15 +77,15 @@ fn workload(word: &str) -> Result<Workload, String> {
         "idempotent" => Ok(Workload::Idempotent),
         "group" => Ok(Workload::Group),
         "compacted" => Ok(Workload::Compacted),
-        other => Err(format!("no workload {other}")),
+        other => Err(format!("unknown workload {other}")),
     }
 }
 
-/// What a history was found to be.
+/// The result of checking a history.
 pub(crate) struct Judged {
-    /// The verdict, and why.
+    /// The verdict and its reasons.
     pub(crate) summary: Summary,
-    /// How soon partitions that were hit acknowledged again.
+    /// How long each partition affected by a fault took to acknowledge writes again.
     pub(crate) failovers: Vec<Failover>,
 }
 
@@ -105,7 +105,7 @@ fn open(history: &Path) -> Result<Reader<BufReader<File>>, Box<dyn Error>> {
 }
 
 impl Arguments {
-    /// What is written after a run, beside its history.
+    /// Returns the arguments for checking a run's history, with the reports written next to it.
     pub(crate) fn of_run(history: &Path) -> Self {
         Self {
             history: history.to_owned(),
@@ -118,7 +118,7 @@ impl Arguments {
         }
     }
 
-    /// The same, and the history for a second verdict.
+    /// Also exports the history to `file` as EDN, for an independent check.
     pub(crate) fn with_edn(self, file: PathBuf) -> Self {
         Self { edn: Some(file), ..self }
     }
@@ -130,7 +130,7 @@ pub(crate) fn judge(arguments: &Arguments) -> Result<Judged, Box<dyn Error>> {
         .map_err(|error| format!("{}: {error}", arguments.history.display()))?;
     let summary = jepsen::check::check(&index);
     let seconds = began.elapsed().as_secs_f64();
-    // A second pass for the lines around the anomalies: the index keeps none.
+    // Read the history again for the events around each anomaly, which the index does not retain.
     let excerpt = Excerpt::read(&summary, open(&arguments.history)?)?;
     let report = Report { index: &index, summary: &summary, excerpt: &excerpt };
     match arguments.format {
@@ -140,7 +140,7 @@ pub(crate) fn judge(arguments: &Arguments) -> Result<Judged, Box<dyn Error>> {
     if arguments.measure {
         let operations = index.ops.len();
         let peak = peak_bytes().map_or("unknown".to_owned(), |kib| format!("{} MiB", kib / 1024));
-        say(format_args!("{operations} operations in {seconds:.2} s, at most {peak} of memory"));
+        say(format_args!("{operations} operations in {seconds:.2} s, peak memory {peak}"));
     }
     if let Some(to) = &arguments.edn {
         let to = BufWriter::new(File::create(to)?);
@@ -163,17 +163,17 @@ fn tell(index: &Index, summary: &Summary) {
     say(format_args!("{}: {} events, {:.1} s", summary.verdict, summary.events, summary.seconds));
     say(format_args!("acknowledged {}, lost {}", summary.acknowledged, summary.lost));
     if summary.fenced > 0 {
-        say(format_args!("  {} writes of producers' older epochs were refused", summary.fenced));
+        say(format_args!("  {} writes with a stale producer epoch were fenced", summary.fenced));
     }
     if summary.compacted_away > 0 {
         say(format_args!("  {} records were compacted away", summary.compacted_away));
     }
     for reason in &summary.reasons {
-        say(format_args!("  unproved: {reason}"));
+        say(format_args!("  inconclusive: {reason}"));
     }
     for (name, coverage) in &summary.faults {
         let (injected, effective) = (coverage.injected, coverage.effective);
-        say(format_args!("  fault {name}: {injected} injected, {effective} with effect"));
+        say(format_args!("  fault {name}: {injected} injected, {effective} effective"));
     }
     for (name, waits) in &Failovers::of(index).by_fault {
         say(format_args!("  failover after {name}: {waits}"));
@@ -190,7 +190,7 @@ fn tell(index: &Index, summary: &Summary) {
     }
 }
 
-/// The most memory this process ever had, in KiB.
+/// Returns the peak resident memory of this process, in KiB.
 fn peak_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
@@ -221,9 +221,9 @@ fn write(arguments: &Imagine) -> Result<(), Box<dyn Error>> {
         let mutation = model::mutation::MUTATIONS.get(nth).ok_or("no such mutation")?;
         let mut events = model::events(&shape);
         if !mutation.apply(&mut events) {
-            return Err(format!("no place for it: {}", mutation.what).into());
+            return Err(format!("mutation does not apply to this history: {}", mutation.what).into());
         }
-        say(format_args!("{}: to be found as {}", mutation.what, mutation.name));
+        say(format_args!("{}: expected anomaly {}", mutation.what, mutation.name));
         events.iter_mut().try_for_each(|event| writer.append(event))?;
     } else {
         model::run(&shape, &mut |mut event| {

@@ -9,10 +9,10 @@ use jepsen::fault::Kind;
 
 use super::{failed, say};
 
-/// What `doctor` takes.
+/// The arguments of `jepsen doctor`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Where trial files go; removed again
+    /// A scratch directory, which is deleted afterwards with all its contents
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! `jepsen janitor`: never called by a person.
+//! `jepsen janitor`: the internal cleanup process that each run starts.
 
 use std::io;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! One file per verb.
+//! The subcommands of `jepsen`.
 
 pub(crate) mod check;
 pub(crate) mod clients;
@@ -13,29 +13,29 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::{Command, ExitCode};
 
-/// Neither pass nor failure: the harness itself could not do its work.
+/// The exit code for an inconclusive result, including a failure of the harness itself.
 const UNKNOWN: u8 = 2;
 
-/// A line on standard output; who reads it may be gone.
+/// Prints a line to standard output, ignoring errors such as a closed pipe.
 fn say(line: impl Display) {
     drop(writeln!(io::stdout(), "{line}"));
 }
 
-/// The end of a command whose harness failed.
+/// Reports a failure of the harness and returns the exit code for it.
 fn failed(error: impl Display) -> ExitCode {
     drop(writeln!(io::stderr(), "jepsen: {error}"));
     ExitCode::from(UNKNOWN)
 }
 
-/// A subcommand of cargo, in this command's own profile.
+/// Prepares a cargo subcommand that uses the same build profile as this program.
 fn cargo(subcommand: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.arg(subcommand);
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }
-    // `cargo run` describes this package in the environment. Build scripts that read it would run again, here and at
-    // the next build outside.
+    // `cargo run` sets variables that describe this package. Remove them, or build scripts that read them would rerun,
+    // both now and in the next ordinary build.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -52,6 +52,6 @@ fn build_server(options: &[&str]) -> io::Result<()> {
     if status.success() {
         Ok(())
     } else {
-        Err(io::Error::other(format!("cargo build ended with {status}")))
+        Err(io::Error::other(format!("cargo build exited with {status}")))
     }
 }

@@ -1,4 +1,4 @@
-//! `jepsen run`, `jepsen replay` and `jepsen scenario`: all are a schedule that is carried out.
+//! `jepsen run`, `jepsen replay` and `jepsen scenario`, each of which executes a fault schedule.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,79 +18,80 @@ use jepsen::workload::Workload;
 
 use super::{UNKNOWN, build_server, check, failed, say};
 
-/// What every run takes.
+/// The arguments shared by `run`, `replay` and `scenario`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Common {
-    /// All choices follow from it; drawn if missing
+    /// The seed for all random choices; random by default
     #[arg(long)]
     seed: Option<u64>,
-    /// How long the load lasts at least, in seconds (`150` or `150s`); it goes on until enough was seen
+    /// The minimum load duration in seconds (`150` or `150s`); the run continues until it has enough coverage
     #[arg(long, value_parser = seconds)]
     time: Option<Duration>,
-    /// How many nodes
+    /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: u8,
-    /// What the clients do
+    /// The client workload
     #[arg(long, value_enum, default_value = "log")]
     workload: Workload,
     /// The storage engine
     #[arg(long, default_value = "segment", value_parser = ["segment", "sled"])]
     engine: String,
-    /// Where the cluster lives: `namespaces` or `loopback`; the strongest possible one if missing
+    /// Where the cluster runs: `namespaces` or `loopback`; by default namespaces, if this machine supports them
     #[arg(long, value_parser = ground)]
     environment: Option<Ground>,
-    /// The server's binary; built with cargo if missing
+    /// The server binary; by default it is built with cargo
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Where history, schedule and logs go
+    /// The directory for the history, the schedule and the logs
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// How many partitions
+    /// The number of partitions
     #[arg(long, default_value_t = 4)]
     partitions: u32,
-    /// Closes the cluster to strangers: TLS everywhere, and clients that log in
+    /// Run a secured cluster, with TLS on all connections and client authentication
     #[arg(long)]
     secure: bool,
-    /// How many clients
+    /// The number of clients
     #[arg(long, default_value_t = 12)]
     clients: u32,
-    /// How many operations a second they begin, at most
+    /// The maximum number of operations that the clients start per second
     #[arg(long, default_value_t = 250)]
     rate: u32,
 }
 
-/// What `run` takes.
+/// The arguments of `jepsen run`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArguments {
     #[command(flatten)]
     common: Common,
-    /// A run that has a name
+    /// A predefined set of faults and a run time
     #[arg(long, value_enum, conflicts_with = "faults")]
     profile: Option<Profile>,
-    /// Of a profile, only what this machine allows; without it the run proves nothing if something is missing
+    /// Require only the profile's faults that this machine supports; otherwise a missing fault makes the run
+    /// inconclusive
     #[arg(long, requires = "profile")]
     possible: bool,
-    /// Faults or classes of them, with commas; all that are possible if missing, `none` for none
+    /// Comma-separated faults or fault classes, or `none`; by default all supported faults
     #[arg(long, value_delimiter = ',')]
     faults: Vec<String>,
 }
 
-/// What `replay` takes.
+/// The arguments of `jepsen replay`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplayArguments {
     #[command(flatten)]
     common: Common,
-    /// The `schedule.json` that a run left
+    /// The `schedule.json` of an earlier run
     #[arg(long, value_name = "FILE")]
     schedule: PathBuf,
 }
 
-/// What `scenario` takes.
+/// The arguments of `jepsen scenario`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ScenarioArguments {
     #[command(flatten)]
     common: Common,
-    /// Which one; all are listed if missing
+    /// The scenario to run; omit it to list all scenarios
     name: Option<String>,
 }
 
@@ -99,23 +100,23 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     number
         .parse()
         .map(Duration::from_secs)
-        .map_err(|error| format!("{text:?} is no number of seconds: {error}"))
+        .map_err(|error| format!("{text:?} is not a number of seconds: {error}"))
 }
 
 pub(super) fn ground(text: &str) -> Result<Ground, String> {
     let found =
         [Ground::Namespaces, Ground::Loopback].into_iter().find(|it| it.to_string() == text);
-    found.ok_or_else(|| "namespaces and loopback are possible".to_owned())
+    found.ok_or_else(|| "expected namespaces or loopback".to_owned())
 }
 
-/// What this machine and these settings allow.
+/// The environment and the faults that this machine and these settings support.
 pub(super) struct Possible {
     pub(super) ground: Ground,
     pub(super) kinds: Vec<Kind>,
 }
 
 impl Common {
-    /// What the runs of a soak have in common.
+    /// Returns the settings that all runs of a soak test share.
     pub(super) fn of_soak(environment: Option<Ground>) -> Self {
         Self {
             seed: None,
@@ -142,7 +143,7 @@ impl Common {
         Self { binary, dir: Some(dir), ..Self::of_soak(environment) }
     }
 
-    /// One run of a soak.
+    /// Returns the settings for one run of a soak test.
     pub(super) fn of_plan(plan: &Plan, binary: PathBuf, dir: PathBuf) -> Self {
         let (clients, rate) = plan.intensity.clients();
         Self {
@@ -216,19 +217,19 @@ impl Common {
             partitions: self.partitions,
             clients: self.clients,
             rate: self.rate,
-            // A play, and what is replayed one by one, must come whole.
+            // In a sequential schedule, such as a scenario, every kind of fault must have an effect.
             required: if schedule.one_by_one { schedule.kinds() } else { Vec::new() },
             schedule,
         })
     }
 
     fn seed(&self) -> u64 {
-        // Short enough to be typed.
+        // Use 32 bits, so that the seed is easy to type.
         self.seed.unwrap_or_else(|| u64::from(rand::rng().random::<u32>()))
     }
 }
 
-/// The server, built in this command's own profile.
+/// Builds the server in the same profile as this program, and returns the path of its binary.
 pub(super) fn build() -> io::Result<PathBuf> {
     build_server(&[])?;
     let me = std::env::current_exe()?;
@@ -265,13 +266,13 @@ pub(crate) fn run_command(arguments: RunArguments) -> ExitCode {
     carry_out(settings)
 }
 
-/// Whether another machine might allow it, with the same workload, nodes and engine.
+/// Returns whether a fault depends only on the machine's capabilities, not on the workload, node count or engine.
 fn is_of_machine(kind: Kind) -> bool {
     kind.needs().iter().all(|need| need.is_of_machine())
 }
 
-/// The faults that are demanded by their own names: the run goes on until each did something. Of a class it is
-/// drawn what comes.
+/// Returns the faults that were requested individually. The run continues until each of them has had an effect, whereas
+/// faults requested by class are only picked at random.
 fn named(faults: &[String], possible: &[Kind]) -> io::Result<Vec<Kind>> {
     let mut kinds = Vec::new();
     for name in faults.iter().filter(|name| *name != "none") {
@@ -331,7 +332,7 @@ pub(crate) fn scenario(arguments: ScenarioArguments) -> ExitCode {
 fn carry_out(settings: io::Result<Settings>) -> ExitCode {
     let ended = settings.and_then(|settings| {
         say(format_args!(
-            "seed {}, {} nodes on {}, engine {}, {} strikes; {}",
+            "seed {}, {} nodes on {}, engine {}, {} faults; {}",
             settings.seed,
             settings.nodes,
             settings.environment,
@@ -347,12 +348,13 @@ fn carry_out(settings: io::Result<Settings>) -> ExitCode {
     }
 }
 
-/// What did not heal fails a run whatever its history says.
+/// Checks the history and returns the exit code. A cluster that did not recover fails the run regardless of the
+/// verdict.
 fn judge(ended: &Ended) -> ExitCode {
     let verdict = check::judge(&check::Arguments::of_run(&ended.history));
     say(format_args!("history, report and logs: {}", ended.history.with_file_name("").display()));
     for why in &ended.lasting {
-        say(format_args!("did not heal: {why}"));
+        say(format_args!("did not recover: {why}"));
     }
     match verdict.map(|judged| judged.summary.verdict) {
         Ok(_) if !ended.lasting.is_empty() => ExitCode::FAILURE,

@@ -1,4 +1,4 @@
-//! `jepsen sabotage`: plants bugs, and fails unless every one of them is found.
+//! `jepsen sabotage`: enables planted bugs one at a time, and fails unless every one is detected.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,34 +16,34 @@ use super::check::Format;
 use super::run::seconds;
 use super::{build_server, failed, say};
 
-/// Where cargo builds the server with the bugs in it: beside the one without, never over it.
+/// The target directory for the server with planted bugs, so that it never overwrites the regular build.
 const TARGET: &str = "target/sabotage";
 
-/// Stands for the controls where bugs are named.
+/// The name that selects the control runs in `--only`.
 const CONTROL: &str = "control";
 
-/// What `sabotage` takes.
+/// The arguments of `jepsen sabotage`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Only these bugs, with commas, and no controls unless `control` is among them; all if missing
+    /// Comma-separated bugs to test, with `control` for the control runs; by default all bugs and the control runs
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
-    /// How long a bug is hunted, in seconds: the run that is under way then is the last
+    /// The time limit for each bug, in seconds; a run in progress is completed
     #[arg(long, default_value = "120", value_parser = seconds)]
     time: Duration,
-    /// What to print
+    /// The output format
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
-    /// The server's binary, built with the feature `sabotage`; built with cargo if missing
+    /// The server binary, built with the `sabotage` feature; by default it is built with cargo
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Where histories and logs go
+    /// The directory for histories and logs
     #[arg(long, value_name = "DIR", default_value = "target/jepsen/sabotage")]
     dir: PathBuf,
-    /// The first seed; drawn if missing
+    /// The first seed; random by default
     #[arg(long)]
     seed: Option<u64>,
-    /// List the bugs, with what exposes each and how it shows, and do nothing
+    /// List each bug with the faults that expose it and its expected symptoms, then exit
     #[arg(long)]
     list: bool,
 }
@@ -78,7 +78,7 @@ fn hunt(arguments: &Arguments) -> io::Result<Table> {
         None => build()?,
     };
     if !binary.is_file() {
-        return Err(io::Error::other(format!("--binary: there is no file {}", binary.display())));
+        return Err(io::Error::other(format!("--binary: no such file: {}", binary.display())));
     }
     let ground = Ground {
         environment,
@@ -103,13 +103,13 @@ fn hunt(arguments: &Arguments) -> io::Result<Table> {
     Ok(table)
 }
 
-/// A row as soon as there is one; on standard error, since the table comes on standard output.
+/// Prints a result as soon as it is available. Uses standard error, because the final table goes to standard output.
 fn tell(catch: &Catch) {
     use io::Write;
     drop(writeln!(io::stderr(), "{catch}\n    seed {}: {}", catch.seed, catch.words));
 }
 
-/// The strongest environment there is, and what can be done in it to three nodes.
+/// Returns the most capable environment available, and the faults that it supports with three nodes.
 fn possible() -> io::Result<(environment::Kind, Vec<Kind>)> {
     let dir = std::env::temp_dir().join(format!("jepsen-doctor-{}", std::process::id()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -119,7 +119,7 @@ fn possible() -> io::Result<(environment::Kind, Vec<Kind>)> {
     let ground = findings.best();
     let lacks = |need: Need| match need {
         Need::FiveNodes => true,
-        // Who needs groups is in a trial of them, and who needs users closes the cluster.
+        // Each trial selects the engine, workload and security mode that its faults need.
         Need::Segments | Need::Groups | Need::Closed | Need::Open => false,
         Need::Packets | Need::Volumes if ground == environment::Kind::Loopback => true,
         machine @ (Need::Packets | Need::Volumes | Need::Tampering | Need::Clock) => {
@@ -141,7 +141,7 @@ fn wanted(names: &[String]) -> io::Result<Vec<&'static Trial>> {
     names.iter().filter(|name| *name != CONTROL).map(trial).collect()
 }
 
-/// The server with all bugs in it, all of them asleep. Never in the directory of the one that is used.
+/// Builds the server with all planted bugs compiled in but disabled, in a separate target directory.
 fn build() -> io::Result<PathBuf> {
     build_server(&["--features", "sabotage", "--target-dir", TARGET])?;
     let profile = if cfg!(debug_assertions) { "debug" } else { "release" };

@@ -1,45 +1,45 @@
-//! `jepsen simulate`: builds a simulation and runs it. The simulations are programs of their own, since they have the server in
-//! them and stand in for the clock and the random numbers of the C library.
+//! `jepsen simulate`: builds and runs a simulation. Simulations are separate programs, because they link the server and
+//! replace the C library's clock and random number functions.
 
 use std::process::ExitCode;
 
 use super::check::Format;
 use super::{cargo, failed};
 
-/// What is simulated.
+/// The part of the system to simulate.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Scope {
-    /// Whole servers, with the clients and the checker of the harness
+    /// Complete servers, with the harness's clients and checker
     Servers,
-    /// Raft groups and their logs alone, which is faster
+    /// Only Raft groups and their logs, which is faster
     Raft,
 }
 
-/// What `simulate` takes.
+/// The arguments of `jepsen simulate`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// What is simulated
+    /// The part of the system to simulate
     #[arg(long, value_enum, default_value = "servers")]
     scope: Scope,
-    /// The first seed; drawn if missing
+    /// The first seed; random by default
     #[arg(long)]
     seed: Option<u64>,
-    /// So many seeds, until one fails; that one is shrunk [default: 1; 30 for each planted bug]
+    /// Run up to N seeds; the first that fails is minimized [default: 1; 30 for each planted bug]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Simulated hours of each seed
+    /// Simulated hours per seed
     #[arg(long, value_name = "N", conflicts_with = "minutes")]
     hours: Option<u32>,
-    /// Simulated minutes of each seed
+    /// Simulated minutes per seed
     #[arg(long, value_name = "N", default_value_t = 5)]
     minutes: u32,
-    /// What keeps the logs [default: sled for one seed in four]
+    /// The storage engine [default: sled for one seed in four]
     #[arg(long, value_parser = ["segment", "sled"])]
     engine: Option<String>,
-    /// Plant each of these bugs, with commas, and fail unless it is found; `sabotage --list` names them
+    /// Enable each of these comma-separated planted bugs, and fail unless it is detected; see `sabotage --list`
     #[arg(long, value_name = "NAME")]
     plant: Option<String>,
-    /// What to print
+    /// The output format
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -48,8 +48,8 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     match cargo("test").args(arguments.for_cargo()).status() {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         Ok(status) if status.code() == Some(1) => ExitCode::FAILURE,
-        Ok(status) => failed(format!("cargo test ended with {status}")),
-        Err(error) => failed(format!("cargo, which builds the simulation: {error}")),
+        Ok(status) => failed(format!("cargo test exited with {status}")),
+        Err(error) => failed(format!("cannot run cargo to build the simulation: {error}")),
     }
 }
 

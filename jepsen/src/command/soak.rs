@@ -1,4 +1,4 @@
-//! `jepsen soak`: run after run, whose results add up in one file.
+//! `jepsen soak`: executes runs repeatedly and accumulates their results in one file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,36 +17,37 @@ use super::check::{self, Format, Judged};
 use super::run::{Common, build, ground, seconds};
 use super::{UNKNOWN, failed, say};
 
-/// The file with a line for each run.
+/// The results file, with one line per run.
 const LEDGER: &str = "runs.ndjson";
-/// Runs that may prove nothing, one after the other, before it is taken that the next one will not either.
+/// The number of consecutive inconclusive runs after which the soak test gives up.
 const UNKNOWN_MAX: usize = 3;
 
-/// What `soak` takes.
+/// The arguments of `jepsen soak`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// How long this slice is at most, in seconds: no run begins that would go beyond it; 0 only tells the sums
+    /// The time limit for this invocation, in seconds; no run starts that is expected to exceed it; 0 only prints the
+    /// totals
     #[arg(long, default_value = "3000", value_parser = seconds)]
     time: Duration,
-    /// How many faults there are to be in all, of each kind
+    /// The target number of faults of each kind, over all invocations
     #[arg(long, default_value_t, value_name = "FAULT=COUNT,…")]
     goals: Goals,
-    /// Where the sums are, and the histories of runs that were not valid
+    /// The directory for the accumulated results, and for the histories of runs that were not valid
     #[arg(long, value_name = "DIR", default_value = "target/jepsen/soak")]
     dir: PathBuf,
-    /// The server's binary; built with cargo if missing
+    /// The server binary; by default it is built with cargo
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Where the clusters live: `namespaces` or `loopback`; the strongest possible one if missing
+    /// Where the clusters run: `namespaces` or `loopback`; by default namespaces, if this machine supports them
     #[arg(long, value_parser = ground)]
     environment: Option<Ground>,
-    /// Keep each history as Jepsen's own checker reads it, for a second verdict
+    /// Export each history as EDN, for an independent check by Jepsen's own checker
     #[arg(long)]
     edn: bool,
-    /// Draw how long failovers took, of all runs
+    /// Write a chart of the failover times of all runs
     #[arg(long, value_name = "FILE.svg")]
     picture: Option<PathBuf>,
-    /// What to print
+    /// The output format
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
 }
@@ -74,7 +75,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// What one call does of a soak.
+/// The part of a soak test that one invocation executes.
 struct Slice<'a> {
     arguments: &'a Arguments,
     ground: Ground,
@@ -98,7 +99,8 @@ impl<'a> Slice<'a> {
         Ok(Self { arguments, ground: possible.ground, binary, server, began: Instant::now() })
     }
 
-    /// Runs until the time is over, nothing is missing any more, or a run is invalid. The worst verdict.
+    /// Executes runs until the time is up, all goals are met, a run is invalid, or too many in a row are inconclusive.
+    /// Returns the overall verdict.
     fn carry_out(&self, ledger: &mut Ledger) -> io::Result<Verdict> {
         let (mut longest, mut unknown) = (Duration::ZERO, 0);
         while self.began.elapsed() + longest < self.arguments.time {
@@ -122,7 +124,7 @@ impl<'a> Slice<'a> {
         Ok(Verdict::Valid)
     }
 
-    /// Carries one run out and judges it. What it left is kept if it was not valid.
+    /// Executes and checks one run. Its files are kept only if it was not valid.
     fn play(&self, plan: &Plan) -> io::Result<Entry> {
         let dir = std::path::absolute(self.arguments.dir.join(plan.seed.to_string()))?;
         let common = Common::of_plan(plan, self.binary.clone(), dir.clone());
@@ -169,7 +171,7 @@ impl<'a> Slice<'a> {
     }
 }
 
-/// What a server says of its version, and a checksum of its program: builds of one version differ.
+/// Returns the server's version and a checksum of its binary, which distinguishes builds of the same version.
 fn identity(binary: &Path) -> io::Result<String> {
     let output = Command::new(binary).arg("--version").output()?;
     let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();

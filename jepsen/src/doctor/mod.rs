@@ -1,4 +1,4 @@
-//! Which environment and which faults this machine allows, found out by trying, and what is missing.
+//! Probes which environments and faults this machine supports, and reports what is missing.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,25 +13,25 @@ use crate::environment::{
 };
 use crate::patience::Patience;
 
-/// The size of the volume that is tried.
+/// The size of the probe volume.
 const TRIAL_VOLUME_BYTES: u64 = 16 << 20;
-/// How long a process that syncs all the time may take to meet a sync that fails.
+/// How long to wait for an injected failure in a process that syncs in a loop.
 const TAMPERED_PATIENCE: Duration = Duration::from_secs(5);
-/// Written and flushed on it.
+/// The data that is written and flushed to the probe volume.
 const FLUSHED: &[u8] = b"flushed";
-/// How many namespaces this process has tried: their names differ.
+/// The number of probe namespaces that this process has created, used to make their names unique.
 static TRIED: AtomicU32 = AtomicU32::new(0);
 
-/// Something that a fault or an environment needs.
+/// A prerequisite of a fault or an environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// A network namespace with a TUN device.
     Packets,
-    /// A loop-mounted file system whose power can be cut.
+    /// A loop-mounted file system that supports simulated power cuts.
     Volumes,
-    /// `strace` that may attach and tamper.
+    /// `strace`, with permission to attach to a process and inject faults.
     Tampering,
-    /// A library that shifts a process' clock.
+    /// A library that shifts a process's clock.
     Clock,
     /// At least five nodes.
     FiveNodes,
@@ -39,14 +39,14 @@ pub enum Need {
     Segments,
     /// The workload `group`.
     Groups,
-    /// A cluster whose clients log in.
+    /// A secured cluster, whose clients authenticate.
     Closed,
-    /// A cluster whose nodes have a secret and no certificates.
+    /// An unsecured cluster, whose nodes use a shared secret instead of certificates.
     Open,
 }
 
 impl Need {
-    /// The need in words.
+    /// Returns a human-readable description.
     pub fn name(self) -> &'static str {
         match self {
             Self::Packets => "network namespaces with TUN devices",
@@ -61,7 +61,7 @@ impl Need {
         }
     }
 
-    /// Whether a machine has it or not; the others follow from what the run is asked to be.
+    /// Returns whether this is a capability of the machine, as opposed to a setting of the run.
     pub fn is_of_machine(self) -> bool {
         match self {
             Self::Packets | Self::Volumes | Self::Tampering | Self::Clock => true,
@@ -70,24 +70,24 @@ impl Need {
     }
 }
 
-/// What was found of one need.
+/// The result of probing one prerequisite.
 #[derive(Debug)]
 pub struct Finding {
-    /// The need that was looked at.
+    /// The prerequisite that was probed.
     pub need: Need,
-    /// Why it is not there.
+    /// The reason why it is unavailable, or `None` if it is available.
     pub missing: Option<String>,
 }
 
-/// What this machine allows.
+/// The capabilities of this machine.
 #[derive(Debug)]
 pub struct Findings {
-    /// One per need that a machine can lack.
+    /// One result for each prerequisite that depends on the machine.
     pub all: Vec<Finding>,
 }
 
 impl Findings {
-    /// Tries everything; leaves nothing behind.
+    /// Probes all capabilities, and releases the resources used for it.
     pub async fn gather(janitor_program: &Path, dir: &Path) -> io::Result<Self> {
         let janitor = Arc::new(Janitor::start(janitor_program)?);
         fs::create_dir_all(dir)?;
@@ -106,13 +106,13 @@ impl Findings {
         Ok(Self { all: all.into_iter().map(finding).collect() })
     }
 
-    /// Why the machine lacks it, if it does.
+    /// Returns why `need` is unavailable, or `None` if it is available.
     pub fn missing(&self, need: Need) -> Option<&str> {
         let finding = self.all.iter().find(|finding| finding.need == need)?;
         finding.missing.as_deref()
     }
 
-    /// The strongest environment that is possible.
+    /// Returns the most capable environment that this machine supports.
     pub fn best(&self) -> Kind {
         let lacks = |need| self.missing(need).is_some();
         if lacks(Need::Packets) || lacks(Need::Volumes) { Kind::Loopback } else { Kind::Namespaces }
@@ -141,7 +141,7 @@ fn try_volume(dir: &Path, janitor: &Janitor) -> io::Result<()> {
     let kept = fs::read(&flushed)?;
     if lost == 0 || kept != FLUSHED {
         return Err(io::Error::other(format!(
-            "a power cut lost {lost} unflushed bytes and kept {} of {} flushed ones",
+            "a power cut lost {lost} unflushed bytes and kept {} of {} flushed bytes",
             kept.len(),
             FLUSHED.len()
         )));
@@ -179,7 +179,7 @@ async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
         });
         tampered.await.ok();
         match injector.detach().await? {
-            0 => Err(io::Error::other("strace attaches, but no call fails")),
+            0 => Err(io::Error::other("strace attached, but no system call failed")),
             _ => Ok(()),
         }
     };
@@ -190,7 +190,7 @@ async fn try_tampering(dir: &Path, janitor: &Arc<Janitor>) -> io::Result<()> {
     result
 }
 
-/// The library that shifts clocks, where distributions put it.
+/// Searches the usual library directories for libfaketime, and returns its path.
 pub fn faketime() -> io::Result<PathBuf> {
     const PLACES: &[&str] = &["/usr/lib", "/usr/lib64", "/usr/local/lib"];
     let inside = |dir: &Path| dir.join("faketime/libfaketime.so.1");

@@ -1,7 +1,7 @@
-//! Makes system calls of a running process fail, lie or take long, with `strace` attached to it.
+//! Attaches `strace` to a running process to make its system calls fail, falsely succeed, or take longer.
 //!
-//! Attaching stops the process' threads for milliseconds and every system call of it costs more while it
-//! lasts: itself a fault, and named as one.
+//! Attaching stops the process's threads for a few milliseconds, and all its system calls are slower while `strace` is
+//! attached. That is a fault in itself, and is recorded as one.
 
 use std::fs;
 use std::io;
@@ -17,27 +17,28 @@ use tokio::time::sleep;
 use super::janitor::{Janitor, Made, began};
 use crate::patience::Patience;
 
-/// How long attaching and letting go may take.
+/// The timeout for attaching and for detaching.
 const ATTACH_PATIENCE: Duration = Duration::from_secs(10);
-/// Between two looks.
+/// The polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The calls that make data durable.
 const SYNCS: &str = "fsync,fdatasync,syncfs,sync_file_range";
-/// The calls that take space: those with a position, for the others also go to sockets and to the log.
+/// The calls that allocate disk space. Only positional writes are included, because plain writes also go to sockets and
+/// to the node's log output.
 const WRITES: &str = "pwrite64,pwritev,pwritev2,fallocate,ftruncate";
-/// What strace writes behind a call that it tampered with.
+/// The marker that strace appends to a call whose result it replaced.
 const MARK: &str = "(INJECTED)";
-/// And behind one that it delayed.
+/// The marker that strace appends to a call that it delayed.
 const DELAYED_MARK: &str = "(DELAYED)";
 
-/// What is done to the calls.
+/// The fault to inject into system calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tampering {
     /// Syncs fail with `EIO`.
     SyncFails,
-    /// Syncs do nothing and say that they did.
+    /// Syncs report success without doing anything.
     SyncLies,
-    /// Syncs take longer by this.
+    /// Syncs are delayed by this duration.
     SyncSlow(Duration),
     /// Writes to files fail with `ENOSPC`.
     NoSpace,
@@ -72,7 +73,7 @@ pub struct Injector {
 }
 
 impl Injector {
-    /// Attaches to a process; returns once it is attached to. `paths` restricts it to these files.
+    /// Attaches to a process and waits until tracing has started. A non-empty `paths` limits injection to those files.
     pub async fn attach(
         process: u32,
         tampering: Tampering,
@@ -103,31 +104,31 @@ impl Injector {
         let mut patience = Patience::of(ATTACH_PATIENCE);
         while tracer(process) != Some(injector.child.id()) {
             if let Some(status) = injector.child.try_wait()? {
-                return Err(io::Error::other(format!("strace of {process} ended with {status}")));
+                return Err(io::Error::other(format!("strace of {process} exited with {status}")));
             }
             if patience.is_over() {
-                return Err(io::Error::other(format!("strace does not attach to {process}")));
+                return Err(io::Error::other(format!("strace did not attach to {process}")));
             }
             sleep(LOOK_AGAIN).await;
         }
         Ok(injector)
     }
 
-    /// How many calls it has tampered with so far.
+    /// Returns the number of system calls affected so far.
     pub fn tampered(&self) -> u64 {
         let text = fs::read_to_string(&self.output).unwrap_or_default();
         let hits = text.lines().filter(|line| line.contains(MARK) || line.contains(DELAYED_MARK));
         u64::try_from(hits.count()).unwrap_or(u64::MAX)
     }
 
-    /// The files it is restricted to.
+    /// Returns the files that injection is limited to.
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
 
-    /// Lets go of the process; says how many calls it has tampered with.
+    /// Detaches from the process and returns the number of system calls affected.
     pub async fn detach(mut self) -> io::Result<u64> {
-        // It may have ended with the process that it watched.
+        // strace may already have exited together with the traced process.
         kill_process(Pid::from_child(&self.child), Signal::INT).ok();
         let mut patience = Patience::of(ATTACH_PATIENCE);
         while self.child.try_wait()?.is_none() {
@@ -143,7 +144,7 @@ impl Injector {
     }
 }
 
-/// Who traces a process.
+/// Returns the id of the process that traces `process`, if any.
 fn tracer(process: u32) -> Option<u32> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("TracerPid:"))?;

@@ -1,10 +1,10 @@
-//! Undoes everything a run made, however the run ends.
+//! Cleans up every resource that a run created, regardless of how the run ends.
 //!
-//! A process of its own, in its own process group, that is told of every thing *before* it is used. When its
-//! standard input ends (the run is over, panicked, was interrupted or killed) it undoes them in reverse
-//! order: kills processes, unmounts, detaches loop devices, deletes namespaces, removes directories. There
-//! is no other way to clean up, so this one is exercised by every run. It touches only what it was told of;
-//! a process only if it is still the same one (its start time tells).
+//! The janitor is a separate process in its own process group. The run registers each resource with it *before* using
+//! the resource. When the janitor's standard input closes (the run finished, panicked, or was interrupted or killed),
+//! it releases the resources in reverse order: it kills processes, unmounts file systems, detaches loop devices,
+//! deletes namespaces and removes directories. This is the only cleanup path, so every run exercises it. The janitor
+//! touches only registered resources, and kills a process only if its start time still matches.
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -21,16 +21,16 @@ use serde::{Deserialize, Serialize};
 use super::tool;
 use crate::patience::Patience;
 
-/// How long a killed process may take to be gone, and a file system to be free.
+/// How long to wait for a killed process to exit, or for a busy file system to be released.
 const UNDO_PATIENCE: Duration = Duration::from_secs(10);
-/// Between two looks.
+/// The polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Something a run made.
+/// A resource that a run created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Made {
-    /// A process, and when it began (in ticks since boot): a number may be used again, a pair is not.
+    /// A process id and its start time in ticks since boot. An id can be reused, but the pair is unique.
     Process(u32, u64),
     /// A mounted directory.
     Mount(PathBuf),
@@ -38,7 +38,7 @@ pub enum Made {
     Loop(PathBuf),
     /// A network namespace.
     Namespace(String),
-    /// A directory, with all that is in it.
+    /// A directory and its contents.
     Directory(PathBuf),
 }
 
@@ -49,15 +49,15 @@ enum Line {
     Gone(Made),
 }
 
-/// The run's end of it.
+/// The run's handle to the janitor process.
 #[derive(Debug)]
 pub struct Janitor {
-    /// `None` once it was let go.
+    /// The process and its standard input, or `None` after `finish`.
     inner: Mutex<Option<(Child, ChildStdin)>>,
 }
 
 impl Janitor {
-    /// Starts it; `program` is this crate's binary.
+    /// Starts the janitor process. `program` is this crate's binary.
     pub fn start(program: &Path) -> io::Result<Self> {
         let mut child = Command::new(program)
             .arg("janitor")
@@ -66,16 +66,16 @@ impl Janitor {
             .process_group(0)
             .spawn()
             .map_err(|error| io::Error::other(format!("{}: {error}", program.display())))?;
-        let input = child.stdin.take().expect("its standard input was asked for");
+        let input = child.stdin.take().expect("standard input is piped");
         Ok(Self { inner: Mutex::new(Some((child, input))) })
     }
 
-    /// Tells of something that is about to be made, or just was.
+    /// Registers a resource that is about to be created, or has just been created.
     pub fn made(&self, made: Made) -> io::Result<()> {
         self.tell(&Line::Made(made))
     }
 
-    /// Tells that it was undone already.
+    /// Unregisters a resource that has already been released.
     pub fn gone(&self, made: Made) -> io::Result<()> {
         self.tell(&Line::Gone(made))
     }
@@ -88,7 +88,7 @@ impl Janitor {
         input.write_all(&text)
     }
 
-    /// Lets it do its work and waits for its end; what it could not undo is an error.
+    /// Triggers the cleanup and waits for it to complete. Fails if any resource could not be released.
     pub fn finish(&self) -> io::Result<()> {
         let inner = self.inner.lock().take();
         let Some((child, input)) = inner else { return Ok(()) };
@@ -110,26 +110,25 @@ impl Drop for Janitor {
 }
 
 fn tell_operator(error: &io::Error) {
-    // Nobody is left to return it to.
+    // This is called from `drop`, so the error cannot be returned.
     drop(writeln!(io::stderr(), "left behind: {error}"));
 }
 
-/// When a process began, in ticks since boot; `None` if there is none with that number, or only what is left
-/// of it until its parent looks.
+/// Returns a process's start time in ticks since boot, or `None` if it does not exist or is a zombie.
 pub fn began(process: u32) -> Option<u64> {
     let line = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The second field, the name, may hold blanks and brackets; the third is the state, the 22nd the start.
+    // Field 2, the name, may contain spaces and parentheses. Field 3 is the state, and field 22 the start time.
     let mut rest = line.rsplit_once(')')?.1.split_whitespace();
     let state = rest.next()?;
     let start = rest.nth(18)?.parse().ok()?;
     (state != "Z" && state != "X").then_some(start)
 }
 
-/// The janitor's own life: listens, then undoes. Returns what it could not undo, one line each.
+/// Runs the janitor: reads registrations until `input` ends, then cleans up. Returns one line per failure.
 pub fn work(input: impl BufRead) -> Vec<String> {
     let mut made: Vec<Made> = Vec::new();
     for line in input.lines() {
-        // Half a line is the end of a run that was killed while it wrote.
+        // A partial line means that the run was killed while writing it.
         let Some(line) = line.ok().and_then(|line| serde_json::from_str(&line).ok()) else { break };
         match line {
             Line::Made(thing) => made.push(thing),
@@ -142,7 +141,7 @@ pub fn work(input: impl BufRead) -> Vec<String> {
         .rev()
         .filter(|thing| seen.insert(thing.clone()))
         .partition(|thing| matches!(thing, Made::Process(..)));
-    // Processes first, all at once: they hold the rest.
+    // Kill all processes first, because they keep the other resources busy.
     for thing in &processes {
         if let Made::Process(process, start) = thing {
             kill(*process, *start);
@@ -158,7 +157,7 @@ fn kill(process: u32, start: u64) {
     if began(process) == Some(start)
         && let Some(pid) = Pid::from_raw(process.cast_signed())
     {
-        // It may have ended just now.
+        // The process may have just exited.
         kill_process(pid, Signal::KILL).ok();
     }
 }
@@ -166,7 +165,7 @@ fn kill(process: u32, start: u64) {
 fn undo(thing: &Made) -> io::Result<()> {
     match thing {
         Made::Process(process, start) => {
-            until("it is killed, but still there", || began(*process) != Some(*start))
+            until("the process survived SIGKILL", || began(*process) != Some(*start))
         }
         Made::Mount(path) => until_unmounted(path),
         Made::Loop(device) => {
@@ -189,8 +188,8 @@ fn undo(thing: &Made) -> io::Result<()> {
     }
 }
 
-/// Unmounts what is mounted at `path`. It is busy for a moment if a program is started meanwhile: the new process has the files of
-/// this one until it runs the program.
+/// Unmounts `path`, retrying while it is busy. It can be busy briefly while another thread spawns a program, because
+/// the child holds this process's open files until it calls `exec`.
 pub(super) fn until_unmounted(path: &Path) -> io::Result<()> {
     let text = tool::argument(path)?;
     let mut last = Ok(());
@@ -204,7 +203,7 @@ pub(super) fn until_unmounted(path: &Path) -> io::Result<()> {
     if free.is_ok() { Ok(()) } else { last }
 }
 
-/// Whether something is mounted at `path`.
+/// Returns whether a file system is mounted at `path`.
 pub fn is_mounted(path: &Path) -> bool {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let wanted = path.to_string_lossy().replace(' ', "\\040");
@@ -219,7 +218,7 @@ fn until(otherwise: &str, mut condition: impl FnMut() -> bool) -> io::Result<()>
         }
         #[expect(
             clippy::disallowed_methods,
-            reason = "nothing announces the end of a stranger's child"
+            reason = "the exit of another process's child can only be polled"
         )]
         std::thread::sleep(LOOK_AGAIN);
     }

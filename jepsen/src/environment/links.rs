@@ -1,14 +1,14 @@
-//! What passes between whom: one table of directed links, obeyed by the packet switch and by the proxies.
+//! The table of directed network links, which both the packet switch and the proxies enforce.
 //!
-//! Several faults may lie on one link; each is a layer with the number of its injection, and lifting one
-//! leaves the others. A link without a layer is open.
+//! Several faults can affect one link. Each adds a layer, keyed by its fault id, and removing one layer leaves the
+//! others in place. A link without layers passes traffic unchanged.
 //!
-//! | layers            | together                                   |
-//! |-------------------|--------------------------------------------|
-//! | any is cut        | cut                                        |
-//! | delays            | their sum; jitter is drawn for each passage |
-//! | losses, doublings | the largest                                |
-//! | rates             | the lowest                                 |
+//! | layers            | combined effect                         |
+//! |-------------------|-----------------------------------------|
+//! | any is cut        | cut                                     |
+//! | delays            | the sum; jitter is sampled per packet   |
+//! | loss, duplication | the highest probability                 |
+//! | bandwidth limits  | the lowest                              |
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -19,24 +19,24 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use tokio::sync::watch;
 
-/// The most nodes of a cluster under test.
+/// The maximum number of nodes in a cluster under test.
 pub const NODES_MAX: u8 = 7;
-/// What waits longer than this at a slow link is dropped: its queue is bounded.
+/// The maximum queueing delay on a bandwidth-limited link. Packets that would wait longer are dropped.
 const QUEUE_MAX: Duration = Duration::from_secs(2);
 
-/// Somebody on the network.
+/// A host on the test network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
     /// A node, by its id.
     Node(u8),
-    /// Those who produce and consume.
+    /// The producers and consumers.
     Clients,
-    /// Who looks on; its links are never touched.
+    /// The admin client, whose links are never affected by faults.
     Admin,
 }
 
 impl Host {
-    /// Everybody in a cluster of so many nodes.
+    /// Returns all hosts for a cluster with `nodes` nodes.
     pub fn all(nodes: u8) -> impl Iterator<Item = Self> {
         (1..=nodes).map(Self::Node).chain([Self::Clients, Self::Admin])
     }
@@ -52,25 +52,25 @@ impl fmt::Display for Host {
     }
 }
 
-/// What a fault does to a directed link.
+/// The effect of one fault on a directed link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Layer {
-    /// Whether nothing passes.
+    /// Whether the link blocks all traffic.
     pub cut: bool,
-    /// Everything comes later by this.
+    /// The fixed delay added to each packet.
     pub delay: Duration,
-    /// And by anything up to this.
+    /// The maximum random delay added on top of `delay`.
     pub jitter: Duration,
-    /// Of a thousand packets, so many are lost.
+    /// The number of packets lost per thousand.
     pub lost_permille: u16,
-    /// Of a thousand packets, so many come twice.
+    /// The number of packets duplicated per thousand.
     pub doubled_permille: u16,
-    /// No more than this passes.
+    /// The bandwidth limit, if any.
     pub bytes_per_second: Option<u64>,
 }
 
 impl Layer {
-    /// A link that nothing passes.
+    /// A layer that blocks all traffic.
     pub const CUT: Self = Self {
         cut: true,
         delay: Duration::ZERO,
@@ -93,30 +93,30 @@ impl Layer {
     }
 }
 
-/// What becomes of a packet, or of a piece of a stream.
+/// The outcome for a packet, or for a chunk of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passage {
-    /// It is lost.
+    /// The packet is dropped.
     Dropped,
-    /// It arrives, then, once or twice.
+    /// The packet is delivered, possibly late or twice.
     Arrives {
-        /// When it passes.
+        /// The delivery time.
         at: Instant,
         /// Whether a second copy follows.
         twice: bool,
     },
 }
 
-/// What went over a link so far.
+/// Traffic counters of one or more links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Packets (or pieces of streams) that arrived.
+    /// Packets (or stream chunks) that were delivered.
     pub passed: u64,
-    /// That did not.
+    /// Packets that were dropped.
     pub dropped: u64,
-    /// That came late.
+    /// Packets that were delayed.
     pub delayed: u64,
-    /// That came twice.
+    /// Packets that were duplicated.
     pub doubled: u64,
 }
 
@@ -133,11 +133,11 @@ struct Link {
 struct Layers {
     by_fault: BTreeMap<u64, Layer>,
     together: Layer,
-    /// When a link with a rate is free again.
+    /// When a bandwidth-limited link finishes sending its queued packets.
     free_at: Option<Instant>,
 }
 
-/// What each link between two hosts does.
+/// The state of every directed link between two hosts.
 #[derive(Debug)]
 pub struct Links {
     links: BTreeMap<(Host, Host), Link>,
@@ -145,14 +145,14 @@ pub struct Links {
 }
 
 impl Links {
-    /// Everything open between all hosts of a cluster of so many nodes.
+    /// Creates fault-free links between all hosts for a cluster with `nodes` nodes.
     pub fn open(nodes: u8) -> Self {
         let pairs = Host::all(nodes).flat_map(|from| Host::all(nodes).map(move |to| (from, to)));
         let links = pairs.filter(|(from, to)| from != to).map(|pair| (pair, Link::default()));
         Self { links: links.collect(), changes: watch::Sender::new(0) }
     }
 
-    /// Lays a fault's layer on links. The administrator's stay open.
+    /// Adds a fault's layer to the links in `pairs`, except those of the admin client.
     pub fn impose(&self, fault: u64, pairs: &[(Host, Host)], layer: Layer) {
         for pair in pairs {
             if pair.0 == Host::Admin || pair.1 == Host::Admin {
@@ -167,7 +167,7 @@ impl Links {
         self.changes.send_modify(|change| *change += 1);
     }
 
-    /// Takes a fault's layers off all links.
+    /// Removes a fault's layers from all links.
     pub fn lift(&self, fault: u64) {
         for link in self.links.values() {
             let mut layers = link.lock();
@@ -178,23 +178,23 @@ impl Links {
         self.changes.send_modify(|change| *change += 1);
     }
 
-    /// Whether anything lies on a link of this host.
+    /// Returns whether a fault affects any link of `host`.
     pub fn touched(&self, host: Host) -> bool {
         let mut of_host = self.links.iter().filter(|((from, to), _)| *from == host || *to == host);
         of_host.any(|(_, link)| !link.lock().by_fault.is_empty())
     }
 
-    /// Whether nothing passes from one to the other.
+    /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: Host, to: Host) -> bool {
         self.links.get(&(from, to)).is_some_and(|link| link.lock().together.cut)
     }
 
-    /// Tells of every change of the table.
+    /// Returns a receiver that is notified of every change to the table.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Decides about one packet.
+    /// Decides the outcome for one packet, and updates the link's counters.
     pub fn pass(
         &self,
         way: (Host, Host),
@@ -215,14 +215,14 @@ impl Links {
         passage
     }
 
-    /// Counts a piece of a stream that is held back by a cut.
+    /// Counts a stream chunk that is held back by a cut link as dropped.
     pub(crate) fn note_held(&self, way: (Host, Host)) {
         if let Some(link) = self.links.get(&way) {
             link.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// What went over these links so far, in all.
+    /// Returns the summed counters of the links in `pairs`.
     pub fn traffic(&self, pairs: &[(Host, Host)]) -> Traffic {
         let mut sum = Traffic::default();
         for link in pairs.iter().filter_map(|pair| self.links.get(pair)) {

@@ -1,14 +1,14 @@
-//! Where the cluster under test lives: nodes as processes, the network between them, their disks.
+//! The environment of the cluster under test: node processes, the network between them, and their disks.
 //!
-//! | | [`Kind::Namespaces`] (root) | [`Kind::Loopback`] (anybody) |
+//! | | [`Kind::Namespaces`] (root) | [`Kind::Loopback`] (any user) |
 //! |---|---|---|
 //! | network | a namespace per node, a packet `switch` in user space | 127.0.0.1, a `proxy` per address |
-//! | cut, one-way cut, delay, rate | packets are dropped, come later | bytes are held back |
-//! | loss, doubling | yes | no: a stream has neither |
-//! | disk | an ext4 `volume` of its own per node | a directory |
+//! | cut, one-way cut, delay, bandwidth limit | packets are dropped or delayed | bytes are held back |
+//! | packet loss, duplication | yes | no: the proxies carry streams |
+//! | disk | a separate ext4 `volume` per node | a directory |
 //! | power cut, full disk | yes | no |
 //!
-//! Both obey one table of directed `links`. Everything made is told the [`janitor`] first.
+//! Both kinds enforce the same table of directed `links`. Every resource is first registered with the [`janitor`].
 
 mod injector;
 pub mod janitor;
@@ -43,13 +43,13 @@ pub use volume::{Contents, Volume};
 
 use proxy::{Dialers, Dialler, Proxy};
 
-/// Where every node of the namespaces listens.
+/// The HTTP port of every node in the namespaces environment.
 const HTTP_PORT: u16 = 8080;
 const PEER_PORT: u16 = 7001;
 const KAFKA_PORT: u16 = 9092;
-/// The ids of guests begin here.
+/// The first id for guests, which are temporary nodes that a fault adds to the cluster.
 pub const GUEST_FIRST: u8 = 100;
-/// How many this process has built: their names differ.
+/// The number of environments that this process has built, used to make namespace names unique.
 static BUILT: AtomicU32 = AtomicU32::new(0);
 
 /// The kinds of environment.
@@ -70,77 +70,77 @@ impl std::fmt::Display for Kind {
     }
 }
 
-/// What is to be built.
+/// The specification of an environment.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The kind of environment.
     pub kind: Kind,
-    /// How many nodes, at most [`NODES_MAX`].
+    /// The number of nodes, at most [`NODES_MAX`].
     pub nodes: u8,
-    /// Where images and data go; made if missing, cleared away in the end.
+    /// The directory for disk images and data. It is created if missing, and removed at the end.
     pub dir: PathBuf,
-    /// Where the nodes' words go; they stay.
+    /// The directory for node logs, which is kept after the run.
     pub logs: PathBuf,
     /// The size of a node's volume.
     pub volume_bytes: u64,
-    /// Draws of the switch and the proxies follow from it.
+    /// The seed for the random choices of the switch and the proxies.
     pub seed: u64,
 }
 
-/// A node's place.
+/// A node's addresses, directories, network namespace and volume.
 #[derive(Debug)]
 pub struct Site {
     /// The id of the node.
     pub id: u8,
-    /// Where it is to listen for HTTP.
+    /// The bind address of the HTTP listener.
     pub http_bind: SocketAddr,
-    /// Where it is to listen for its peers.
+    /// The bind address of the peer listener.
     pub peer_bind: SocketAddr,
-    /// Where it is to listen for clients of Kafka's protocol.
+    /// The bind address of the Kafka listener.
     pub kafka_bind: SocketAddr,
-    /// Where its clients reach it.
+    /// The address that HTTP clients connect to.
     pub http: SocketAddr,
-    /// Where clients of Kafka's protocol reach it.
+    /// The address that Kafka clients connect to.
     pub kafka: SocketAddr,
-    /// Where its peers reach it.
+    /// The address that peers connect to.
     pub peer: SocketAddr,
-    /// Where the administrator reaches it.
+    /// The address that the admin client connects to.
     pub admin: SocketAddr,
-    /// Its data directory.
+    /// The node's data directory.
     pub data: PathBuf,
-    /// The file that the node's log lines go to.
+    /// The node's log file.
     pub log: PathBuf,
-    /// Its network, if it has one of its own.
+    /// The node's network namespace, if it has one.
     pub namespace: Option<Namespace>,
-    /// Its disk, if it has one of its own.
+    /// The node's volume, if it has one.
     pub volume: Option<Volume>,
 }
 
-/// The ground on which a cluster stands.
+/// The network and disks that a cluster runs on.
 pub struct Environment {
     /// The kind of environment.
     pub kind: Kind,
-    /// What passes between whom.
+    /// The network links between all hosts.
     pub links: Arc<Links>,
-    /// The nodes' places.
+    /// The site of each node.
     pub sites: Vec<Site>,
-    /// The place of a node that comes later and does not stay; no fault touches its links.
+    /// The site for a node that joins temporarily. Faults never affect its links.
     pub guest: Option<Site>,
-    /// Clears everything away in the end.
+    /// Releases all resources when the run ends.
     pub janitor: Arc<Janitor>,
     dialers: Dialers,
     clients: Option<Namespace>,
-    /// Of the loopback's listeners, until they are opened.
+    /// The proxy listeners of the loopback environment, held until `open_listeners` starts them.
     listeners: Mutex<Vec<(TcpListener, Dialler, Host, SocketAddr)>>,
     seed: u64,
     switch: Option<Switch>,
 }
 
 impl Environment {
-    /// Builds it. On an error, what was made so far is cleared away with the janitor.
+    /// Builds the environment. On error, the janitor releases the resources created so far.
     pub fn build(plan: &Plan, janitor: Arc<Janitor>) -> io::Result<Self> {
         if !(1..=NODES_MAX).contains(&plan.nodes) {
-            let message = format!("{} nodes: 1 to {NODES_MAX} are possible", plan.nodes);
+            let message = format!("{} nodes requested; expected 1 to {NODES_MAX}", plan.nodes);
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         janitor.made(Made::Directory(plan.dir.clone()))?;
@@ -206,7 +206,7 @@ impl Environment {
     }
 
     fn lay_loopback(&mut self, plan: &Plan) -> io::Result<()> {
-        // All are held until all are known, so no two are the same.
+        // Keep all ports bound until all are chosen, so that they are distinct.
         let real = free_ports(usize::from(plan.nodes) * 3 + 3)?;
         let mut real = real.iter();
         let mut listeners = Vec::new();
@@ -214,7 +214,7 @@ impl Environment {
             let host = Host::Node(id);
             let mut next = || {
                 let listener =
-                    real.next().ok_or_else(|| io::Error::other("three for each node"))?;
+                    real.next().ok_or_else(|| io::Error::other("too few ports for the nodes"))?;
                 listener.local_addr()
             };
             let (http_bind, peer_bind, kafka_bind) = (next()?, next()?, next()?);
@@ -241,14 +241,14 @@ impl Environment {
         }
         self.listeners = Mutex::new(listeners);
         let mut next = || {
-            let listener = real.next().ok_or_else(|| io::Error::other("three for the guest"))?;
+            let listener = real.next().ok_or_else(|| io::Error::other("no port for the guest"))?;
             listener.local_addr()
         };
         self.guest = Some(guest(plan, [next()?, next()?, next()?], None));
         Ok(())
     }
 
-    /// A runtime whose sockets are the clients'. The calling thread moves there too.
+    /// Builds a runtime whose threads are in the clients' network namespace, if any. The calling thread enters it too.
     pub fn runtime(&self) -> io::Result<Runtime> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder.enable_all();
@@ -261,7 +261,7 @@ impl Environment {
         builder.build()
     }
 
-    /// Opens the listeners of the loopback; they close with the returned tasks.
+    /// Starts the proxies of the loopback environment. They stop when the returned tasks are dropped.
     pub fn open_listeners(&self) -> io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         let mut listeners = self.listeners.lock();
@@ -274,12 +274,12 @@ impl Environment {
         Ok(tasks)
     }
 
-    /// The process of a node that is not started yet.
+    /// Returns a process handle for a node, without starting it.
     pub fn server(&self, host: Host) -> Server {
         Server::new(host, Arc::clone(&self.janitor), Arc::clone(&self.dialers))
     }
 
-    /// The address from which somebody's requests come, if it matters.
+    /// Returns the source address that `host` must bind to, if the environment identifies hosts by address.
     pub fn source(&self, host: Host) -> Option<IpAddr> {
         match self.kind {
             Kind::Namespaces => Some(address_of(host).into()),
@@ -287,7 +287,7 @@ impl Environment {
         }
     }
 
-    /// What it is, in words, for the report.
+    /// Returns the environment kind and the kernel version, for the report.
     pub fn describe(&self) -> BTreeMap<String, String> {
         let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         BTreeMap::from([
@@ -297,7 +297,7 @@ impl Environment {
     }
 }
 
-/// The place of a guest: the one from which the administrator looks on.
+/// Returns the site for a guest node, which shares the admin client's host.
 fn guest(plan: &Plan, binds: [SocketAddr; 3], namespace: Option<Namespace>) -> Site {
     let [http, peer, kafka] = binds;
     Site {
@@ -320,8 +320,8 @@ fn at(address: Ipv4Addr, port: u16) -> SocketAddr {
     SocketAddr::from((address, port))
 }
 
-/// Holds free ports for nodes that are killed and started again: they are below those that the system gives to outgoing
-/// connections, one of which might take a port while its node is away. The proxies hold theirs.
+/// Binds `count` free ports for the nodes. They are below the ephemeral range, so that an outgoing connection cannot
+/// take a port while its node is down. Proxies keep their ports bound and need no such protection.
 fn free_ports(count: usize) -> io::Result<Vec<TcpListener>> {
     let from = rand::random_range(10_240..20_000_u16);
     let held =

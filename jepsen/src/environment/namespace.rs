@@ -1,4 +1,4 @@
-//! One network namespace: its only way out is a TUN device that the switch reads.
+//! A network namespace whose only external interface is a TUN device that the switch reads.
 
 use std::fs::File;
 use std::io;
@@ -14,17 +14,17 @@ use super::tool;
 
 /// The device's name, the same in every namespace.
 const DEVICE: &str = "tun0";
-/// Larger packets than a real network's: fewer to carry.
+/// A jumbo MTU, so that the switch has fewer packets to forward.
 const MTU: &str = "9000";
 
-/// A namespace that was made; the janitor removes it.
+/// A network namespace, which the janitor removes at the end.
 #[derive(Clone, Debug)]
 pub struct Namespace {
     path: PathBuf,
 }
 
 impl Namespace {
-    /// Makes it with these addresses, of one network of 256; the file is the other end of its device.
+    /// Creates a namespace with `addresses`, all in one /24 network. Also returns the file for its TUN device.
     pub fn make(name: &str, addresses: &[Ipv4Addr], janitor: &Janitor) -> io::Result<(Self, File)> {
         janitor.made(Made::Namespace(name.to_owned()))?;
         tool::run("ip", &["netns", "add", name])?;
@@ -39,12 +39,12 @@ impl Namespace {
         Ok((namespace, device))
     }
 
-    /// Where it is found.
+    /// Returns the namespace's path under `/run/netns`.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Moves the calling thread into it, for good.
+    /// Moves the calling thread into the namespace permanently.
     pub fn enter(&self) -> io::Result<()> {
         let link = File::open(&self.path).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
@@ -53,12 +53,12 @@ impl Namespace {
         Ok(())
     }
 
-    /// Runs something inside, on a thread that ends with it; children it starts stay inside.
+    /// Runs `work` on a temporary thread inside the namespace. Child processes that it starts stay in the namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         thread::scope(|scope| {
             let thread = thread::Builder::new().name("inside".to_owned());
             let handle = thread.spawn_scoped(scope, || self.enter().map(|()| work()))?;
-            handle.join().unwrap_or_else(|_| Err(io::Error::other("it panicked")))
+            handle.join().unwrap_or_else(|_| Err(io::Error::other("the namespace thread panicked")))
         })
     }
 }

@@ -1,9 +1,8 @@
-//! Proxies on loopback: every connection to a node goes through one, which obeys the table of [`Links`] for
-//! each of its two directions.
+//! TCP proxies for the loopback environment. Client and peer connections to a node pass through a proxy, which enforces
+//! the [`Links`] table in each direction.
 //!
-//! A cut link holds its bytes back and keeps the sockets open: a black hole, as a partition is one. What was
-//! held arrives when the link is whole again, as TCP would have it. Loss and doubling are for packets, and
-//! there are none here.
+//! A cut link holds data back and keeps the sockets open, like a real network partition. The data is delivered when the
+//! link heals, as TCP retransmission would do. Packet loss and duplication do not apply to streams.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,20 +22,20 @@ use tokio::task::JoinSet;
 use super::links::{Host, Links, Passage};
 use super::socket_owner;
 
-/// Read at a time.
+/// The maximum size of one read.
 const PIECE_BYTES: usize = 16 * 1024;
-/// Pieces of one direction that are under way; more are not read: the sender feels it.
+/// The maximum number of chunks in flight per direction. At the limit, reading stops and the sender sees backpressure.
 const PIECES_MAX: usize = 64;
 
-/// The processes of the nodes, for those who dial without saying who they are.
+/// The process id of each node, used to identify the node that opened a connection.
 pub(crate) type Dialers = Arc<Mutex<BTreeMap<Host, u32>>>;
 
-/// Who dials a proxy.
+/// How a proxy identifies the host that connects to it.
 #[derive(Clone, Debug)]
 pub(crate) enum Dialler {
-    /// Always the same.
+    /// All connections come from this host.
     Is(Host),
-    /// One of the nodes: whose process holds the other end.
+    /// Connections come from nodes, identified by the process that owns the connecting socket.
     Node(Dialers),
 }
 
@@ -54,24 +53,24 @@ impl Dialler {
     }
 }
 
-/// One address of one node, as others see it.
+/// A proxy in front of one listener of one node.
 pub(crate) struct Proxy {
     pub(crate) listener: TcpListener,
     pub(crate) dialler: Dialler,
     pub(crate) to: Host,
-    /// Where the node really listens.
+    /// The address that the node itself listens on.
     pub(crate) target: SocketAddr,
     pub(crate) links: Arc<Links>,
     pub(crate) seed: u64,
 }
 
 impl Proxy {
-    /// Takes connections until dropped.
+    /// Accepts and forwards connections until the future is dropped.
     pub(crate) async fn serve(self) {
         let mut connections = JoinSet::new();
         let mut number = 0;
         loop {
-            // Those that ended are forgotten.
+            // Reap the tasks of closed connections.
             while connections.try_join_next().is_some() {}
             let Ok((dialled, remote)) = self.listener.accept().await else { continue };
             let Ok(local) = self.listener.local_addr() else { return };
@@ -80,7 +79,7 @@ impl Proxy {
             let (links, target, to) = (Arc::clone(&self.links), self.target, self.to);
             let seed = self.seed ^ (number << 8);
             connections.spawn(async move {
-                // A connection that breaks is a connection that breaks.
+                // Connection errors are expected under faults.
                 drop(join(dialled, target, (from, to), &links, seed).await);
             });
         }
@@ -100,7 +99,7 @@ async fn join(
     let ((there_in, there_out), (back_in, back_out)) = (dialled.into_split(), reached.into_split());
     let there = pump(there_in, back_out, Way { links, ends: (from, to), seed });
     let back = pump(back_in, there_out, Way { links, ends: (to, from), seed: seed ^ 1 });
-    // A reset of one direction ends both; a half-closed one lets the other finish.
+    // An error in one direction ends both; after a half-close, the other direction continues.
     tokio::try_join!(there, back).map(drop)
 }
 
@@ -110,7 +109,7 @@ struct Way<'a> {
     seed: u64,
 }
 
-/// Carries one direction.
+/// Forwards one direction of a connection.
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way<'_>) -> io::Result<()> {
     let (held, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
     let read = async move {
@@ -128,7 +127,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way<'_>) -> 
                 until_open(way.links, way.ends, true).await;
                 let now = Instant::now();
                 match way.links.pass(way.ends, piece.len(), now, &mut dice) {
-                    // Loss is made good by TCP, so here it only costs time: it is tried again.
+                    // TCP would retransmit lost data, so a drop only costs time: retry the chunk.
                     Passage::Dropped => {
                         tokio::task::yield_now().await;
                         pieces.push_front(piece);
@@ -154,7 +153,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way<'_>) -> 
     tokio::try_join!(read, write).map(drop)
 }
 
-/// Waits while nothing may pass.
+/// Waits until the link is no longer cut.
 async fn until_open(links: &Links, way: (Host, Host), counts: bool) {
     let mut changes = links.watch();
     if counts && links.is_cut(way.0, way.1) {
@@ -178,7 +177,7 @@ mod tests {
     const BACK: (Host, Host) = (Host::Node(1), Host::Clients);
     const DEADLINE: Duration = Duration::from_secs(10);
 
-    /// A connection through a proxy: the dialler's end and the node's.
+    /// Opens a connection through a proxy, and returns the client's socket and the node's socket.
     async fn connected(links: &Arc<Links>, tasks: &mut JoinSet<()>) -> (TcpStream, TcpStream) {
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -199,7 +198,7 @@ mod tests {
 
     async fn one_byte(from: &mut TcpStream, to: &mut TcpStream) {
         from.write_all(b"x").await.unwrap();
-        let arrived = timeout(DEADLINE, to.read_u8()).await.expect("it arrives").unwrap();
+        let arrived = timeout(DEADLINE, to.read_u8()).await.expect("the byte arrives").unwrap();
         assert_eq!(arrived, b'x');
     }
 
@@ -213,13 +212,13 @@ mod tests {
         links.impose(1, &[WAY], Layer::CUT);
         here.write_all(b"y").await.unwrap();
         one_byte(&mut there, &mut here).await;
-        // The held piece is counted, and has not arrived.
+        // The held chunk is counted as dropped, and has not arrived.
         while links.traffic(&[WAY]).dropped == 0 {
             tokio::task::yield_now().await;
         }
         assert_eq!(there.try_read(&mut [0; 1]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         links.lift(1);
-        let arrived = timeout(DEADLINE, there.read_u8()).await.expect("it arrives").unwrap();
+        let arrived = timeout(DEADLINE, there.read_u8()).await.expect("the byte arrives").unwrap();
         assert_eq!(arrived, b'y');
     }
 

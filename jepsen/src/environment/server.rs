@@ -1,4 +1,4 @@
-//! A node's process: started in its place, killed, paused, continued, ended in good order.
+//! Controls a node's process: start, kill, pause, resume and graceful shutdown.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -17,30 +17,30 @@ use super::namespace::Namespace;
 use super::proxy::Dialers;
 use crate::patience::Patience;
 
-/// Between two looks at a process that is to end.
+/// The polling interval while waiting for a process to exit.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// How long a killed process may take to be gone.
+/// How long to wait for a killed process to exit.
 const KILL_PATIENCE: Duration = Duration::from_secs(20);
 
-/// How a node is started.
+/// The parameters for starting a node.
 #[derive(Clone, Debug)]
 pub struct Launch {
-    /// The binary of the server.
+    /// The server binary.
     pub program: PathBuf,
-    /// The arguments of the server.
+    /// The command-line arguments.
     pub arguments: Vec<String>,
-    /// More variables of its environment.
+    /// Additional environment variables.
     pub variables: Vec<(String, String)>,
-    /// Where it runs.
+    /// The network namespace to run in, if any.
     pub namespace: Option<Namespace>,
-    /// Its words are appended here.
+    /// The file that standard output and standard error are appended to.
     pub log: PathBuf,
 }
 
-/// A node's process, if it has one.
+/// A handle to a node's process, which may or may not be running.
 #[derive(Debug)]
 pub struct Server {
-    /// Who it is.
+    /// The node's identity on the test network.
     pub host: Host,
     running: Option<Running>,
     janitor: Arc<Janitor>,
@@ -52,21 +52,21 @@ struct Running {
     child: Child,
     made: Made,
     paused: bool,
-    /// The node ends when this is closed.
-    #[expect(dead_code, reason = "it is held, and that is all")]
+    /// The node's standard input. The node exits when it is closed.
+    #[expect(dead_code, reason = "only held to keep the pipe open")]
     pipe: Option<ChildStdin>,
 }
 
-/// What a node's process does.
+/// The state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// There is none.
+    /// The node has no process.
     None,
-    /// The process runs.
+    /// The process is running.
     Runs,
-    /// It is stopped.
+    /// The process is paused by SIGSTOP.
     Paused,
-    /// It ended by itself.
+    /// The process has exited with this status.
     Ended(ExitStatus),
 }
 
@@ -78,12 +78,12 @@ impl Server {
     /// Starts the process.
     pub fn start(&mut self, launch: &Launch) -> io::Result<()> {
         if self.running.is_some() {
-            return Err(io::Error::other(format!("{} runs already", self.host)));
+            return Err(io::Error::other(format!("{} is already running", self.host)));
         }
         let log = OpenOptions::new().create(true).append(true).open(&launch.log)?;
         let mut command = Command::new(&launch.program);
         for (name, _) in std::env::vars_os() {
-            // Nobody's settings but ours.
+            // Do not inherit server settings from the caller's environment.
             if name.to_string_lossy().starts_with("OTTLA_") {
                 command.env_remove(name);
             }
@@ -108,12 +108,12 @@ impl Server {
         Ok(())
     }
 
-    /// Its process id, while it has one.
+    /// Returns the process id, if there is a process.
     pub fn process(&self) -> Option<u32> {
         self.running.as_ref().map(|running| running.child.id())
     }
 
-    /// What it does now.
+    /// Returns the current state of the process.
     pub fn life(&mut self) -> io::Result<Life> {
         let Some(running) = &mut self.running else { return Ok(Life::None) };
         if let Some(status) = running.child.try_wait()? {
@@ -123,14 +123,14 @@ impl Server {
         Ok(if running.paused { Life::Paused } else { Life::Runs })
     }
 
-    /// SIGSTOP: it hangs, its connections stay.
+    /// Pauses the process with SIGSTOP. Its connections stay open.
     pub fn pause(&mut self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
         self.mark_paused(true);
         Ok(())
     }
 
-    /// Lets the process go on (SIGCONT).
+    /// Resumes the process with SIGCONT.
     pub fn resume(&mut self) -> io::Result<()> {
         self.signal(Signal::CONT)?;
         self.mark_paused(false);
@@ -143,7 +143,7 @@ impl Server {
         }
     }
 
-    /// `kill -9`; returns once it is gone. Nothing if it has no process.
+    /// Sends SIGKILL and waits for the process to exit. Does nothing if there is no process.
     pub async fn kill(&mut self) -> io::Result<()> {
         if self.running.is_none() {
             return Ok(());
@@ -152,13 +152,13 @@ impl Server {
         self.until_ended(KILL_PATIENCE).await.map(drop)
     }
 
-    /// SIGTERM; returns how it ended.
+    /// Sends SIGTERM, waits for the process to exit, and returns its exit status.
     pub async fn terminate(&mut self, patience: Duration) -> io::Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         self.until_ended(patience).await
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit, and returns its exit status.
     pub async fn until_ended(&mut self, patience: Duration) -> io::Result<ExitStatus> {
         let mut left = Patience::of(patience);
         loop {
@@ -168,7 +168,7 @@ impl Server {
                     return Err(io::Error::other(format!("{} has no process", self.host)));
                 }
                 Life::Runs | Life::Paused if left.is_over() => {
-                    let message = format!("{} has not ended within {patience:?}", self.host);
+                    let message = format!("{} did not exit within {patience:?}", self.host);
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
                 Life::Runs | Life::Paused => sleep(LOOK_AGAIN).await,
@@ -179,7 +179,7 @@ impl Server {
     fn signal(&self, signal: Signal) -> io::Result<()> {
         let running = self.running.as_ref();
         let running =
-            running.ok_or_else(|| io::Error::other(format!("{} does not run", self.host)))?;
+            running.ok_or_else(|| io::Error::other(format!("{} is not running", self.host)))?;
         kill_process(Pid::from_child(&running.child), signal)?;
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Which process holds a socket. All nodes of the loopback environment share one address, so this is how a
-//! proxy knows which of them dials.
+//! Finds the process that owns a socket. All nodes in the loopback environment share one IP address, so a proxy uses
+//! this to identify the connecting node.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::path::Path;
 /// The file that lists this machine's IPv4 connections.
 const CONNECTIONS: &str = "/proc/net/tcp";
 
-/// Which of these processes holds the end `local` of the connection from `local` to `remote`.
+/// Returns which of `processes` owns the `local` end of the connection from `local` to `remote`.
 pub(crate) fn holder(local: SocketAddr, remote: SocketAddr, processes: &[u32]) -> Option<u32> {
     let table = fs::read_to_string(CONNECTIONS).ok()?;
     let link = format!("socket:[{}]", inode(&table, local, remote)?);
@@ -24,7 +24,7 @@ fn inode(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<&str> {
     })
 }
 
-/// As the kernel writes it: the address in the machine's own byte order.
+/// Formats an address as `/proc/net/tcp` does, with the IP address in native byte order.
 fn hexadecimal(address: SocketAddr) -> Option<String> {
     let SocketAddr::V4(address) = address else { return None };
     let number = u32::from_ne_bytes(address.ip().octets());

@@ -1,13 +1,13 @@
-//! A network switch in user space: reads the packets of every namespace's TUN device and delivers them to
-//! the device of whom they are for, as the table of [`Links`] says: at once, later, twice or never.
+//! A user-space network switch. It reads packets from each namespace's TUN device and forwards them to the
+//! destination's device. The [`Links`] table decides whether a packet is delivered, delayed, duplicated or dropped.
 //!
 //! ```text
-//!   n1 ─ tun ─▶ reader ─┬─ open link ────────────▶ tun of the destination
-//!                       └─ late ─▶ heap ─ carrier ─▶ tun of the destination
+//!   n1 ─ tun ─▶ reader ─┬─ no delay ──────────────────▶ tun of the destination
+//!                       └─ delayed ─▶ heap ─ carrier ─▶ tun of the destination
 //! ```
 //!
-//! One thread per device, one that carries what is late. A device whose queue is full loses the packet, as a
-//! switch does.
+//! Each device has a reader thread, and one more thread delivers delayed packets. As in a real switch, a packet is
+//! dropped if the destination's queue is full.
 
 use parking_lot::{Condvar, Mutex};
 use std::cmp::Reverse;
@@ -27,18 +27,18 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
 use super::links::{Host, Links, Passage};
 
-/// The largest packet; a device's MTU is below.
+/// The size of the read buffer, which exceeds the MTU of the devices.
 const PACKET_BYTES_MAX: usize = 16 * 1024;
-/// How often a reader looks whether it is to stop.
+/// How often an idle reader checks for shutdown.
 const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-/// The most packets that are late at a time; more are lost.
+/// The maximum number of delayed packets held at once. Further packets are dropped.
 const LATE_MAX: usize = 100_000;
-/// The first half of every host's address. RFC 2544 keeps 198.18.0.0/15 for tests; nothing routes it.
+/// The first three octets of every host's address. RFC 2544 reserves 198.18.0.0/15 for tests, so it is never routed.
 const NETWORK: [u8; 3] = [198, 18, 0];
 const CLIENTS_LAST: u8 = 101;
 const ADMIN_LAST: u8 = 102;
 
-/// A host's address.
+/// Returns the IP address of a host.
 pub fn address_of(host: Host) -> Ipv4Addr {
     let [a, b, c] = NETWORK;
     let last = match host {
@@ -59,7 +59,7 @@ fn host_at(address: &[u8]) -> Option<Host> {
     }
 }
 
-/// Who sent an IPv4 packet, and who is to get it; `None` for anything else.
+/// Returns the source and destination hosts of an IPv4 packet, or `None` for any other data.
 fn way_of(packet: &[u8]) -> Option<(Host, Host)> {
     let version = packet.first()? >> 4;
     if version != 4 {
@@ -68,11 +68,11 @@ fn way_of(packet: &[u8]) -> Option<(Host, Host)> {
     Some((host_at(packet.get(12..16)?)?, host_at(packet.get(16..20)?)?))
 }
 
-/// A packet that is on its way.
+/// A delayed packet that awaits delivery.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Late {
     at: Instant,
-    /// Packets of one instant stay in order.
+    /// A sequence number that preserves the order of packets with the same delivery time.
     number: u64,
     to: Host,
     packet: Vec<u8>,
@@ -86,7 +86,7 @@ struct Queue {
 
 struct Shared {
     links: Arc<Links>,
-    /// Who is reached through which device.
+    /// Each TUN device, with the hosts that are reached through it.
     devices: Vec<(Vec<Host>, File)>,
     queue: Mutex<Queue>,
     more: Condvar,
@@ -100,7 +100,7 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Starts to carry packets between the devices.
+    /// Starts forwarding packets between the devices.
     pub fn start(
         links: Arc<Links>,
         devices: Vec<(Vec<Host>, File)>,
@@ -139,7 +139,7 @@ impl Drop for Switch {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.shared.more.notify_all();
         for thread in self.threads.drain(..) {
-            // A thread that panicked has told so.
+            // A panic in the thread has already been printed.
             drop(thread.join());
         }
     }
@@ -159,7 +159,7 @@ impl Shared {
                 Ok(length) => self.switch(packet.get(..length).unwrap_or_default(), dice),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let mut wanted = [PollFd::new(device, PollFlags::IN)];
-                    // A signal ends the wait early; then it is looked again.
+                    // A signal may interrupt the wait; the loop then retries the read.
                     poll(&mut wanted, Some(&LOOK_EVERY)).ok();
                 }
                 Err(_) => return,
@@ -185,7 +185,7 @@ impl Shared {
     fn deliver(&self, to: Host, packet: &[u8]) {
         let device = self.devices.iter().find(|(hosts, _)| hosts.contains(&to));
         if let Some((_, device)) = device {
-            // A device that is full or down loses it.
+            // The packet is lost if the device is full or down.
             drop((&mut &*device).write(packet));
         }
     }

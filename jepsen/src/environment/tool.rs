@@ -1,10 +1,10 @@
-//! Programs of the system that the harness calls: `ip`, `mount`, `losetup`, `strace`, …
+//! Runs the system tools that the harness depends on, such as `ip`, `mount`, `losetup` and `strace`.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Runs a program to its end and returns what it wrote; its own words are in the error if it failed.
+/// Runs a program to completion and returns its standard output. On failure, the error includes its standard error.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let told = |why: &str| io::Error::other(format!("{program} {}: {why}", arguments.join(" ")));
     let output = Command::new(program)
@@ -19,14 +19,14 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     Err(told(&format!("{} ({})", words.trim(), output.status)))
 }
 
-/// A path as an argument of a program.
+/// Converts a path to a command-line argument. Fails if it is not UTF-8.
 pub(crate) fn argument(path: &Path) -> io::Result<&str> {
     path.to_str().ok_or_else(|| io::Error::other(format!("{} is not UTF-8", path.display())))
 }
 
-/// Where a program is, if it is installed.
+/// Returns the path of a program, if it is installed.
 pub fn find(program: &str) -> Option<PathBuf> {
-    // An unprivileged shell's PATH often lacks the last two.
+    // An unprivileged user's PATH often lacks the sbin directories.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let more = ["/usr/sbin", "/sbin"].map(PathBuf::from);
     std::env::split_paths(&path).chain(more).map(|dir| dir.join(program)).find(|it| it.is_file())

@@ -1,5 +1,6 @@
-//! A node's disk: an ext4 file system of its own, in an image on a loop device. Its power can be cut: what
-//! was not flushed is then really gone, with the real journal and the real rules of renames.
+//! A node's disk: a separate ext4 file system in an image on a loop device.
+//!
+//! A simulated power cut really discards unflushed data, with ext4's actual journaling and rename semantics.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -11,11 +12,11 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use super::janitor::{Janitor, Made, until_unmounted};
 use super::tool;
 
-/// What is compared is compared in pieces of this size.
+/// The block size for comparing file contents.
 const BLOCK_BYTES: usize = 4096;
-/// Fills the disk.
+/// The name of the file that fills the disk.
 const FILLER: &str = "filler";
-/// Written and never flushed: it must not survive a power cut.
+/// The name of a file that is written but never flushed, so it must not survive a power cut.
 const CANARY: &str = "canary";
 const CANARY_BYTES: usize = 8192;
 
@@ -26,12 +27,12 @@ pub struct Volume {
     device: PathBuf,
 }
 
-/// What every file on a volume held: a checksum per block.
+/// A snapshot of a set of files, as a checksum for each block.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Contents(BTreeMap<PathBuf, Vec<(u32, usize)>>);
 
 impl Volume {
-    /// Makes `NAME.img` in `dir`, formats it, and mounts it at `NAME`.
+    /// Creates `NAME.img` in `dir`, formats it, and mounts it at `NAME`.
     pub fn make(dir: &Path, name: &str, bytes: u64, janitor: &Janitor) -> io::Result<Self> {
         let (image, mount) = (dir.join(format!("{name}.img")), dir.join(name));
         File::create(&image)?.set_len(bytes)?;
@@ -45,7 +46,7 @@ impl Volume {
         Ok(volume)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.mount
     }
@@ -55,15 +56,15 @@ impl Volume {
         tool::run("mount", &["-t", "ext4", device, mount]).map(drop)
     }
 
-    /// Cuts the power. Everything on it fails from now on; those who have files open on it are to be killed
-    /// before [`Volume::recover`].
+    /// Simulates a power cut, after which all I/O on the volume fails. Kill the processes that have files open on it
+    /// before calling [`Volume::recover`].
     pub fn cut_power(&self) -> io::Result<()> {
         let mut canary = File::create(self.mount.join(CANARY))?;
         canary.write_all(&[b'c'; CANARY_BYTES])?;
         ioctl::cut_power(&self.mount)
     }
 
-    /// Mounts it again, as after a power cut; says how many bytes of the canary are gone.
+    /// Remounts the volume after a power cut, and returns the number of bytes lost from the canary file.
     pub fn recover(&self) -> io::Result<u64> {
         until_unmounted(&self.mount)?;
         self.mount()?;
@@ -75,18 +76,18 @@ impl Volume {
         Ok(u64::try_from(CANARY_BYTES).unwrap_or(0).saturating_sub(left))
     }
 
-    /// What all its files hold now, as a process sees them.
+    /// Returns a snapshot of all files on the volume, including unflushed data.
     pub fn contents(&self) -> io::Result<Contents> {
         Contents::of(&self.mount)
     }
 
-    /// Bytes that anyone may still write.
+    /// Returns the free space available to unprivileged users, in bytes.
     pub fn free_bytes(&self) -> io::Result<u64> {
         let found = statvfs(&self.mount)?;
         Ok(found.f_bavail * found.f_frsize)
     }
 
-    /// Takes all space but `left` bytes, or more of it if it has some already; says how much.
+    /// Creates or grows the filler file until only `left` bytes are free. Returns the number of bytes added.
     pub fn fill(&self, left: u64) -> io::Result<u64> {
         let bytes = self.free_bytes()?.saturating_sub(left);
         let filler = OpenOptions::new().create(true).append(true).open(self.mount.join(FILLER))?;
@@ -97,11 +98,11 @@ impl Volume {
         Ok(bytes)
     }
 
-    /// Gives that space back.
+    /// Releases the space held by the filler file.
     pub fn drain(&self) -> io::Result<()> {
         let path = self.mount.join(FILLER);
-        // Removing it is not enough: it may be open in a program that another thread was starting during `fill`, and ext4 uses
-        // freed blocks again only once its journal is committed.
+        // Unlinking is not enough. A program that another thread spawned during `fill` may still have the file open,
+        // and ext4 reuses freed blocks only after its journal is committed.
         let filler = OpenOptions::new().write(true).open(&path)?;
         filler.set_len(0)?;
         filler.sync_all()?;
@@ -110,7 +111,7 @@ impl Volume {
 }
 
 impl Contents {
-    /// Of all files below `dir`.
+    /// Takes a snapshot of all files under `dir`.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let mut contents = Self::default();
         let mut folders = vec![dir.to_owned()];
@@ -127,7 +128,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// How many bytes of these contents are no more, or another, in the later ones.
+    /// Returns the number of bytes in this snapshot whose blocks are missing or different in `later`.
     pub fn lost_in(&self, later: &Self) -> u64 {
         let mut lost = 0;
         for (path, blocks) in &self.0 {

@@ -1,4 +1,4 @@
-//! What strangers and trespassers reach of a cluster, be it one of processes or a simulated one.
+//! The interface through which the `stranger` and `trespass` faults reach a real or simulated cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,19 +12,20 @@ use serde_json::Value;
 use crate::cluster::{CLUSTER_SECRET, Cluster, security_folder};
 use crate::history::Promise;
 
-/// A name and its password.
+/// A user name and its password.
 pub type Login<'a> = (&'a str, &'a str);
 
-/// Is told of a promise that was broken, and what was seen.
+/// A callback that receives a violated guarantee and a description of what was observed.
 pub type Broke<'a> = &'a mut (dyn FnMut(Promise, String) + Send);
 
-/// The ports of a cluster.
-#[expect(async_fn_in_trait, reason = "whoever spawns an attack knows the type of its cluster")]
+/// Access to the HTTP and peer ports of a cluster.
+#[expect(async_fn_in_trait, reason = "callers that spawn an attack know the concrete cluster type")]
 pub trait Attacked {
-    /// Has the administrator change something.
+    /// Sends a request as the administrator.
     async fn order(&self, method: Method, path: &str, body: &Value) -> Result<(), String>;
 
-    /// What a node answers to a request. The inner error says why it does not answer, the outer one why it was not asked.
+    /// Sends a request to a node and returns the response status. The inner error means that the node did not respond;
+    /// the outer error means that the request could not be attempted.
     async fn status(
         &self,
         login: Option<Login<'_>>,
@@ -33,10 +34,11 @@ pub trait Attacked {
         body: &Value,
     ) -> io::Result<Result<StatusCode, String>>;
 
-    /// Opens a stream of events.
+    /// Opens a server-sent event stream.
     async fn follow(&self, login: Login<'_>, node: u8, path: &str) -> Result<Response, String>;
 
-    /// Greets a node at its peers' port, with a certificate or else the cluster's secret. The inner error is its refusal.
+    /// Performs the handshake on a node's peer port, using `tls` if given and the cluster secret otherwise. The inner
+    /// error means that the node rejected the handshake.
     async fn greet(
         &self,
         node: u8,
@@ -45,7 +47,7 @@ pub trait Attacked {
         tls: Option<&Arc<dyn PeerTls>>,
     ) -> io::Result<Result<Probe, String>>;
 
-    /// The folder with the certificate and the key of a node.
+    /// Returns the directory that holds a node's certificate and key.
     fn certificates_of(&self, node: u8) -> PathBuf;
 }
 

@@ -1,5 +1,5 @@
-//! Who is faulty now: never more than a minority at a time, unless a strike is meant for more and then is
-//! alone.
+//! Tracks which nodes are faulty. At most a minority is faulty at a time, except during an exclusive fault, which may
+//! affect more nodes and runs alone.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
@@ -13,11 +13,11 @@ use crate::patience::Patience;
 #[derive(Debug, Default)]
 struct Faulty {
     nodes: BTreeSet<u8>,
-    /// Somebody waits to be alone: nobody else begins.
+    /// Whether an exclusive claim is held or pending, which blocks new non-exclusive claims.
     alone: bool,
 }
 
-/// The nodes that may be faulty.
+/// A limit on the number of nodes that are faulty at the same time.
 #[derive(Debug)]
 pub struct Budget {
     most: usize,
@@ -25,7 +25,7 @@ pub struct Budget {
     freed: Notify,
 }
 
-/// Nodes that are faulty as long as this lives.
+/// A guard that marks nodes as faulty until it is dropped.
 #[derive(Debug)]
 pub struct Claim {
     budget: Arc<Budget>,
@@ -33,7 +33,7 @@ pub struct Claim {
 }
 
 impl Budget {
-    /// At most so many at a time.
+    /// Creates a budget that allows `most` faulty nodes at a time.
     pub fn of(most: usize) -> Arc<Self> {
         Arc::new(Self { most, faulty: Mutex::default(), freed: Notify::new() })
     }
@@ -42,12 +42,13 @@ impl Budget {
         self.faulty.lock()
     }
 
-    /// Nodes that nobody has claimed.
+    /// Returns whether `node` is unclaimed.
     pub fn is_free(&self, node: u8) -> bool {
         !self.lock().nodes.contains(&node)
     }
 
-    /// Claims these nodes, if they are free and not too many; `alone`: if nobody else has any.
+    /// Claims `nodes` if they are unclaimed and fit the budget. With `alone`, claims them exclusively, regardless of
+    /// their number, provided that no node is claimed.
     pub fn try_claim(self: &Arc<Self>, nodes: &[u8], alone: bool) -> Option<Claim> {
         let nodes: BTreeSet<u8> = nodes.iter().copied().collect();
         let mut faulty = self.lock();
@@ -68,7 +69,7 @@ impl Budget {
         Some(Claim { budget: Arc::clone(self), nodes })
     }
 
-    /// Claims them as soon as it is possible, within `patience`.
+    /// Waits until `nodes` can be claimed. Returns `None` on timeout.
     pub async fn claim(
         self: &Arc<Self>,
         nodes: &[u8],

@@ -1,5 +1,6 @@
-//! A clock that jumps an hour ahead and back, by a library under the node's process. Effect: seconds by which
-//! the node's answers jumped.
+//! Moves a node's clock an hour forward and back again, using a preloaded library.
+//!
+//! Measured effect: whether the jump was visible in the `Date` header of the node's responses.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use super::{Effect, Strike, Trouble};
 use crate::doctor::faketime;
 
-/// How far it jumps.
+/// The size of the jump.
 const JUMP: &str = "+3600s";
 
 pub(super) async fn jump(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -19,7 +20,7 @@ pub(super) async fn jump(stage: &mut Strike) -> Result<Effect, Trouble> {
     let file = stage.arena.dir.join(format!("clock-{}", stage.id));
     fs::write(&file, "+0\n")?;
     stage.begins(&[node], &[]);
-    // The library is there from a process' beginning, or not at all.
+    // The library can only be preloaded at process start, so restart the node.
     cluster.set_variables(node, variables(library, file.clone()));
     cluster.kill(node).await?;
     stage.revive(&[node]).await?;
@@ -46,7 +47,7 @@ fn variables(library: PathBuf, file: PathBuf) -> Vec<(String, String)> {
     pairs.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
-/// The hour in `Sun, 06 Nov 1994 08:49:37 GMT`.
+/// Extracts the hour from a date such as `Sun, 06 Nov 1994 08:49:37 GMT`.
 fn hour(date: &str) -> Option<u32> {
     date.split_whitespace().nth(4)?.split(':').next()?.parse().ok()
 }

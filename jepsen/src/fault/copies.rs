@@ -1,6 +1,7 @@
-//! A partition is copied to another topic, as backups are restored and clusters mirrored, while the leader of the copy dies.
-//! Each piece is sent twice at the same time, as it is when an answer was lost. The copy is then claimed, and must refuse
-//! another writer. Effect: records that were copied.
+//! Copies a partition to another topic, as restores and mirrors do, and kills the destination's leader midway.
+//!
+//! Each chunk is sent twice concurrently, as happens when a response is lost. The destination is then claimed, and must
+//! reject other writers. Measured effect: records copied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,11 +16,11 @@ use super::{Effect, Strike, Trouble};
 use crate::history::{Key, Promise};
 use crate::patience::{Patience, stretched};
 
-/// Pieces are small, so that there are many.
+/// The chunk size, which is small so that there are many chunks.
 const PIECE_BYTES: u64 = 4 << 10;
-/// Pieces that are copied at most: the log grows meanwhile.
+/// The maximum number of chunks to copy, because the source log keeps growing.
 const PIECES_MAX: u32 = 400;
-/// The most that a batch of the load inflates to.
+/// The maximum decompressed size of a batch from the workload.
 const INFLATED_BYTES_MAX: usize = 16 << 20;
 
 /// The records of a log, by offset.
@@ -59,7 +60,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
             read(&client, &from, next.max(end.log_start)).await.map_err(lasting)?;
         next = begin;
         original.append(&mut content(&bytes).map_err(|error| lasting(error.to_string()))?);
-        // One of them comes too late, and is told so, or finds all of it there.
+        // The later of the two requests either fails or finds its records already present.
         let twice =
             tokio::join!(client.copy(&to.0, to.1, bytes.clone()), client.copy(&to.0, to.1, bytes));
         let (Err(one), Err(_other)) = twice else { continue };
@@ -77,11 +78,11 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     }
     let effect = Effect::default().with("records_copied", u64::try_from(copied.len()).unwrap_or(0));
     if let Some(offset) = first_difference(&original, &copied) {
-        let seen = format!("a copy of partition {} has another record at offset {offset}", key.0);
+        let seen = format!("the copy of partition {} differs at offset {offset}", key.0);
         stage.broke(Promise::CopiesAreTheSame, seen);
     }
     if takes_another_writer(&client, &to).await.map_err(|error| lasting(error.to_string()))? {
-        stage.broke(Promise::CopiesAreTheSame, format!("{copy} is claimed, and took a record"));
+        stage.broke(Promise::CopiesAreTheSame, format!("claimed topic {copy} accepted a write"));
     }
     stage
         .cluster()
@@ -98,7 +99,7 @@ async fn takes_another_writer(
     client: &Client,
     at: &(TopicName, PartitionId),
 ) -> Result<bool, Error> {
-    // The topic's id is unique, so it also serves as that of the session and of the source.
+    // The topic id is unique, so it also serves as the session id and the source ids.
     let id = client.describe(&at.0).await?.id;
     let claim = Claim {
         session: id,
@@ -127,12 +128,12 @@ async fn takes_another_writer(
     }
 }
 
-/// Whether a piece does not fit what is there.
+/// Returns whether a chunk was rejected because it conflicts with the destination's log.
 fn is_no_copy(error: &Error) -> bool {
     matches!(error, Error::Refused { status: 412, .. })
 }
 
-/// Whole batches from an offset on, and where the next begin.
+/// Fetches complete batches starting at `offset`, and returns them with the next offset.
 async fn read(
     client: &Client,
     at: &(TopicName, PartitionId),
@@ -145,7 +146,7 @@ async fn read(
         let at = FetchAt { topic, partition, offset, bytes_max: PIECE_BYTES, wait, leader: None };
         let deadline = Instant::now() + stretched(Duration::from_secs(5));
         let fetched = client.fetch(at, deadline).await.map_err(|error| error.to_string())?;
-        if fetched.next > offset { Ok(fetched) } else { Err("there is nothing".to_owned()) }
+        if fetched.next > offset { Ok(fetched) } else { Err("no records fetched".to_owned()) }
     });
     let read = read.await?;
     Ok((read.batches, read.next))
@@ -162,7 +163,7 @@ fn content(bytes: &bytes::Bytes) -> Result<Content, BatchError> {
     Ok(found)
 }
 
-/// The first offset where two logs differ, a record that only one has included.
+/// Returns the first offset at which two logs differ, including an offset that only one of them has.
 fn first_difference(one: &Content, other: &Content) -> Option<u64> {
     let mut offsets: Vec<u64> = one.keys().chain(other.keys()).copied().collect();
     offsets.sort_unstable();

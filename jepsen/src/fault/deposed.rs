@@ -1,6 +1,7 @@
-//! A deposed leader that does not know it comes back among voters that have just been restarted: what they
-//! promised its successor has to have been on their disks. Effect: terms advanced, processes killed, packets
-//! dropped.
+//! Reconnects a deposed leader, which still believes it leads, to voters that have just restarted. The voters must have
+//! persisted their votes for its successor.
+//!
+//! Measured effect: terms advanced, processes killed and packets dropped.
 
 use super::{Effect, Strike, Trouble};
 use crate::environment::{Host, Layer};
@@ -19,7 +20,7 @@ pub(super) async fn returns(stage: &mut Strike) -> Result<Effect, Trouble> {
     let before = stage.cluster().links.traffic(&pairs);
     stage.impose(&pairs, Layer::CUT);
     let mut effect = Effect::default().with("terms_advanced", stage.terms_since(key, term).await);
-    // The successor acknowledges what the deposed one knows nothing of.
+    // Let the successor acknowledge writes that the deposed leader does not have.
     stage.hold().await;
     for other in &others {
         stage.cluster().kill(*other).await?;

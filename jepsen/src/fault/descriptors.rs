@@ -1,5 +1,6 @@
-//! A node that may open no more files, and may again later. Effect: descriptors that it lacked, and replicas that
-//! stopped or could not be made.
+//! Temporarily exhausts a node's file descriptors.
+//!
+//! Measured effect: descriptors withheld, replicas that stopped, and topics that could not be created.
 
 use std::fs;
 use std::io;
@@ -10,9 +11,9 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use super::disk_full::heals;
 use super::{Effect, Strike, Trouble};
 
-/// Descriptors that are left to it.
+/// The number of descriptors that remain available to the node.
 const LEFT: u64 = 2;
-/// Partitions that are made meanwhile: each wants a file of its own.
+/// The number of partitions created during the shortage. Each needs its own file.
 const PARTITIONS: u32 = 12;
 
 pub(super) async fn shortage(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -39,7 +40,7 @@ pub(super) async fn shortage(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Sets how many files a process may have open; what it was before.
+/// Sets a process's open file limit, and returns the previous limit.
 fn limit(process: u32, files: u64) -> io::Result<u64> {
     let process = Pid::from_raw(process.cast_signed());
     let maximum = getrlimit(Resource::Nofile).maximum;

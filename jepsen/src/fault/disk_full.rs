@@ -1,5 +1,7 @@
-//! A disk that fills up, and has room again later. Records have to be refused before anything stops, and what the
-//! last byte stopped all the same has to go on by itself. Effect: bytes taken, refusals, and replicas that stopped.
+//! Temporarily fills disks.
+//!
+//! The server must reject writes before any replica stops. Replicas that stop on a completely full disk must recover on
+//! their own once space is available. Measured effect: bytes filled, rejected writes and stopped replicas.
 
 use std::io;
 use std::sync::Arc;
@@ -11,26 +13,25 @@ use crate::environment::Volume;
 use crate::history::Promise;
 use crate::patience::Patience;
 
-/// Left where records are to be refused: less than the server takes them with, and more than what makes room needs.
+/// The free space at which writes must be rejected: below the server's threshold, but enough for it to reclaim space.
 const REFUSED_BYTES: u64 = 15 << 20;
-/// Left for what must still be written then: less than a batch.
+/// The free space on a completely full disk, which is less than one batch.
 const LAST_BYTES: u64 = 64 << 10;
-/// How long a full disk may go unnoticed.
+/// How long the server may take to detect a full disk.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(6);
-/// How long what stopped may take to go on once there is enough again.
+/// How long stopped replicas may take to recover after a shortage ends.
 const PASSES_PATIENCE: Duration = Duration::from_secs(20);
-/// What the server answers then.
+/// The error code of a write that is rejected because the disk is full.
 const REFUSAL_CODE: u64 = 50701;
 
-/// One disk, filled to the last byte.
+/// Fills one node's disk completely.
 pub(super) async fn one(stage: &mut Strike) -> Result<Effect, Trouble> {
     let node = stage.a_node()?;
     let _claim = stage.claim(&[node]).await?;
     fill(stage, &[node], LAST_BYTES).await
 }
 
-/// The disks of a majority: no partition can do without them. First so that records are refused, then to the last
-/// byte.
+/// Fills the disks of a majority, which affects every partition: first until writes are rejected, then completely.
 pub(super) async fn majority(stage: &mut Strike) -> Result<Effect, Trouble> {
     let mut nodes = stage.shuffled();
     nodes.truncate(stage.cluster().minority() + 1);
@@ -46,7 +47,7 @@ async fn fill(stage: &mut Strike, nodes: &[u8], first: u64) -> Result<Effect, Tr
         let lacks = || Trouble::Impossible("the node has no volume".to_owned());
         volumes.push(volume.ok_or_else(lacks)?);
     }
-    // Records of its own: what is asked of the main topic has to be in the history.
+    // Use a separate topic, because every operation on the main topic must be in the history.
     let topic = format!("full-{}", stage.id);
     let made = cluster.admin.create_topic(&topic, 1, cluster.nodes.len().min(3)).await;
     made.map_err(Trouble::Skipped)?;
@@ -56,14 +57,14 @@ async fn fill(stage: &mut Strike, nodes: &[u8], first: u64) -> Result<Effect, Tr
     if first > LAST_BYTES {
         match until_refused(&cluster, &topic).await {
             Ok(()) => effect.add("refusals", 1),
-            Err(why) => stage.broke(Promise::RoomKept, format!("with {first} bytes left {why}")),
+            Err(why) => stage.broke(Promise::RoomKept, format!("with {first} bytes free, {why}")),
         }
         stage.hold().await;
         let stopped = stopped(&cluster, nodes).await;
         if !stopped.is_empty() {
             stage.broke(
                 Promise::RoomKept,
-                format!("with {first} bytes left {}", stopped.join("; ")),
+                format!("with {first} bytes free, {}", stopped.join("; ")),
             );
         }
         effect.add("bytes_taken", fill_all(&volumes, LAST_BYTES)?);
@@ -84,18 +85,18 @@ fn fill_all(volumes: &[&Volume], left: u64) -> io::Result<u64> {
     volumes.iter().map(|volume| volume.fill(left)).sum()
 }
 
-/// Appends until that is refused for want of room; else what came instead.
+/// Appends until a write is rejected because the disk is full. On timeout, returns the last outcome as the error.
 async fn until_refused(cluster: &Cluster, topic: &str) -> Result<(), String> {
     let mut patience = Patience::of(NOTICE_PATIENCE);
     let refused = patience.until(async || match cluster.admin.append(topic).await {
-        Ok(()) => Err("records are taken".to_owned()),
+        Ok(()) => Err("writes are accepted".to_owned()),
         Err((Some(REFUSAL_CODE), _)) => Ok(()),
-        Err((_, why)) => Err(format!("the answer is {why}")),
+        Err((_, why)) => Err(format!("the response is {why}")),
     });
     refused.await
 }
 
-/// What these nodes say has stopped on them.
+/// Returns the stopped replicas that each of `nodes` reports for itself.
 async fn stopped(cluster: &Cluster, nodes: &[u8]) -> Vec<String> {
     let mut stopped = Vec::new();
     for node in nodes {
@@ -106,8 +107,8 @@ async fn stopped(cluster: &Cluster, nodes: &[u8]) -> Vec<String> {
     stopped
 }
 
-/// There is enough again of what these nodes lacked: all has to go on without anybody's help. If it does not, they
-/// are started anew, so that the run can go on.
+/// Checks that all replicas on `nodes` recover on their own after a resource shortage ends. If they do not, records the
+/// violation and restarts the nodes, so that the run can continue.
 pub(super) async fn heals(stage: &mut Strike, nodes: &[u8]) -> Result<(), Trouble> {
     let cluster = Arc::clone(&stage.arena.cluster);
     let mut patience = Patience::of(PASSES_PATIENCE);

@@ -1,5 +1,6 @@
-//! A follower whose links go down and up: it must not keep disturbing the others when it returns. Effect:
-//! how often, and packets that were dropped.
+//! Repeatedly cuts and restores a follower's links. The follower must not disrupt the other nodes each time it returns.
+//!
+//! Measured effect: the number of cuts, and packets dropped.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use tokio::time::sleep;
 use super::{Effect, Strike, Trouble};
 use crate::environment::{Host, Layer};
 
-/// The bounds of each phase.
+/// The range of durations for each up or down phase.
 const PHASE_MS: std::ops::Range<u64> = 100..1500;
 
 pub(super) async fn follower(stage: &mut Strike) -> Result<Effect, Trouble> {

@@ -1,6 +1,7 @@
-//! A bit that changed at rest, well below the end of a log, on a node that is down. The node must find it and
-//! not serve it; the bit is put back once it said so. Effect: bits flipped, and replicas that the node stopped or
-//! refused because of it.
+//! Flips a bit on the disk of a stopped node, well before the end of a log.
+//!
+//! The node must detect the corruption and not serve the data. The bit is restored once the node has logged an error.
+//! Measured effect: bits flipped and errors logged.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -15,7 +16,7 @@ use super::torn::last_segments;
 use super::{Effect, Strike, Trouble};
 use crate::patience::Patience;
 
-/// A log that is shorter may have its whole content in frames that nothing vouches for yet.
+/// The minimum log size. A shorter log may consist entirely of frames that are not yet known to be durable.
 const CONTENT_BYTES_MIN: usize = 16 << 10;
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -44,7 +45,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let told = told_or_ready(stage, node, said).await;
     let effect = Effect::default().with("bits_flipped", 1).with("errors_told", told);
     if told == 0 {
-        // It took the bit for good, so it keeps it: a bit that matters is found in the end.
+        // The node reported no error, so leave the bit flipped: if it matters, the final checks detect it.
         stage.until_whole().await?;
         return Ok(effect);
     }
@@ -54,7 +55,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Lines of error that a node wrote since its words were so long, once there are any or it serves.
+/// Waits until a node logs an error or becomes ready. Returns the number of error lines after byte `since` of its log.
 async fn told_or_ready(stage: &Strike, node: u8, since: usize) -> u64 {
     let errors = || {
         let text = stage.cluster().log_text(node);
@@ -66,7 +67,7 @@ async fn told_or_ready(stage: &Strike, node: u8, since: usize) -> u64 {
         0 => stage.cluster().admin.ready(node).await,
         _ => Ok(()),
     });
-    // Neither is an answer too: it is not whole then, and that is seen elsewhere.
+    // Ignore a timeout: a node that never becomes ready fails the recovery check later.
     served.await.ok();
     errors()
 }

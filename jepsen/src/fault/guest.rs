@@ -1,6 +1,8 @@
-//! A node joins, gets a replica, leaves for good and comes back. While its replica comes it hangs, and so does another node:
-//! the partition has to go on, as the replica that is to go is there yet. And once the node has left it has to be refused.
-//! Effect: nodes that came, and refusals.
+//! A temporary node (the guest) joins, receives a replica, leaves permanently, and tries to rejoin.
+//!
+//! During the move, the guest and one other node are paused. The partition must stay available, because the outgoing
+//! replica is still a member. After the guest has left, the cluster must reject it. Measured effect: nodes joined and
+//! rejections.
 
 use std::fs;
 use std::sync::Arc;
@@ -16,30 +18,30 @@ use crate::cluster::{Cluster, PartitionView, name_of};
 use crate::history::{Key, Promise};
 use crate::patience::Patience;
 
-/// How long a partition may take to accept a record while two nodes hang, of which it needs none.
+/// How long a partition may take to accept a record while two nodes that it does not need are paused.
 const SERVE_PATIENCE: Duration = Duration::from_secs(20);
-/// How long a node that has left may take to see it.
+/// How long a removed node may take to detect its removal and exit.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
     if nodes.len() < 3 {
-        return Err(Trouble::Impossible("it takes three nodes beside the guest".to_owned()));
+        return Err(Trouble::Impossible("requires three nodes besides the guest".to_owned()));
     }
     let _claim = stage.claim_alone(&nodes).await?;
     let cluster = Arc::clone(&stage.arena.cluster);
-    let used_up = || Trouble::Impossible("there are no more ids for guests".to_owned());
+    let used_up = || Trouble::Impossible("the guest ids are exhausted".to_owned());
     let guest = cluster.next_guest().ok_or_else(used_up)?;
     let topic = format!("visited-{guest}");
     stage.begins(&[], &[]);
-    order(stage, "a topic", async || cluster.admin.create_topic(&topic, 1, 3).await).await?;
+    order(stage, "create topic", async || cluster.admin.create_topic(&topic, 1, 3).await).await?;
     cluster.start(guest).await?;
-    order(stage, "a guest", async || cluster.admin.has_joined(guest).await).await?;
+    order(stage, "join the guest", async || cluster.admin.has_joined(guest).await).await?;
     move_to(stage, guest, &topic).await?;
 
     let leaving = json!({"state": "leaving"});
     let path = format!("/v1/brokers/{guest}");
-    order(stage, "the guest leaves", async || {
+    order(stage, "remove the guest", async || {
         cluster.admin.order(Method::PATCH, &path, &leaving).await
     })
     .await?;
@@ -51,23 +53,23 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     cluster.kill(guest).await?;
     fs::remove_dir_all(&cluster.node(guest).site.data)?;
     if !is_refused {
-        let why = format!("{} left for good, and goes on", name_of(guest));
+        let why = format!("{} was removed but keeps running", name_of(guest));
         stage.broke(Promise::RemovedStayOut, why.clone());
         return Err(Trouble::Lasting(why));
     }
-    order(stage, "no topic", async || cluster.admin.delete_topic(&topic).await).await?;
+    order(stage, "delete topic", async || cluster.admin.delete_topic(&topic).await).await?;
     stage.until_whole().await?;
     Ok(Effect::default().with("nodes_joined", 1).with("refusals", 1))
 }
 
-/// Has the guest get a replica, which it does once it and another node have hung for a while.
+/// Moves a replica to the guest, pausing the guest and one other node for a while during the move.
 async fn move_to(stage: &mut Strike, guest: u8, topic: &str) -> Result<(), Trouble> {
     let cluster = Arc::clone(&stage.arena.cluster);
     let mut patience = Patience::of(RECOVERY_PATIENCE);
     let placed = patience.until(async || placed(&cluster, topic).await);
     let [leader, stays, goes] = placed.await.map_err(Trouble::Lasting)?;
-    // It is asked for before the others notice that it hangs.
-    order(stage, "a replica for the guest", async || {
+    // Request the move before the other nodes detect that the guest is paused.
+    order(stage, "move a replica to the guest", async || {
         cluster.pause(guest).await.map_err(|error| error.to_string())?;
         let asked = cluster.admin.move_partition(topic, 0, &[leader, stays, guest]).await;
         if asked.is_err() {
@@ -85,7 +87,7 @@ async fn move_to(stage: &mut Strike, guest: u8, topic: &str) -> Result<(), Troub
         cluster.admin.append_through(through, topic).await.map_err(|(_, why)| why)
     });
     if let Err(why) = accepted.await {
-        let seen = format!("with {} and the newcomer away: {why}", name_of(stays));
+        let seen = format!("with {} and the new replica paused: {why}", name_of(stays));
         stage.broke(Promise::MovesBearFailures, seen);
     }
     cluster.resume(stays).await?;
@@ -93,11 +95,11 @@ async fn move_to(stage: &mut Strike, guest: u8, topic: &str) -> Result<(), Troub
     until_nothing_moves(stage).await
 }
 
-/// The leader of a topic's partition, and its two other replicas.
+/// Returns the leader of the topic's only partition, followed by its two in-sync followers.
 async fn placed(cluster: &Cluster, topic: &str) -> Result<[u8; 3], String> {
-    let view = cluster.view_of(topic).await.remove(&Key(0)).ok_or("nobody tells of it")?;
+    let view = cluster.view_of(topic).await.remove(&Key(0)).ok_or("no node reports the partition")?;
     let PartitionView { leader: Some(leader), replicas, in_sync, .. } = view else {
-        return Err("it has no leader".to_owned());
+        return Err("the partition has no leader".to_owned());
     };
     let others = replicas.iter().copied().filter(|node| *node != leader && in_sync.contains(node));
     let all: Vec<u8> =

@@ -1,4 +1,4 @@
-//! `kill -9`. Effect: processes that are gone, terms that advanced.
+//! Kills nodes with SIGKILL. Measured effect: processes killed and terms advanced.
 
 use super::{Effect, Strike, Trouble};
 use crate::history::Key;
@@ -15,7 +15,7 @@ pub(super) async fn leader(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Who speaks for the group then is told as moved, if it is another.
+/// Kills a group's coordinator, and records whether another node took over.
 pub(super) async fn coordinator(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (group, coordinator) = stage.a_coordinator().await?;
     let _claim = stage.claim(&[coordinator]).await?;

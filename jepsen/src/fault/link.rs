@@ -1,4 +1,4 @@
-//! Links that are bad, but not cut. Effect: packets that were late, lost or doubled.
+//! Degrades links without cutting them. Measured effect: packets delayed, dropped or duplicated.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) async fn doubling(stage: &mut Strike) -> Result<Effect, Trouble> {
     worsen(stage, layer, |after, before| ("packets_doubled", after.doubled - before.doubled)).await
 }
 
-/// All links of a leader, to nodes and clients.
+/// Applies `layer` to all links between a leader and the other nodes and clients.
 async fn worsen(
     stage: &mut Strike,
     layer: Layer,

@@ -1,8 +1,8 @@
-//! Harm, one kind per row: done, undone, and its effect measured.
+//! The table of faults. Each fault is injected and healed, and its effect is measured.
 //!
-//! A strike is one injection of one kind. It claims the nodes it makes faulty from the [`Budget`], tells the
-//! history when it begins and ends, and measures what it did by looking from outside: a term that advanced,
-//! bytes that are gone, packets that were dropped, calls that failed. What measured nothing proved nothing.
+//! A `Strike` is one injection of a fault. It claims the affected nodes from the [`Budget`], records its start and end
+//! in the history, and measures its effect externally: terms advanced, bytes lost, packets dropped or system calls
+//! failed. A fault without a measured effect proves nothing.
 
 mod attacked;
 mod budget;
@@ -46,7 +46,7 @@ use crate::doctor::Need;
 
 macro_rules! kinds {
     ($(#[doc = $about:literal] $kind:ident = $name:literal $class:literal [$($need:ident)*] $strike:expr;)*) => {
-        /// A kind of harm.
+        /// A kind of fault.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Kind { $(#[doc = $about] $kind,)* }
 
@@ -54,27 +54,27 @@ macro_rules! kinds {
             /// Every kind, in the table's order.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
 
-            /// Its name, as in histories.
+            /// Returns the name used in histories.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$kind => $name,)* }
             }
 
-            /// What it does, in words.
+            /// Returns a one-line description.
             pub fn about(self) -> &'static str {
                 match self { $(Self::$kind => $about.trim(),)* }
             }
 
-            /// The class that `--faults` names.
+            /// Returns the fault's class, as accepted by `--faults`.
             pub const fn class(self) -> &'static str {
                 match self { $(Self::$kind => $class,)* }
             }
 
-            /// What it needs.
+            /// Returns the fault's prerequisites.
             pub const fn needs(self) -> &'static [Need] {
                 match self { $(Self::$kind => &[$(Need::$need),*],)* }
             }
 
-            /// Does it, undoes it, and says what came of it.
+            /// Injects the fault, heals it, and returns its measured effect.
             pub(crate) async fn strike(self, stage: &mut Strike) -> Result<Effect, Trouble> {
                 match self { $(Self::$kind => Box::pin($strike(stage)).await,)* }
             }
@@ -87,103 +87,103 @@ kinds! {
     KillLeader        = "kill-leader"         "kill"      []          kill::leader;
     /// `kill -9` of a consumer group's coordinator.
     KillCoordinator   = "kill-coordinator"    "kill"      [Groups]    kill::coordinator;
-    /// `kill -9` of one that does not lead.
+    /// `kill -9` of the node that leads the fewest partitions.
     KillFollower      = "kill-follower"       "kill"      []          kill::follower;
     /// `kill -9` of a majority at once.
     KillMajority      = "kill-majority"       "kill"      []          kill::majority;
-    /// `kill -9` of all at once.
+    /// `kill -9` of all nodes at once.
     KillAll           = "kill-all"            "kill"      []          kill::all;
-    /// SIGSTOP of a partition's leader, and SIGCONT.
+    /// SIGSTOP and SIGCONT of a partition's leader.
     PauseLeader       = "pause-leader"        "pause"     []          pause::leader;
-    /// SIGSTOP of a majority at once: who is left has to say that it has no quorum.
+    /// SIGSTOP of a majority at once; the remaining nodes must report the loss of quorum.
     QuorumLost        = "quorum-lost"         "pause"     []          quorum::lost;
-    /// SIGSTOP of one that does not lead, and SIGCONT.
+    /// SIGSTOP and SIGCONT of the node that leads the fewest partitions.
     PauseFollower     = "pause-follower"      "pause"     []          pause::follower;
-    /// SIGTERM of a leader, which hands its leaderships over; started again.
+    /// SIGTERM of a leader, which transfers its leaderships, followed by a restart.
     Transfer          = "transfer"            "restart"   []          restart::leader;
-    /// SIGTERM and start of every node, one after the other.
+    /// SIGTERM and restart of every node, one at a time.
     RollingRestart    = "rolling-restart"     "restart"   []          restart::rolling;
-    /// A leader hears and is heard by no other node; clients still reach it.
+    /// A leader is partitioned from all other nodes, but clients can still reach it.
     IsolateLeader     = "isolate-leader"      "partition" []          partition::isolate_leader;
-    /// A minority and a majority that do not hear each other.
+    /// The network is partitioned into a minority and a majority.
     Halves            = "partition"           "partition" []          partition::halves;
-    /// A leader is heard, but hears nobody; or the other way round.
+    /// A leader can send to the other nodes but not receive from them, or vice versa.
     OneWay            = "one-way"             "partition" []          partition::one_way;
-    /// Two halves that only one node hears both of.
+    /// The network is split into two halves, and only one node can reach both.
     Bridge            = "bridge"              "partition" [FiveNodes] partition::bridge;
-    /// Every node hears a majority, no two the same one.
+    /// Every node can reach a majority, but no two nodes reach the same majority.
     Ring              = "ring"                "partition" [FiveNodes] partition::ring;
-    /// A deposed leader comes back among voters that were killed and started again.
+    /// A deposed leader reconnects to voters that were killed and restarted.
     DeposedReturns    = "deposed-returns"     "partition" []          deposed::returns;
-    /// Clients do not reach a leader; the nodes do.
+    /// Clients cannot reach a leader, but the other nodes can.
     ClientCut         = "client-cut"          "partition" []          partition::client_cut;
-    /// The answers of a leader do not reach the clients; their requests reach it.
+    /// A leader receives client requests, but its responses do not reach the clients.
     ResponseCut       = "response-cut"        "partition" []          partition::response_cut;
     /// A follower's links go down and up many times.
     Flap              = "flap"                "partition" []          flap::follower;
-    /// Everything to and from a node comes late.
+    /// All traffic to and from a node is delayed.
     SlowLink          = "slow-link"           "link"      []          link::slow;
-    /// A node's links carry little.
+    /// A node's links have low bandwidth.
     NarrowLink        = "narrow-link"         "link"      []          link::narrow;
     /// A node's links lose packets.
     LossyLink         = "lossy-link"          "link"      [Packets]   link::lossy;
-    /// A node's links double packets.
+    /// A node's links duplicate packets.
     DoublingLink      = "doubling-link"       "link"      [Packets]   link::doubling;
-    /// The power of one node is cut.
+    /// One node loses power.
     PowerOne          = "power-cut"           "power"     [Volumes]   power::one;
-    /// One node after the other, each before the last one is in sync again.
+    /// The nodes lose power one after another, without waiting for the previous one to catch up.
     PowerRotating     = "power-cut-rotating"  "power"     [Volumes]   power::rotating;
-    /// The power of all is cut at once.
+    /// All nodes lose power at once.
     PowerAll          = "power-cut-all"       "power"     [Volumes]   power::all;
-    /// The quorum moves to the node that was stopped and the one whose power was cut.
+    /// The quorum moves to a node that was paused and a node that lost power.
     RotatedQuorum     = "rotated-quorum"      "power"     [Volumes]   power::rotated_quorum;
-    /// A leader that was cut off loses its power while its records are replaced.
+    /// A previously isolated leader loses power while its uncommitted records are being replaced.
     PowerWhileReplaced = "power-cut-while-replaced" "power" [Volumes Tampering] power::while_replaced;
-    /// A leader whose syncs fail loses its power.
+    /// A leader whose syncs fail loses power.
     PowerAfterError   = "fsync-error-power-cut" "power" [Volumes Tampering] power::after_sync_error;
-    /// The power of all is cut while nobody's syncs succeed.
+    /// All nodes lose power while all their syncs fail.
     PowerAllAfterError = "fsync-error-power-cut-all" "power" [Volumes Tampering] power::all_after_sync_error;
-    /// The power of all is cut while everybody's syncs hang.
+    /// All nodes lose power while all their syncs hang.
     PowerAllWhileHanging = "fsync-hangs-power-cut-all" "power" [Volumes Tampering] power::all_while_sync_hangs;
-    /// Syncs of a leader fail.
+    /// A leader's syncs fail.
     SyncError         = "fsync-error"         "disk"      [Tampering] sync::error;
-    /// Syncs of a node do nothing and say that they did.
+    /// A node's syncs report success without doing anything.
     SyncLie           = "fsync-lie"           "disk"      [Tampering] sync::lie;
-    /// Syncs of a node take long.
+    /// A node's syncs are slow.
     SyncSlow          = "fsync-slow"          "disk"      [Tampering] sync::slow;
-    /// Writes of a node find no space.
+    /// A node's file writes fail with `ENOSPC`.
     NoSpace           = "no-space"            "disk"      [Tampering] sync::no_space;
-    /// The disk of a node is full to the last byte, and has room again.
+    /// A node's disk is completely full for a while.
     DiskFull          = "disk-full"           "disk"      [Volumes]   disk_full::one;
-    /// The disks of a majority fill up, and have room again.
+    /// The disks of a majority are full for a while.
     DisksFull         = "disks-full"          "disk"      [Volumes]   disk_full::majority;
-    /// A node may open no more files, and may again.
+    /// A node runs out of file descriptors for a while.
     Descriptors       = "descriptors"         "disk"      []          descriptors::shortage;
-    /// Garbage behind the end of a dead node's logs, as a torn write leaves it.
+    /// Garbage is written past the end of a killed node's logs, as a torn write would leave it.
     TornTail          = "torn-tail"           "data"      [Segments]  torn::strike;
-    /// A flipped bit in a log of a dead follower.
+    /// A bit is flipped in a log of a killed follower.
     BitFlip           = "bit-flip"            "data"      [Segments]  flip::strike;
-    /// A node comes back with an empty disk under its old id.
+    /// A node restarts with an empty disk under its old id.
     Wipe              = "wipe"                "data"      []          wipe::strike;
-    /// A node's clock jumps, forth and back.
+    /// A node's clock jumps forward and back.
     ClockJump         = "clock-jump"          "clock"     [Clock]     clock::jump;
-    /// Nothing, beside hundreds of partitions at rest: none may change its leader.
+    /// Hundreds of partitions are left idle, without any fault; none may change its leader.
     Rest              = "rest"                "rest"      []          rest::strike;
-    /// Somebody who has the cluster's secret and is of no group votes, appends and talks nonsense.
+    /// A non-member that knows the cluster secret sends vote requests, appends and malformed messages.
     Stranger          = "stranger"            "stranger"  [Open]      stranger::speaks;
-    /// Callers of a closed cluster try more than they may.
+    /// Clients of a secured cluster attempt operations that they are not authorized for.
     Trespass          = "trespass"            "trespass"  [Closed]    trespass::tries;
-    /// A partition moves from node to node, while its leaders die.
+    /// A partition moves from node to node while nodes involved in the move are killed.
     Move              = "move"                "moves"     []          moves::strike;
-    /// A partition is sent elsewhere before it has arrived, over slow links, while its leaders die.
+    /// A partition is reassigned before its previous move completes, over slow links, while its leaders are killed.
     MoveAgain         = "move-again"          "moves"     []          moves::again;
-    /// A node joins, gets a replica while it hangs, leaves for good and comes back.
+    /// A node joins, receives a replica while paused, leaves permanently, and tries to rejoin.
     Guest             = "guest"               "moves"     [Open]      guest::strike;
-    /// A node's partitions and coordinators go to others, while it dies and another one does.
+    /// A node's partitions and coordinators move to other nodes while it and another node are killed.
     Empty             = "empty-node"          "moves"     [FiveNodes] moves::empty;
-    /// A partition is copied to another topic, each piece twice, while the leader of the copy dies.
+    /// A partition is copied to another topic, each chunk twice, while the destination's leader is killed.
     Copy              = "copy"                "copies"    []          copies::strike;
-    /// Topics come and go.
+    /// Topics are repeatedly created, expanded and deleted.
     TopicChurn        = "topic-churn"         "topics"    []          topics::churn;
     /// SIGSTOP and SIGCONT of a majority, while the remaining node keeps its leaderships.
     PauseMajority     = "pause-majority"      "pause"     []          pause::majority;
@@ -194,7 +194,7 @@ kinds! {
 }
 
 impl Kind {
-    /// The classes, each once.
+    /// Returns the distinct fault classes, sorted by name.
     pub fn classes() -> Vec<&'static str> {
         let mut classes: Vec<_> = Self::ALL.iter().map(|kind| kind.class()).collect();
         classes.dedup();
@@ -203,20 +203,20 @@ impl Kind {
         classes
     }
 
-    /// The kinds that a name means: itself, or all of a class.
+    /// Resolves the name of a fault or of a class to the matching faults.
     pub fn named(name: &str) -> Result<Vec<Self>, String> {
         let meant: Vec<Self> = Self::ALL
             .iter()
             .copied()
             .filter(|kind| kind.name() == name || kind.class() == name)
             .collect();
-        // A kind may have the name of its class.
+        // A fault may have the same name as its class; the class takes precedence.
         let exact: Vec<Self> = meant.iter().copied().filter(|kind| kind.class() == name).collect();
         match (exact.is_empty(), meant.is_empty()) {
             (false, _) => Ok(exact),
             (true, false) => Ok(meant),
             (true, true) => {
-                Err(format!("no fault {name:?}; the classes are {}", Self::classes().join(", ")))
+                Err(format!("unknown fault {name:?}; the classes are {}", Self::classes().join(", ")))
             }
         }
     }
@@ -233,7 +233,7 @@ impl FromStr for Kind {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let kind = Self::ALL.iter().copied().find(|kind| kind.name() == name);
-        kind.ok_or_else(|| format!("no fault {name:?}"))
+        kind.ok_or_else(|| format!("unknown fault {name:?}"))
     }
 }
 

@@ -1,5 +1,4 @@
-//! Replicas move while they are written to and nodes die. Effect: moves that came to their end, processes that were
-//! killed.
+//! Moves replicas under write load while nodes are killed. Measured effect: moves completed and processes killed.
 
 use std::time::Duration;
 
@@ -12,9 +11,9 @@ use crate::environment::{Host, Layer};
 use crate::history::Key;
 use crate::patience::Patience;
 
-/// How often a partition is sent elsewhere.
+/// The number of reassignments that `move-again` requests.
 const ORDERS: u32 = 8;
-/// Each step of a move takes long enough that the next order, or a death, comes in its midst.
+/// A link delay that slows each step of a move enough for the next reassignment or a kill to interrupt it.
 const SLOW: Layer = Layer {
     delay: Duration::from_millis(40),
     jitter: Duration::from_millis(40),
@@ -24,12 +23,12 @@ const SLOW: Layer = Layer {
     bytes_per_second: None,
 };
 
-/// A partition moves to one node, on to another, and back to all; in each step a node dies: the source, which leads it, a
-/// target, or the leader of the metadata.
+/// Moves a partition to one node, then to another, then back to all nodes. Each move kills one node: the source leader,
+/// a target, or the controller.
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, _) = stage.a_led_partition().await?;
     let all = stage.shuffled();
-    // With one replica no other node may be faulty beside this.
+    // The partition temporarily has a single replica, so no other fault may run concurrently.
     let _claim = stage.claim_alone(&all).await?;
     stage.begins(&all, &[key]);
     let others = all.iter().filter(|node| **node != leader).take(2);
@@ -45,19 +44,19 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Each partition gives up two of its five replicas; then all that is left on one node, coordinators too, goes to others.
-/// The node dies while it is emptied, and another one after it. In the end each partition has five replicas again.
+/// Reduces each partition from five replicas to three, then moves all remaining replicas and coordinators off one node.
+/// That node is killed during the move, followed by another one. Finally restores five replicas per partition.
 pub(super) async fn empty(stage: &mut Strike) -> Result<Effect, Trouble> {
     let all = stage.shuffled();
     let [emptied, other, ..] = *all else {
-        return Err(Trouble::Impossible("it takes five nodes".to_owned()));
+        return Err(Trouble::Impossible("requires five nodes".to_owned()));
     };
     let _claim = stage.claim_alone(&all).await?;
     stage.begins(&all, &[]);
     let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-    order(stage, "fewer replicas", async || cluster.admin.set_replicas(topic, 3).await).await?;
+    order(stage, "reduce replicas", async || cluster.admin.set_replicas(topic, 3).await).await?;
     until_nothing_moves(stage).await?;
-    order(stage, "an empty node", async || cluster.admin.move_away_from(emptied).await).await?;
+    order(stage, "empty a node", async || cluster.admin.move_away_from(emptied).await).await?;
     let mut effect = Effect::default().with("replicas_moved", 1);
     for node in [emptied, other] {
         stage.hold().await;
@@ -67,7 +66,7 @@ pub(super) async fn empty(stage: &mut Strike) -> Result<Effect, Trouble> {
     }
     until_nothing_moves(stage).await?;
     let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-    order(stage, "all replicas", async || cluster.admin.set_replicas(topic, all.len()).await)
+    order(stage, "restore replicas", async || cluster.admin.set_replicas(topic, all.len()).await)
         .await?;
     until_nothing_moves(stage).await?;
     stage.until_whole().await?;
@@ -75,8 +74,8 @@ pub(super) async fn empty(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// A partition is sent from place to place, mostly before it has arrived, over slow links, while its leaders die and stay away for a
-/// while. In the end it is on all nodes again.
+/// Reassigns a partition repeatedly over slow links, usually before the previous move has completed, while its leaders
+/// are killed and stay down for a while. The last reassignment restores full replication.
 pub(super) async fn again(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, ..) = stage.a_led_partition().await?;
     let mut all = stage.shuffled();
@@ -85,7 +84,7 @@ pub(super) async fn again(stage: &mut Strike) -> Result<Effect, Trouble> {
     let hosts = || all.iter().copied().map(Host::Node);
     let pairs: Vec<_> = hosts().flat_map(|from| hosts().map(move |to| (from, to))).collect();
     stage.impose(&pairs, SLOW);
-    // One replica, three or five.
+    // The replica count must be one, three or five.
     all.truncate(((all.len() - 1) | 1).min(5));
     let wandered = wander(stage, key, &all).await;
     stage.lift();
@@ -102,7 +101,7 @@ async fn wander(stage: &mut Strike, key: Key, all: &[u8]) -> Result<Effect, Trou
         let is_last = turn == ORDERS;
         let to = if is_last || turn % 2 == 0 { all } else { all.get(at..=at).unwrap_or(all) };
         let (cluster, topic) = (stage.cluster(), &stage.cluster().product.topic);
-        order(stage, "another place", async || {
+        order(stage, "reassign the partition", async || {
             cluster.admin.move_partition(topic, key.0, to).await
         })
         .await?;
@@ -121,7 +120,7 @@ async fn wander(stage: &mut Strike, key: Key, all: &[u8]) -> Result<Effect, Trou
     Ok(effect)
 }
 
-/// Gives an order until some node has carried it out.
+/// Retries an admin request until it succeeds or the recovery timeout expires.
 pub(super) async fn order(
     stage: &Strike,
     what: &str,
@@ -138,7 +137,7 @@ pub(super) async fn until_nothing_moves(stage: &Strike) -> Result<(), Trouble> {
     arrived.await.map_err(|why| Trouble::Lasting(format!("{}: {why}", stage.kind)))
 }
 
-/// Has a partition move, and kills a node that has a part in it at some time of that.
+/// Moves a partition to `replicas`, and kills a node involved in the move at a random time.
 async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble> {
     let hold = stage.dice.random_range(0.0..=1.0);
     let part = stage.dice.random_range(0..4);
@@ -147,7 +146,7 @@ async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble
     let lasting = |why| Trouble::Lasting(format!("partition {} to {replicas:?}: {why}", key.0));
     let cluster = stage.cluster();
     let led = patience
-        .until(async || cluster.leader_of(key).await.ok_or_else(|| "it has no leader".to_owned()));
+        .until(async || cluster.leader_of(key).await.ok_or_else(|| "no leader".to_owned()));
     let (leader, _) = led.await.map_err(lasting)?;
     let topic = &cluster.product.topic;
     let asked = patience.until(async || cluster.admin.move_partition(topic, key.0, replicas).await);
@@ -163,7 +162,7 @@ async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble
     cluster.start(victim).await?;
     let wanted: Vec<u64> = replicas.iter().copied().map(u64::from).collect();
     let arrived = patience.until(async || {
-        let view = cluster.view().await.remove(&key).ok_or("nobody tells of it")?;
+        let view = cluster.view().await.remove(&key).ok_or("no node reports the partition")?;
         if view.replicas == wanted && view.in_sync.len() == wanted.len() && view.leader.is_some() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Cuts between hosts. Effect: packets that were dropped, terms that advanced.
+//! Network partitions. Measured effect: packets dropped and terms advanced.
 
 use rand::RngExt;
 
@@ -8,14 +8,14 @@ use crate::history::Key;
 
 pub(super) type Pair = (Host, Host);
 
-/// Both directions between every one of these and every one of those.
+/// Returns the links in both directions between every node in `left` and every node in `right`.
 fn between(left: &[u8], right: &[u8]) -> Vec<Pair> {
     let pairs = left.iter().flat_map(|this| right.iter().map(|that| (*this, *that)));
     let hosts = pairs.map(|(this, that)| (Host::Node(this), Host::Node(that)));
     hosts.flat_map(|(this, that)| [(this, that), (that, this)]).collect()
 }
 
-/// Both directions between a node and all others.
+/// Returns the links in both directions between `node` and all other nodes.
 pub(super) fn around(stage: &Strike, node: u8) -> Vec<Pair> {
     between(&[node], &others(stage, node))
 }
@@ -24,7 +24,7 @@ fn others(stage: &Strike, node: u8) -> Vec<u8> {
     stage.cluster().ids().filter(|other| *other != node).collect()
 }
 
-/// Cuts, waits, heals, and says what was dropped.
+/// Cuts the links in `pairs` for the planned time, heals them, and returns the measured effect.
 async fn cut(
     stage: &mut Strike,
     nodes: &[u8],
@@ -83,7 +83,7 @@ pub(super) async fn bridge(stage: &mut Strike) -> Result<Effect, Trouble> {
     cut(stage, &nodes, &between(left, right), None).await
 }
 
-/// Everybody hears as many neighbours to each side as make a majority with itself.
+/// Arranges the nodes in a ring, where each reaches just enough neighbors on both sides to form a majority.
 pub(super) async fn ring(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
     let _claim = stage.claim_alone(&nodes).await?;

@@ -1,4 +1,4 @@
-//! SIGSTOP: a process that hangs, with all its connections. Effect: milliseconds stopped, terms that advanced.
+//! Pauses nodes with SIGSTOP, leaving their connections open. Measured effect: milliseconds paused and terms advanced.
 
 use std::time::Instant;
 

@@ -1,7 +1,8 @@
-//! Power cuts: the process stops where it stands, its file system loses all that was not flushed, and both
-//! start again from what the device has. Effect: disks whose canary is gone, a file that never was flushed; and
-//! bytes of the node's own files that are gone. A node that flushes before it does anything else loses none of
-//! its own, so it is the canary that proves the cut.
+//! Power cuts: the process is stopped, its file system loses all unflushed data, and the node restarts from what is on
+//! the device.
+//!
+//! Measured effect: lost canary files (which are never flushed), and bytes lost from the node's own files. A node that
+//! flushes promptly may lose none of its own data, so the canary is the evidence that the power cut worked.
 
 use std::io;
 use std::ops::Range;
@@ -20,8 +21,9 @@ use crate::environment::{Contents, Injector, Layer, Life, Tampering, Volume};
 
 /// How long a sync hangs.
 const HANGS: Duration = Duration::from_secs(1);
-/// How much longer the sync of a log takes while tails are replaced, and in which of these, after how many
-/// milliseconds, the power goes: in the first others' votes wait, in the next cuts wait, and then they are made.
+/// The delay of each log sync while uncommitted tails are replaced. `REPLACED_MS` picks the time of the power cut, so
+/// that it falls into one of three phases: votes wait for a sync, truncations wait for a sync, or truncations are
+/// applied.
 const REPLACES: Duration = Duration::from_secs(1);
 const REPLACED_MS: Range<u64> = 1_000..5_000;
 
@@ -37,7 +39,7 @@ pub(super) async fn one(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Every node once, the next as soon as the last one runs again: the quorum rotates.
+/// Cuts the power of each node once, moving on as soon as the previous node has restarted, so that the quorum rotates.
 pub(super) async fn rotating(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
     let _claim = stage.claim_alone(&nodes).await?;
@@ -63,12 +65,12 @@ pub(super) async fn all(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// The quorum moves from {B, C} to {A, C} over a power cut of C: A is stopped, B and C acknowledge, C loses
-/// what it had not flushed, A goes on, B is stopped. What was acknowledged must be there.
+/// Moves the quorum from {B, C} to {A, C} across a power cut of C. A is paused, B and C acknowledge writes, C loses its
+/// unflushed data, A resumes, and B is paused. All acknowledged writes must survive.
 pub(super) async fn rotated_quorum(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
     let &[a, b, c] = nodes.as_slice() else {
-        return Err(Trouble::Impossible("this is a play for three nodes".to_owned()));
+        return Err(Trouble::Impossible("requires exactly three nodes".to_owned()));
     };
     let _claim = stage.claim_alone(&nodes).await?;
     stage.begins(&nodes, &[]);
@@ -85,8 +87,7 @@ pub(super) async fn rotated_quorum(stage: &mut Strike) -> Result<Effect, Trouble
     Ok(effect)
 }
 
-/// A leader whose syncs fail, and whose power is cut before anybody mends it: it must not have acknowledged
-/// what it could not flush.
+/// Makes a leader's syncs fail, then cuts its power. It must not have acknowledged anything that it could not flush.
 pub(super) async fn after_sync_error(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, _) = stage.a_led_partition().await?;
     let _claim = stage.claim(&[leader]).await?;
@@ -102,7 +103,7 @@ pub(super) async fn after_sync_error(stage: &mut Strike) -> Result<Effect, Troub
         cut(stage.cluster(), &[leader], &mut effect).await?;
         injector.detach().await?;
     } else {
-        // It has ended by itself, which is an answer too.
+        // The node has already exited, which is a valid reaction to failing syncs.
         injector.detach().await?;
         let data = stage.cluster().node(leader).site.data.clone();
         let before = Contents::of(&data)?;
@@ -115,8 +116,8 @@ pub(super) async fn after_sync_error(stage: &mut Strike) -> Result<Effect, Troub
     Ok(effect)
 }
 
-/// A leader that was cut off comes back, and loses its power while its successor's records replace those that
-/// nobody else has. They may be there again then, and must go again.
+/// Reconnects an isolated leader, then cuts its power while its successor's records replace its uncommitted ones. The
+/// old records may reappear after the restart, and must then be truncated again.
 pub(super) async fn while_replaced(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, leader, term) = stage.a_led_partition().await?;
     let _claim = stage.claim(&[leader]).await?;
@@ -128,10 +129,10 @@ pub(super) async fn while_replaced(stage: &mut Strike) -> Result<Effect, Trouble
     let before = stage.cluster().links.traffic(&pairs);
     stage.impose(&pairs, Layer::CUT);
     let mut effect = Effect::default().with("terms_advanced", stage.terms_since(key, term).await);
-    // The successor commits beyond what the deposed one has alone.
+    // Let the successor commit beyond the deposed leader's uncommitted records.
     stage.hold().await;
     let slow = Tampering::SyncSlow(REPLACES);
-    // The logs' only: what is noted of them is on disk at once, and they are not.
+    // Delay only the syncs of log segments, so that the state recorded about them reaches the disk before they do.
     let logs = last_segments(&stage.cluster().node(leader).site.data)?;
     let injector = Injector::attach(process, slow, logs, output, janitor).await?;
     let after = stage.cluster().links.traffic(&pairs);
@@ -144,13 +145,13 @@ pub(super) async fn while_replaced(stage: &mut Strike) -> Result<Effect, Trouble
     Ok(effect)
 }
 
-/// Everybody's syncs fail, then everybody's power is cut: nothing may have been acknowledged in between.
+/// Makes the syncs of all nodes fail, then cuts their power. No write may be acknowledged in between.
 pub(super) async fn all_after_sync_error(stage: &mut Strike) -> Result<Effect, Trouble> {
     all_while(stage, Tampering::SyncFails).await
 }
 
-/// Everybody's power is cut while everybody's syncs hang: what was not acknowledged yet is lost for
-/// certain, and nobody may have been shown it.
+/// Cuts the power of all nodes while their syncs hang. Unacknowledged records are then certainly lost, so no client may
+/// have read them.
 pub(super) async fn all_while_sync_hangs(stage: &mut Strike) -> Result<Effect, Trouble> {
     all_while(stage, Tampering::SyncSlow(HANGS)).await
 }
@@ -170,7 +171,8 @@ async fn all_while(stage: &mut Strike, tampering: Tampering) -> Result<Effect, T
     let mut effect = Effect::default();
     for node in &nodes {
         if stage.cluster().life(*node).await != Life::Runs {
-            // A node may well end over it; there is nothing to stop then before its power is cut.
+            // The node may have exited because of the fault. Restart it, because the power cut needs a process to
+            // pause.
             stage.cluster().start(*node).await?;
         }
     }
@@ -182,7 +184,7 @@ async fn all_while(stage: &mut Strike, tampering: Tampering) -> Result<Effect, T
     Ok(effect)
 }
 
-/// Cuts the power of nodes, as near to at once as can be. They are down then, their disks mounted again.
+/// Cuts the power of `nodes` as simultaneously as possible. On return, they are down and their disks are remounted.
 pub(crate) async fn cut(cluster: &Cluster, nodes: &[u8], effect: &mut Effect) -> io::Result<()> {
     for node in nodes {
         cluster.pause(*node).await?;

@@ -1,5 +1,6 @@
-//! A majority is gone, and who is left has to say so: not ready, not healthy. Effect: processes stopped, and nodes
-//! that told it.
+//! Pauses a majority. The remaining nodes must report that they are not ready and that the cluster is unhealthy.
+//!
+//! Measured effect: processes paused, and nodes that reported the loss of quorum.
 
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use super::{Effect, Strike, Trouble};
 use crate::history::Promise;
 use crate::patience::Patience;
 
-/// How long a node may take to notice; that it takes two seconds on a machine with nothing else to do is
-/// for its own tests.
+/// How long a node may take to detect the loss of quorum. The server's own tests check the tighter bound of two seconds
+/// on an idle machine.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(6);
 
 pub(super) async fn lost(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -27,14 +28,14 @@ pub(super) async fn lost(stage: &mut Strike) -> Result<Effect, Trouble> {
             let admin = &stage.cluster().admin;
             match (admin.ready(*node).await, admin.healthy(*node).await) {
                 (Err(_), Err(_)) => Ok(()),
-                (Ok(()), _) => Err("is ready".to_owned()),
-                (_, Ok(())) => Err("finds the cluster healthy".to_owned()),
+                (Ok(()), _) => Err("reports that it is ready".to_owned()),
+                (_, Ok(())) => Err("reports a healthy cluster".to_owned()),
             }
         });
         match told.await {
             Ok(()) => effect.add("nodes_told", 1),
             Err(why) => {
-                let seen = format!("n{node} has no quorum and {why}");
+                let seen = format!("n{node} has no quorum but {why}");
                 stage.broke(Promise::QuorumLossTold, seen);
             }
         }

@@ -1,8 +1,10 @@
-//! Nothing is done, and nothing may happen: many partitions that nobody uses keep their leaders. Effect: how many
-//! there were.
+//! Checks that many idle partitions keep their leaders when no fault is injected.
 //!
-//! A leader may go home to the node that is to have it, and a busy machine may hold a heartbeat up. Both pass, so it
-//! is one quiet span that has to be seen, and partitions that come to no rest have broken the promise.
+//! Measured effect: the number of idle partitions, and elections among them.
+//!
+//! Preferred-leader elections and heartbeats delayed by a busy machine can cause a few elections, but both are
+//! transient. The check therefore requires one interval without elections, and reports a violation if there is none
+//! before the timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +15,11 @@ use crate::cluster::Cluster;
 use crate::history::{Key, Promise};
 use crate::patience::Patience;
 
-/// So many that each of three nodes leads more than fit into one burst of heartbeats.
+/// Enough partitions that each of three nodes leads more than fit into one burst of heartbeats.
 const PARTITIONS: u32 = 400;
-/// How long they may take to be led, all of them new on one small machine.
+/// How long all the new partitions may take to elect leaders on one small machine.
 const LED_PATIENCE: Duration = Duration::from_mins(3);
-/// How long they may take to come to rest.
+/// How long elections may continue after that.
 const REST_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -27,7 +29,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let topic = format!("rest-{}", stage.id);
     stage.begins(&[], &[]);
     let made = cluster.admin.create_topic(&topic, PARTITIONS, nodes.len().min(3)).await;
-    made.map_err(|why| Trouble::Lasting(format!("{PARTITIONS} partitions cannot be made: {why}")))?;
+    made.map_err(|why| Trouble::Lasting(format!("cannot create {PARTITIONS} partitions: {why}")))?;
     let mut patience = Patience::of(LED_PATIENCE);
     let mut before =
         patience.until(async || led(&cluster, &topic).await).await.map_err(Trouble::Lasting)?;
@@ -38,7 +40,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         let now = match led(&cluster, &topic).await {
             Ok(now) => now,
             Err(why) if patience.is_over() => {
-                stage.broke(Promise::NoElectionAtRest, format!("{why}, though nothing was done"));
+                stage.broke(Promise::NoElectionAtRest, format!("{why}, although no fault is active"));
                 break;
             }
             Err(_) => continue,
@@ -53,7 +55,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         }
         if patience.is_over() {
             let seen =
-                format!("{elections} elections among {PARTITIONS} partitions at rest, and no end");
+                format!("{elections} elections among {PARTITIONS} idle partitions, still ongoing");
             stage.broke(Promise::NoElectionAtRest, seen);
             break;
         }
@@ -64,7 +66,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(Effect::default().with("partitions_at_rest", PARTITIONS.into()).with("elections", elections))
 }
 
-/// The term of each partition, if all have a leader.
+/// Returns the term of each partition. Fails unless all partitions have a leader.
 async fn led(cluster: &Cluster, topic: &str) -> Result<BTreeMap<Key, u64>, String> {
     let view = cluster.view_of(topic).await;
     let led = view.iter().filter(|(_, one)| one.leader.is_some());
@@ -74,6 +76,6 @@ async fn led(cluster: &Cluster, topic: &str) -> Result<BTreeMap<Key, u64>, Strin
     if terms.len() == all {
         Ok(terms)
     } else {
-        Err(format!("{} of {all} have a leader", terms.len()))
+        Err(format!("{} of {all} partitions have a leader", terms.len()))
     }
 }

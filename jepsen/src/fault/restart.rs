@@ -1,4 +1,6 @@
-//! SIGTERM: a node hands its leaderships over and ends in good order. Effect: clean ends, terms that advanced.
+//! Graceful restarts: on SIGTERM, a node transfers its leaderships and exits.
+//!
+//! Measured effect: clean shutdowns and terms advanced.
 
 use super::strike::RECOVERY_PATIENCE;
 use super::{Effect, Strike, Trouble};
@@ -30,7 +32,7 @@ pub(super) async fn rolling(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Asks the cluster whether a node can be stopped, as operators do, until it says so.
+/// Polls the cluster until it reports that `node` is safe to stop, as an operator would.
 async fn until_safe(stage: &Strike, node: u8) -> Result<(), Trouble> {
     let mut patience = Patience::of(RECOVERY_PATIENCE);
     let safe = patience.until(async || stage.cluster().admin.safe_to_stop(node).await);
@@ -38,7 +40,7 @@ async fn until_safe(stage: &Strike, node: u8) -> Result<(), Trouble> {
         .map_err(|why| Trouble::Lasting(format!("{} cannot be stopped: {why}", name_of(node))))
 }
 
-/// A node that does not end in good order is a failure of the product.
+/// Shuts a node down gracefully. An unclean shutdown counts as a server failure, not a harness failure.
 async fn end(stage: &Strike, node: u8) -> Result<(), Trouble> {
     let ended = stage.cluster().terminate(node).await;
     ended.map_err(|error| Trouble::Lasting(error.to_string()))

@@ -1,6 +1,8 @@
-//! Somebody at the peers' port who has the cluster's secret and is of no group: he says that he leads, that he has
-//! entries, that a log begins a million entries further on; and bytes that are nothing. His connection has to end
-//! each time, and the groups must not hear of him. Effect: messages sent, and connections that were ended.
+//! Sends forged Raft messages from a peer that knows the cluster secret but is not a member of any group.
+//!
+//! The peer requests votes, appends an entry as leader, claims that a log starts a million entries later, and sends
+//! malformed bytes. The node must reject each message or close the connection, and the groups must be unaffected.
+//! Measured effect: messages sent, messages rejected and connections closed.
 
 use std::io;
 use std::sync::Arc;
@@ -17,31 +19,31 @@ use crate::cluster::name_of;
 use crate::history::Promise;
 use crate::patience::stretched;
 
-/// No node of a run has this id.
+/// The node id of the non-member, which no real node in a run has.
 const STRANGER: u64 = 99;
-/// How far his term is beyond that of the groups: far enough to depose everybody, and no more than may be.
+/// How far the forged term is ahead of the groups' terms: enough to depose every leader, but within the allowed jump.
 const LEAP: u64 = 1000;
-/// The requests of the groups, as their byte in a message.
+/// The message type byte of a vote request.
 const VOTE: u8 = 1;
-/// The first byte of an answer that refuses.
+/// The first byte of a response that rejects the request.
 const REFUSED: u8 = 1;
 const APPEND: u8 = 4;
 const MARKER: u8 = 5;
-/// How long an answer may take, or the end of the connection.
+/// How long to wait for a response or for the connection to close.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(20);
 
-/// What he says, in words, and how.
+/// A forged request: its description, connection class, message type and body.
 type ForgedRequest = (&'static str, Lane, u8, Bytes);
 
 pub(super) async fn speaks(stage: &mut Strike) -> Result<Effect, Trouble> {
     let nodes = stage.shuffled();
-    // Alone, so that a connection that ends was ended because of him.
+    // Run exclusively, so that no other fault can be the cause of a closed connection.
     let _claim = stage.claim_alone(&nodes).await?;
     let cluster = Arc::clone(&stage.arena.cluster);
     let terms = cluster.leaders().await.into_values().map(|leadership| leadership.term);
     let term = terms.max().unwrap_or(0);
     stage.begins(&nodes, &[]);
-    // The metadata's group, and those of the first partitions.
+    // Target the metadata group and the groups of the first partitions.
     let groups: Vec<GroupId> =
         (0..=u64::from(cluster.product.partitions)).map(GroupId::new).collect();
     let broke = &mut |promise, seen| stage.broke(promise, seen);
@@ -50,7 +52,7 @@ pub(super) async fn speaks(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Says all of it to these groups on each of these nodes. `term` is about theirs.
+/// Sends every forged request to each of `groups` on each of `nodes`. `term` is roughly the groups' current term.
 pub async fn speak_as_stranger(
     cluster: &impl Attacked,
     nodes: &[u8],
@@ -62,11 +64,11 @@ pub async fn speak_as_stranger(
     for node in nodes {
         for group in groups.iter().copied() {
             for (what, lane, kind, body) in said(term + LEAP) {
-                let refused = |why| io::Error::other(format!("n{node} greets nobody: {why}"));
+                let refused = |why| io::Error::other(format!("n{node} rejected the handshake: {why}"));
                 let greeted = cluster.greet(*node, lane, &hello_to(*node), None).await?;
                 let mut probe = greeted.map_err(refused)?;
                 effect.add("messages_sent", 1);
-                // To a replica that founded its group.
+                // The zero prefix addresses a replica that is an initial member of its group.
                 let answer = probe.call(kind, group, [&[0; 4], &*body].concat().into());
                 match timeout(stretched(ANSWER_PATIENCE), answer).await {
                     Ok(Err(_)) => effect.add("connections_ended", 1),
@@ -74,11 +76,11 @@ pub async fn speak_as_stranger(
                         effect.add("messages_refused", 1);
                     }
                     Ok(Ok(_)) => {
-                        let seen = format!("{} answered {what} for group {group}", name_of(*node));
+                        let seen = format!("{} accepted {what} for group {group}", name_of(*node));
                         broke(Promise::StrangersRefused, seen);
                     }
                     Err(_) => {
-                        let seen = format!("{} kept him after {what}", name_of(*node));
+                        let seen = format!("{} kept the connection after {what}", name_of(*node));
                         broke(Promise::StrangersRefused, seen);
                     }
                 }
@@ -88,7 +90,7 @@ pub async fn speak_as_stranger(
     Ok(effect)
 }
 
-/// The stranger's greeting to a node.
+/// Returns the non-member's handshake message for `node`.
 pub(super) fn hello_to(node: u8) -> Hello {
     Hello {
         from: NodeId(STRANGER),
@@ -104,26 +106,26 @@ pub(super) fn hello_to(node: u8) -> Hello {
 
 fn said(term: u64) -> [ForgedRequest; 5] {
     [
-        ("a vote", Lane::Control, VOTE, vote(term)),
-        ("a vote of the last term", Lane::Control, VOTE, vote(u64::MAX)),
+        ("a vote request", Lane::Control, VOTE, vote(term)),
+        ("a vote request for the maximum term", Lane::Control, VOTE, vote(u64::MAX)),
         ("an entry", Lane::Data, APPEND, append(term)),
         ("a marker", Lane::Data, MARKER, marker(term)),
-        ("nonsense", Lane::Data, APPEND, Bytes::from_static(b"nonsense")),
+        ("a malformed message", Lane::Data, APPEND, Bytes::from_static(b"nonsense")),
     ]
 }
 
-/// He stands for election, and says that the leader asked him to.
+/// Encodes a vote request that claims to be part of a leadership transfer.
 fn vote(term: u64) -> Bytes {
     let last = Some((u64::MAX >> 1, u64::MAX >> 1));
     Probe::body(&(((term, Some(STRANGER)), false), last, true))
 }
 
-/// He leads, and the log begins with his one blank entry.
+/// Encodes an append request from the non-member as leader, with one blank entry at the start of the log.
 fn append(term: u64) -> Bytes {
     let mut bytes = vec![1];
     bytes.extend(term.to_le_bytes());
     bytes.extend(STRANGER.to_le_bytes());
-    // Elected; nothing before the entry; the entry is committed.
+    // The vote is committed, there is no previous entry, and a commit position follows.
     bytes.extend([1, 0, 1]);
     bytes.extend(term.to_le_bytes());
     bytes.extend(0_u64.to_le_bytes());
@@ -135,7 +137,7 @@ fn append(term: u64) -> Bytes {
     bytes.into()
 }
 
-/// He leads, and a million entries without a record are gone already.
+/// Encodes a marker from the non-member as leader, which claims that a million entries without records were purged.
 fn marker(term: u64) -> Bytes {
     let membership = (None::<(u64, u64)>, (Vec::<Vec<u64>>::new(), Vec::<u64>::new()));
     let checkpoint = (Some((term, 1_000_000_u64)), membership, 0_u64, 0_u64, Vec::<u8>::new());

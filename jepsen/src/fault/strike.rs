@@ -1,4 +1,4 @@
-//! Where a strike acts: the cluster, the budget, its own draws, and what it tells the history.
+//! The context of one fault injection: the cluster, the fault budget, a random number generator, and the history.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,23 +18,23 @@ use crate::patience::Patience;
 use crate::recorder::Recorder;
 use crate::workload::GROUPS;
 
-/// How long a strike waits for its turn.
+/// How long a fault waits to claim its nodes.
 const CLAIM_PATIENCE: Duration = Duration::from_secs(20);
-/// How long a new leader may take to be seen.
+/// How long to wait for a new leader to appear.
 const LEADER_PATIENCE: Duration = Duration::from_secs(15);
-/// How long the cluster may take to be whole again after a strike; with all replicas on one small machine.
+/// How long the cluster may take to recover after a fault, with all replicas on one small machine.
 pub(super) const RECOVERY_PATIENCE: Duration = Duration::from_mins(1);
 
-/// Why a strike did not do its work.
+/// The reason why a fault injection did not complete.
 #[derive(Debug)]
 pub enum Trouble {
-    /// It could not be done here and now; nothing happened.
+    /// The fault could not be injected at this time, and had no effect.
     Skipped(String),
-    /// It can never be done in this run; nothing happened.
+    /// The fault can never be injected in this run, and had no effect.
     Impossible(String),
-    /// The harness failed: the run is worth nothing.
+    /// The harness itself failed, so the run is inconclusive.
     Harness(io::Error),
-    /// The cluster did not come back: the run failed.
+    /// The cluster did not recover, so the run fails.
     Lasting(String),
 }
 
@@ -44,36 +44,36 @@ impl From<io::Error> for Trouble {
     }
 }
 
-/// What all strikes share.
+/// The state shared by all fault injections of a run.
 pub struct FaultContext {
-    /// Whom they hit.
+    /// The cluster under test.
     pub cluster: Arc<Cluster>,
-    /// What they tell.
+    /// The recorder of the run's history.
     pub recorder: Arc<Recorder>,
-    /// Who may be faulty.
+    /// The limit on concurrently faulty nodes.
     pub budget: Arc<Budget>,
-    /// Where their own files go.
+    /// The directory for the faults' scratch files.
     pub dir: PathBuf,
 }
 
-/// One strike's place.
+/// One injection of a fault.
 pub struct Strike {
-    /// What all share.
+    /// The state shared with other injections.
     pub(super) arena: Arc<FaultContext>,
-    /// The number of the fault in the history.
+    /// The fault's id in the history.
     pub(super) id: u64,
-    /// What it is.
+    /// The kind of fault.
     pub(super) kind: Kind,
-    /// How long the harm lasts, where it lasts.
+    /// How long the fault stays active, for faults that have a duration.
     pub(super) hold: Duration,
-    /// The random numbers of this fault: the same for one seed.
+    /// The random number generator of this injection, which is deterministic for a given seed.
     pub(super) dice: ChaCha8Rng,
     begun: Option<(Vec<String>, Vec<Key>)>,
     broken: BTreeMap<Promise, String>,
 }
 
 impl Strike {
-    /// For strike number `id`.
+    /// Creates the injection with fault id `id`.
     pub(crate) fn new(
         arena: Arc<FaultContext>,
         id: u64,
@@ -84,7 +84,7 @@ impl Strike {
         Self { arena, id, kind, hold, dice, begun: None, broken: BTreeMap::new() }
     }
 
-    /// What it tells.
+    /// Returns the history recorder.
     pub(crate) fn recorder(&self) -> &Arc<Recorder> {
         &self.arena.recorder
     }
@@ -93,12 +93,12 @@ impl Strike {
         &self.arena.cluster
     }
 
-    /// Claims nodes, or the strike is skipped.
+    /// Claims `nodes` from the fault budget. On timeout, the fault is skipped.
     pub(super) async fn claim(&self, nodes: &[u8]) -> Result<Claim, Trouble> {
         self.claim_as(nodes, false).await
     }
 
-    /// Claims nodes with no other strike anywhere.
+    /// Claims `nodes` exclusively, so that no other claim is held at the same time.
     pub(super) async fn claim_alone(&self, nodes: &[u8]) -> Result<Claim, Trouble> {
         self.claim_as(nodes, true).await
     }
@@ -106,17 +106,17 @@ impl Strike {
     async fn claim_as(&self, nodes: &[u8], alone: bool) -> Result<Claim, Trouble> {
         let claim = self.arena.budget.claim(nodes, alone, CLAIM_PATIENCE).await;
         let claim = claim.ok_or_else(|| {
-            Trouble::Skipped(format!("nodes {nodes:?} cannot be faulty beside those that are"))
+            Trouble::Skipped(format!("the fault budget does not allow claiming nodes {nodes:?}"))
         })?;
         for node in nodes {
             if self.cluster().life(*node).await != Life::Runs {
-                return Err(Trouble::Lasting(format!("{} does not run", name_of(*node))));
+                return Err(Trouble::Lasting(format!("{} is not running", name_of(*node))));
             }
         }
         Ok(claim)
     }
 
-    /// A partition with its leader and term, the leader free to be hit.
+    /// Picks a random partition whose leader is unclaimed, and returns it with its leader and term.
     pub(super) async fn a_led_partition(&mut self) -> Result<(Key, u8, u64), Trouble> {
         let mut patience = Patience::of(LEADER_PATIENCE);
         let arena = Arc::clone(&self.arena);
@@ -127,12 +127,12 @@ impl Strike {
                 let free = arena.budget.is_free(leader);
                 free.then_some((*key, leader, view.leader_epoch?))
             });
-            led.choose(&mut self.dice).ok_or_else(|| "no partition has a free leader".to_owned())
+            led.choose(&mut self.dice).ok_or_else(|| "no leader is unclaimed".to_owned())
         });
         found.await.map_err(Trouble::Skipped)
     }
 
-    /// One of the workload's groups with who speaks for it, free to be hit.
+    /// Picks one of the workload's groups whose coordinator is unclaimed, and returns it with its coordinator.
     pub(super) async fn a_coordinator(&mut self) -> Result<(&'static str, u8), Trouble> {
         let mut groups = GROUPS;
         groups.shuffle(&mut self.dice);
@@ -142,10 +142,10 @@ impl Strike {
                 return Ok((group, node));
             }
         }
-        Err(Trouble::Skipped("no group has a free coordinator".to_owned()))
+        Err(Trouble::Skipped("no group coordinator is unclaimed".to_owned()))
     }
 
-    /// 1 once somebody else than `before` speaks for a group.
+    /// Waits for a node other than `before` to become the group's coordinator. Returns 1 if one does, or 0 on timeout.
     pub(super) async fn coordinators_since(&self, group: &str, before: u8) -> u64 {
         let mut patience = Patience::of(LEADER_PATIENCE);
         let moved = patience.until(async || match self.cluster().admin.coordinator(group).await {
@@ -155,7 +155,7 @@ impl Strike {
         u64::from(moved.await.is_ok())
     }
 
-    /// A node that leads the fewest partitions.
+    /// Picks an unclaimed node that leads the fewest partitions.
     pub(super) async fn a_follower(&mut self) -> Result<u8, Trouble> {
         let view = self.cluster().view().await;
         let leads = |id: u8| view.values().filter(|one| one.leader == Some(u64::from(id))).count();
@@ -163,37 +163,37 @@ impl Strike {
         ids.retain(|id| self.arena.budget.is_free(*id));
         ids.shuffle(&mut self.dice);
         let follower = ids.into_iter().min_by_key(|id| leads(*id));
-        follower.ok_or_else(|| Trouble::Skipped("no node is free".to_owned()))
+        follower.ok_or_else(|| Trouble::Skipped("all nodes are claimed".to_owned()))
     }
 
-    /// Any node that is free to be hit.
+    /// Picks a random unclaimed node.
     pub(super) fn a_node(&mut self) -> Result<u8, Trouble> {
         let free: Vec<u8> =
             self.cluster().ids().filter(|id| self.arena.budget.is_free(*id)).collect();
         let node = free.choose(&mut self.dice).copied();
-        node.ok_or_else(|| Trouble::Skipped("no node is free".to_owned()))
+        node.ok_or_else(|| Trouble::Skipped("all nodes are claimed".to_owned()))
     }
 
-    /// All ids in a drawn order.
+    /// Returns all node ids in random order.
     pub(super) fn shuffled(&mut self) -> Vec<u8> {
         let mut ids: Vec<u8> = self.cluster().ids().collect();
         ids.shuffle(&mut self.dice);
         ids
     }
 
-    /// Tells the history that the harm begins.
+    /// Records the start of the fault in the history.
     pub(super) fn begins(&mut self, nodes: &[u8], keys: &[Key]) {
         let nodes: Vec<String> = nodes.iter().copied().map(name_of).collect();
         self.begun = Some((nodes.clone(), keys.to_vec()));
         self.tell(FaultStage::Inject, (nodes, keys.to_vec()), &super::Effect::default(), "");
     }
 
-    /// A promise for the time of this fault was not kept. It is told with the end of the strike.
+    /// Notes that a guarantee was violated during this fault. The violation is recorded when the fault ends.
     pub(super) fn broke(&mut self, promise: Promise, seen: impl Into<String>) {
         self.broken.insert(promise, seen.into());
     }
 
-    /// Tells the history how it ended.
+    /// Records the outcome of the fault in the history.
     pub(crate) fn ends(&mut self, outcome: &Result<super::Effect, Trouble>) {
         let begun = self.begun.take();
         match (outcome, begun) {
@@ -234,22 +234,22 @@ impl Strike {
         self.arena.recorder.record(process, kind, Operation::Fault(fault), Detail::default());
     }
 
-    /// Lets the harm last.
+    /// Sleeps for the planned duration of the fault.
     pub(super) async fn hold(&self) {
         sleep(self.hold).await;
     }
 
-    /// Lays a layer of this strike on links.
+    /// Adds this fault's layer to the links in `pairs`.
     pub(super) fn impose(&self, pairs: &[(Host, Host)], layer: Layer) {
         self.cluster().links.impose(self.id, pairs, layer);
     }
 
-    /// Takes all its layers off.
+    /// Removes this fault's layers from all links.
     pub(super) fn lift(&self) {
         self.cluster().links.lift(self.id);
     }
 
-    /// By how many terms a partition got ahead of one; waits for the first.
+    /// Waits for a partition's term to exceed `term`, and returns the difference, or 0 on timeout.
     pub(super) async fn terms_since(&self, key: Key, term: u64) -> u64 {
         let mut patience = Patience::of(LEADER_PATIENCE);
         let advanced = patience.until(async || match self.cluster().leader_of(key).await {
@@ -259,7 +259,7 @@ impl Strike {
         advanced.await.unwrap_or(0)
     }
 
-    /// Starts nodes again and waits until everything is whole.
+    /// Restarts `nodes` and waits until every replica is in sync.
     pub(super) async fn revive(&self, nodes: &[u8]) -> Result<(), Trouble> {
         for node in nodes {
             self.cluster().start(*node).await?;

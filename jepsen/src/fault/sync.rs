@@ -1,8 +1,9 @@
-//! System calls of a node's disk that fail, lie or take long. Effect: calls that were tampered with, and of
-//! errors also whether the node said so.
+//! Makes a node's disk system calls fail, falsely succeed, or take longer.
 //!
-//! A lie is followed by a real sync before anything else happens to the node: a power cut after one would
-//! lose what this node acknowledged, and no protocol survives that.
+//! Measured effect: system calls affected and, for failures, errors that the node logged.
+//!
+//! Faked syncs are followed by a real sync before any other fault reaches the node. Otherwise a power cut would lose
+//! data that the node had acknowledged, which no protocol can tolerate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use super::{Effect, Strike, Trouble};
 use crate::environment::{Injector, Tampering, tool};
 
-/// How much longer a slow sync takes.
+/// The delay of each sync on a slow disk.
 const SLOW: Duration = Duration::from_millis(150);
 /// The delay of each sync on a stalled disk, which exceeds the election timeout.
 const STALLED: Duration = Duration::from_millis(1200);
@@ -88,13 +89,13 @@ async fn tamper(stage: &mut Strike, node: u8, tampering: Tampering) -> Result<Ef
     Ok(Effect::default().with("syscalls_tampered", tampered))
 }
 
-/// A node whose disk failed does not trust it again: it is started anew.
+/// Restarts a node, because a node does not use its disk again after a failure until it is restarted.
 async fn again(stage: &Strike, node: u8) -> Result<(), Trouble> {
     stage.cluster().kill(node).await?;
     stage.revive(&[node]).await
 }
 
-/// Lines of error that a node wrote since its words were so long.
+/// Returns the number of error lines after byte `since` of a node's log.
 fn errors_told(stage: &Strike, node: u8, since: usize) -> u64 {
     let text = stage.cluster().log_text(node);
     let lines = text.get(since..).unwrap_or_default().lines();

@@ -1,4 +1,6 @@
-//! Topics that come, grow and go while everything else goes on. Effect: how many, and partitions added.
+//! Creates, expands and deletes topics while the workload runs.
+//!
+//! Measured effect: topics created, partitions added and topics deleted.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +8,10 @@ use tokio::time::sleep;
 
 use super::{Effect, Strike, Trouble};
 
-/// How many a topic begins with, and how many it gets.
+/// The initial partition count of each topic.
 const PARTITIONS: u32 = 2;
 const PARTITIONS_ADDED: u32 = 2;
-/// Between two orders.
+/// The pause between admin requests.
 const PAUSE: Duration = Duration::from_millis(300);
 
 pub(super) async fn churn(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -22,7 +24,7 @@ pub(super) async fn churn(stage: &mut Strike) -> Result<Effect, Trouble> {
         number += 1;
         let admin = &stage.cluster().admin;
         let replicas = stage.cluster().nodes.len().min(3);
-        // Under other faults an order may be refused; what was done is counted.
+        // Concurrent faults may make requests fail, so count only those that succeed.
         effect.add(
             "topics_created",
             u64::from(admin.create_topic(&topic, PARTITIONS, replicas).await.is_ok()),

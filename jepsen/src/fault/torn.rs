@@ -1,5 +1,6 @@
-//! A torn write: bytes behind the end of a dead node's logs that never were a whole frame. The node must cut
-//! them and lose nothing. Effect: bytes written, and whether the node came back.
+//! Simulates a torn write by adding bytes that are not a valid frame past the end of a killed node's logs.
+//!
+//! The node must truncate them and lose no data. Measured effect: bytes written.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -10,7 +11,7 @@ use rand::RngExt;
 
 use super::{Effect, Strike, Trouble};
 
-/// The longest tear.
+/// The maximum number of garbage bytes per log.
 const TEAR_BYTES_MAX: usize = 3000;
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -26,7 +27,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         let mut tear = vec![0; length];
         stage.dice.fill(tear.as_mut_slice());
         let file = OpenOptions::new().write(true).open(&segment)?;
-        // Eight zeros may belong to the last frame.
+        // Skip eight bytes, because the last frame may end in that many zeros.
         file.write_all_at(&tear, u64::try_from(end + 8).unwrap_or(0))?;
         file.sync_all()?;
         effect.add("bytes_torn", u64::try_from(length).unwrap_or(0));
@@ -36,7 +37,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// The newest segment of each log of a node.
+/// Returns the newest segment of each log under a node's data directory.
 pub(super) fn last_segments(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut last = Vec::new();
     let mut folders = vec![data.to_owned()];

@@ -1,6 +1,8 @@
-//! Callers of a closed cluster who try more than they may: without a login, with a rule that denies what another one allows,
-//! with a right to names that only begin alike, as another node than their certificate says, and on a stream whose reader
-//! lost his right. And one who uses up his quota, which is nobody else's. Effect: attempts, and those that were refused.
+//! Attempts unauthorized operations on a secured cluster.
+//!
+//! The attempts cover missing credentials, a deny ACL that overrides an allow ACL, a prefix ACL that almost matches, a
+//! peer that claims another node's id, and a stream whose reader loses its permission. One user also exhausts its
+//! quota, which must not throttle other users. Measured effect: attempts made and attempts rejected.
 
 use std::fs;
 use std::io;
@@ -24,35 +26,35 @@ use crate::cluster::name_of;
 use crate::history::Promise;
 use crate::patience::stretched;
 
-/// The password of all of them.
+/// The password of the test users.
 const PASSWORD: &str = "a password of the harness";
 /// A user that replaces a deleted one. Its own password keeps it out of nodes that have not applied the deletion yet.
 const SUCCESSOR: (&str, &str) = ("replaced", "the password of the successor");
-/// How long a stream may go on whose reader may no longer have it.
+/// How long a stream may continue after its reader's permission is revoked.
 const END_PATIENCE: Duration = Duration::from_secs(20);
 
-/// A user and the rules about him, and what he tries.
+/// A user, its ACLs, and the request that it attempts.
 struct Attempt {
     user: &'static str,
-    /// Whether it allows, the operation, how the name ends, and whether it is a prefix.
+    /// For each ACL: whether it allows, the operation, a suffix for the topic name, and whether it is a prefix ACL.
     rules: &'static [(bool, &'static str, &'static str, bool)],
     method: Method,
     what: &'static str,
 }
 
 const ATTEMPTS: [Attempt; 3] = [
-    Attempt { user: "no-rights", rules: &[], method: Method::GET, what: "reads without a rule" },
+    Attempt { user: "no-rights", rules: &[], method: Method::GET, what: "read without an ACL" },
     Attempt {
         user: "denied",
         rules: &[(true, "all", "", false), (false, "write", "", false)],
         method: Method::POST,
-        what: "writes though a rule denies it",
+        what: "wrote despite a deny ACL",
     },
     Attempt {
         user: "neighbour",
         rules: &[(true, "all", "-", true)],
         method: Method::GET,
-        what: "reads a topic whose name only begins like those that he may read",
+        what: "read a topic that its prefix ACL does not match",
     },
 ];
 
@@ -67,7 +69,7 @@ pub(super) async fn tries(stage: &mut Strike) -> Result<Effect, Trouble> {
     Ok(effect)
 }
 
-/// Makes every attempt on a topic at each of these nodes.
+/// Runs every unauthorized attempt against `topic` on each of `nodes`.
 pub async fn trespass(
     cluster: &impl Attacked,
     nodes: &[u8],
@@ -78,7 +80,7 @@ pub async fn trespass(
     let records = format!("/v1/topics/{topic}/partitions/0/records");
     for node in nodes {
         let status = cluster.status(None, *node, (Method::GET, &records), &Value::Null).await?;
-        judge(broke, &mut effect, &status, &format!("{} let nobody read", name_of(*node)));
+        judge(broke, &mut effect, &status, &format!("{} allowed anonymous reads", name_of(*node)));
     }
     for Attempt { user, rules, method, what } in &ATTEMPTS {
         let rules: Vec<Value> = rules
@@ -101,17 +103,17 @@ pub async fn trespass(
             let status = cluster
                 .status(Some(SUCCESSOR), *node, (Method::GET, &records), &Value::Null)
                 .await?;
-            let seen = format!("on {} a user reads by the ACL of a deleted user", name_of(*node));
+            let seen = format!("on {} a user inherited a deleted user's ACL", name_of(*node));
             judge(broke, &mut effect, &status, &seen);
         }
     }
     uses_up_his_quota(cluster, nodes, (topic, &records), broke).await?;
     for node in nodes {
-        // Whoever follows it, the certificate is of one node.
+        // Present another node's certificate while claiming an id that the certificate is not for.
         let other = nodes.iter().find(|other| *other != node).copied().unwrap_or(*node);
         effect.add("attempts", 1);
         if greets_as_another(cluster, *node, other).await? {
-            let seen = format!("{} took n{other} for somebody else", name_of(*node));
+            let seen = format!("{} accepted n{other}'s certificate for another id", name_of(*node));
             broke(Promise::RightsKept, seen);
         } else {
             effect.add("refused", 1);
@@ -123,7 +125,7 @@ pub async fn trespass(
             Ok(true) => effect.add("refused", 1),
             Ok(false) => {
                 let seen = format!(
-                    "{} went on with the stream of a reader who lost his right",
+                    "{} kept streaming to a reader whose permission was revoked",
                     name_of(*node)
                 );
                 broke(Promise::RightsKept, seen);
@@ -144,7 +146,7 @@ async fn replace_user(cluster: &impl Attacked, topic: &str) -> Result<bool, Trou
         && cluster.order(Method::PUT, &path, &json!({ "password": password })).await.is_ok())
 }
 
-/// Whether an attempt came to nothing. A node that does not answer has let nobody do anything.
+/// Counts an attempt, and reports a violation if it succeeded. No response counts as a rejection.
 fn judge(broke: Broke<'_>, effect: &mut Effect, status: &Result<StatusCode, String>, what: &str) {
     effect.add("attempts", 1);
     match status {
@@ -153,14 +155,14 @@ fn judge(broke: Broke<'_>, effect: &mut Effect, status: &Result<StatusCode, Stri
     }
 }
 
-/// Two users whose software calls itself the same have a quota each. One uses up his, and the other one is not to wait for it.
+/// Checks that two users with the same client id have separate quotas: exhausting one must not throttle the other user.
 async fn uses_up_his_quota(
     cluster: &impl Attacked,
     nodes: &[u8],
     (topic, records): (&str, &str),
     broke: Broke<'_>,
 ) -> Result<(), Trouble> {
-    /// What each may write in a second, and how much one of them sends.
+    /// The quota of each user, in bytes per second.
     const LIMIT: usize = 1024;
     const SENT: usize = 300 * LIMIT;
     let users = [("greedy", SENT), ("modest", 1)];
@@ -168,17 +170,17 @@ async fn uses_up_his_quota(
         make(cluster, user, &[rule(user, (true, "write"), topic, false)]).await?;
         let quota = json!({ "user": user, "client_id": "*", "produce_bytes_per_second": LIMIT });
         let set = cluster.order(Method::PUT, "/v1/quotas", &quota).await;
-        set.map_err(|why| Trouble::Lasting(format!("no quota for {user}: {why}")))?;
+        set.map_err(|why| Trouble::Lasting(format!("cannot set a quota for {user}: {why}")))?;
     }
     for node in nodes {
-        // It counts, and is no record: the topic stays as it is.
+        // The body counts towards the quota but holds no valid record, so the topic is unchanged.
         for (user, bytes) in users {
             let body = json!({ "records": "x".repeat(bytes) });
             let status = cluster
                 .status(Some((user, PASSWORD)), *node, (Method::POST, records), &body)
                 .await?;
             if bytes == 1 && status == Ok(StatusCode::TOO_MANY_REQUESTS) {
-                let seen = format!("{} had a user wait for what another one sent", name_of(*node));
+                let seen = format!("{} throttled a user for another user's traffic", name_of(*node));
                 broke(Promise::QuotasApart, seen);
             }
         }
@@ -195,13 +197,13 @@ fn rule(user: &str, (allows, operation): (bool, &str), name: &str, is_prefix: bo
 }
 
 async fn make(cluster: &impl Attacked, user: &str, rules: &[Value]) -> Result<(), Trouble> {
-    let failed = |why: String| Trouble::Lasting(format!("user {user} cannot be made: {why}"));
+    let failed = |why: String| Trouble::Lasting(format!("cannot create user {user}: {why}"));
     let path = format!("/v1/users/{user}");
     cluster.order(Method::PUT, &path, &json!({ "password": PASSWORD })).await.map_err(failed)?;
     cluster.order(Method::POST, "/v1/acls", &json!({ "add": rules })).await.map_err(failed)
 }
 
-/// Begins to read with a right, which is taken away then; whether the stream ends.
+/// Opens a stream with read permission, revokes the permission, and returns whether the stream ends.
 async fn follows_without_right(
     cluster: &impl Attacked,
     node: u8,
@@ -215,7 +217,7 @@ async fn follows_without_right(
     Ok(timeout(stretched(END_PATIENCE), ended).await.is_ok())
 }
 
-/// Whether a node lets somebody speak for a node whose certificate he does not have.
+/// Returns whether `node` accepts a handshake that uses the certificate of node `of` but claims another node id.
 async fn greets_as_another(cluster: &impl Attacked, node: u8, of: u8) -> Result<bool, Trouble> {
     let to = NodeId(u64::from(node));
     let tls: Arc<dyn PeerTls> = Arc::new(Forged::read(cluster, of, to)?);
@@ -223,7 +225,7 @@ async fn greets_as_another(cluster: &impl Attacked, node: u8, of: u8) -> Result<
     Ok(matches!(greeted, Ok(Ok(_))))
 }
 
-/// The certificate of one node, shown by somebody who looks at nobody else's.
+/// A TLS client that presents one node's certificate and does not check the node id in the peer's certificate.
 #[derive(Debug)]
 struct Forged {
     config: Arc<ClientConfig>,
@@ -244,7 +246,7 @@ impl Forged {
 
 impl PeerTls for Forged {
     fn acceptor(&self) -> TlsAcceptor {
-        unreachable!("it calls, and is not called")
+        unreachable!("this peer only opens connections")
     }
 
     fn connector(&self) -> TlsConnector {

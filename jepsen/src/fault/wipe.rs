@@ -1,12 +1,14 @@
-//! A node that returns with an empty disk under its old id: it may have acknowledged what it no longer has, so
-//! it must be refused. Its disk is given back afterwards. Effect: refusals.
+//! Restarts a node with an empty disk under its old id.
+//!
+//! The node may have acknowledged data that it no longer has, so the cluster must reject it. Its data is restored
+//! afterwards. Measured effect: rejections.
 
 use std::fs;
 use std::time::Duration;
 
 use super::{Effect, Strike, Trouble};
 
-/// How long a node that must not run may take to see it.
+/// How long a rejected node may take to exit.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
@@ -23,11 +25,11 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     cluster.kill(node).await?;
     fs::remove_dir_all(data)?;
     fs::rename(&aside, data)?;
-    // Our own renames must survive the next power cut, or we are the ones who wiped it.
+    // Make the renames durable, or a later power cut would lose the node's data because of the harness.
     rustix::fs::syncfs(fs::File::open(data)?).map_err(std::io::Error::from)?;
     if !refused {
         cluster.start(node).await?;
-        let why = "a node with a wiped disk under a used id was not refused";
+        let why = "a node with a wiped disk was not rejected under its old id";
         return Err(Trouble::Lasting(why.to_owned()));
     }
     stage.revive(&[node]).await?;

@@ -1,4 +1,4 @@
-//! A replica's copy as it lies on its disk, read by `ottla log dump` while no process runs: nothing on the disk changes.
+//! Reads a stopped node's replicas from its disk with `ottla log dump`, which does not modify them.
 
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
@@ -9,10 +9,10 @@ use serde::Deserialize;
 use crate::client::payload;
 use crate::history::{Alien, Key, Replica, TermStart};
 
-/// A copy, with the records in it that are none of ours.
+/// The contents of a replica, and its records that the workload did not write.
 pub type Copy = (Replica, Vec<Alien>);
 
-/// A line of the dump: a log, or a record of the log before it.
+/// A line of the dump: either a log's header, or a record of the preceding log.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Line {
@@ -20,15 +20,15 @@ enum Line {
     Record { offset: u64, value: Option<String> },
 }
 
-/// The copies of all partitions of the main topic on a node's disk. A partition is known by its records: each says which
-/// one it was written for.
+/// Reads all replicas of the main topic from a node's disk. Each partition is identified by its records, which name the
+/// partition that they were written for.
 pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::Result<Vec<Copy>> {
     let mut dumping = Command::new(binary)
         .args(["log", "dump", "--records", "--format", "json", "--engine", engine, "--data"])
         .arg(data)
         .stdout(Stdio::piped())
         .spawn()?;
-    let lines = BufReader::new(dumping.stdout.take().expect("it is piped"));
+    let lines = BufReader::new(dumping.stdout.take().expect("standard output is piped"));
     let mut copies = Vec::new();
     let mut copy = None;
     for line in lines.lines() {
@@ -54,7 +54,7 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
     copies.extend(copy.take().and_then(Dumped::finish));
     let status = dumping.wait()?;
     if !status.success() {
-        return Err(io::Error::other(format!("log dump ended with {status}")));
+        return Err(io::Error::other(format!("log dump exited with {status}")));
     }
     copies.sort_by_key(|(replica, _)| replica.key);
     Ok(copies)
@@ -67,7 +67,7 @@ struct Dumped {
 }
 
 impl Dumped {
-    /// The copy, unless it is of another topic: none of its records was written for a partition of ours.
+    /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to another topic.
     fn finish(self) -> Option<Copy> {
         let Self { mut replica, records } = self;
         replica.key = records.iter().find_map(|(_, text)| key_of(text))?;

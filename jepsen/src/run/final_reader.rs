@@ -1,4 +1,4 @@
-//! Who reads at the end of a history: every partition accepts a write and is read through every node.
+//! The final client of a history, which writes to every partition and then reads it through every node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,22 +19,22 @@ use crate::patience::Patience;
 use crate::recorder::Recorder;
 use crate::workload::{dice, with};
 
-/// How long a healthy partition may take to accept a write, and a page to be read.
+/// How long a healthy partition may take to accept a write or to serve a page.
 const SERVE_PATIENCE: Duration = Duration::from_secs(30);
-/// Records of one page.
+/// The maximum number of records per page.
 const PAGE_RECORDS: u32 = 5000;
-/// Its processes count from here: nobody else comes so far.
+/// The first process id of the final reader, far above those of the workload's clients.
 const PROCESS_FIRST: u32 = 900_000_000;
-/// The stream of the run's seed that it draws from.
+/// The random number stream of the final reader, derived from the run's seed.
 const STREAM: u64 = 2_000_000;
 
-/// The last client of a history.
+/// The client that performs the final writes and reads of a history.
 pub struct FinalReader {
     pub(super) recorder: Arc<Recorder>,
     pub(super) client: Client,
     source: Option<IpAddr>,
     values: Arc<AtomicU64>,
-    /// The groups of which the committed offsets are asked for.
+    /// The groups whose committed offsets are read.
     groups: &'static [&'static str],
     keys: Vec<Key>,
     dice: ChaCha8Rng,
@@ -42,7 +42,8 @@ pub struct FinalReader {
 }
 
 impl FinalReader {
-    /// One that reads these partitions, and where these groups have come. `values` gives numbers that nobody else had.
+    /// Creates a reader for the partitions in `keys` and the committed offsets of `groups`. `values` supplies unused
+    /// values.
     pub fn new(
         seed: u64,
         (client, source): (Client, Option<IpAddr>),
@@ -54,13 +55,13 @@ impl FinalReader {
         Self { recorder, client, source, values, groups, keys, dice, process }
     }
 
-    /// A client is somebody else after each operation: none of these follows from another.
+    /// Returns a new process id. Each operation uses its own, so that the checker infers no order between them.
     fn next_process(&mut self) -> Process {
         self.process += 1;
         Process::Client(self.process)
     }
 
-    /// Every partition accepts a write.
+    /// Writes one record to every partition, retrying until it is accepted.
     pub async fn accept_all(&mut self) -> Result<(), Trouble> {
         for key in self.keys.clone() {
             self.accept(key).await?;
@@ -108,11 +109,11 @@ impl FinalReader {
             }
         });
         accepted.await.map_err(|why| {
-            Trouble::Lasting(format!("partition {key} accepts nothing after all was healed: {why}"))
+            Trouble::Lasting(format!("partition {key} accepts no write after all faults healed: {why}"))
         })
     }
 
-    /// Reads every partition through every node, and where the groups have come.
+    /// Reads every partition and every group's committed offsets through every node.
     pub async fn read_all(&mut self, round: u32) -> Result<(), Trouble> {
         for node in self.client.nodes() {
             for key in self.keys.clone() {
@@ -125,7 +126,7 @@ impl FinalReader {
         Ok(())
     }
 
-    /// How far a group has come, asked through one node.
+    /// Reads a group's committed offsets through one node.
     async fn committed(&mut self, node: u8, group: &str) -> Result<(), Trouble> {
         let mut patience = Patience::of(SERVE_PATIENCE);
         let process = self.next_process();
@@ -148,7 +149,7 @@ impl FinalReader {
         Ok(())
     }
 
-    /// Everything of a partition, through one node.
+    /// Reads an entire partition through one node.
     async fn read(&mut self, node: u8, key: Key, round: u32) -> Result<(), Trouble> {
         let mut patience = Patience::of(SERVE_PATIENCE);
         let process = self.next_process();
@@ -168,7 +169,7 @@ impl FinalReader {
                 };
                 match self.client.fetch(node, key, wanted).await {
                     Ok(page) => Ok(Ok(page)),
-                    // Retention has taken its beginning.
+                    // Retention has advanced the log start offset.
                     Err(Failure::OutOfRange { log_start: Some(start), .. }) if start > from => {
                         Ok(Err(start))
                     }
@@ -214,7 +215,7 @@ impl FinalReader {
         }
     }
 
-    /// Notes what lies on the disk of a node.
+    /// Records the replicas that were read from a node's disk in the history.
     pub fn record_dumps(&mut self, id: u8, copies: Vec<Copy>) {
         for (replica, aliens) in copies {
             let detail = Detail { node: Some(name_of(id)), aliens, ..Detail::default() };

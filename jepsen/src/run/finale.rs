@@ -1,5 +1,5 @@
-//! The end of every run: heal, every partition accepts a write, read everything through every node, compare
-//! what lies on the disks, restart all, read everything again.
+//! The final phase of every run: heal all faults, write to every partition, read everything through every node, compare
+//! the disks, restart all nodes, and read everything again.
 
 use std::io;
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use crate::environment::Life;
 use crate::fault::Trouble;
 use crate::patience::Patience;
 
-/// How long everything may take to be whole.
+/// How long the cluster may take to recover.
 pub(super) const HEAL_PATIENCE: Duration = Duration::from_mins(1);
-/// The same where something is known not to be: only what can still be seen is looked at.
+/// The shorter recovery timeout for a cluster that has already failed to recover, used to collect what is still
+/// readable.
 pub(super) const BROKEN_PATIENCE: Duration = Duration::from_secs(10);
-/// What the finale works with.
+/// The state of the final phase.
 pub(super) struct Finale {
     pub(super) cluster: Arc<Cluster>,
     pub(super) reader: FinalReader,
-    /// How long everything may take to be whole.
+    /// How long the cluster may take to recover.
     pub(super) patience: Duration,
 }
 
@@ -31,9 +32,9 @@ impl Finale {
         self.heal().await?;
         self.reader.accept_all().await?;
         self.reader.read_all(0).await?;
-        say(&self.reader.recorder, "finale: stop all, compare what lies on the disks");
+        say(&self.reader.recorder, "finale: stop all nodes, compare the disks");
         self.compare_disks().await?;
-        say(&self.reader.recorder, "finale: restart all, read again");
+        say(&self.reader.recorder, "finale: restart all nodes, read again");
         self.heal().await?;
         self.reader.read_all(1).await
     }
@@ -47,13 +48,13 @@ impl Finale {
             }
         }
         let mut patience = Patience::of(self.patience);
-        let lasting = |error: io::Error| Trouble::Lasting(format!("after all was healed: {error}"));
+        let lasting = |error: io::Error| Trouble::Lasting(format!("after all faults healed: {error}"));
         self.cluster.until_healthy(&mut patience).await.map_err(lasting)?;
         self.cluster.until_in_sync(&mut patience).await.map_err(lasting)
     }
 
-    /// Stops all nodes and compares what lies on their disks. A replica that was so far behind that it has nothing
-    /// of a partition yet gets the time to catch up.
+    /// Stops all nodes and records their disk contents for comparison. If a replica lags so far that it has no records
+    /// yet, restarts the cluster to let it catch up.
     async fn compare_disks(&mut self) -> Result<(), Trouble> {
         let mut patience = Patience::of(self.patience);
         loop {
@@ -76,7 +77,7 @@ impl Finale {
                 Some((id, copies)) if patience.is_over() => {
                     let found: Vec<u32> = copies.iter().map(|(replica, _)| replica.key.0).collect();
                     let name = name_of(*id);
-                    let why = format!("the disk of {name} has copies of partitions {found:?} only");
+                    let why = format!("the disk of {name} has replicas of only partitions {found:?}");
                     return Err(Trouble::Lasting(why));
                 }
                 Some(_) => self.heal().await?,
@@ -84,7 +85,7 @@ impl Finale {
         }
     }
 
-    /// What lies on a node's disk.
+    /// Reads the replicas on a node's disk.
     async fn dump(&self, id: u8) -> Result<Vec<Copy>, Trouble> {
         let data = self.cluster.node(id).site.data.clone();
         let (name, product) = (name_of(id), self.cluster.product.clone());

@@ -1,4 +1,4 @@
-//! What the clients must have done before a run may end: enough of everything that its workload is there for.
+//! Coverage goals: the successful operations that each workload needs before its run may end.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use crate::patience::Patience;
 use crate::recorder::Recorder;
 use crate::workload::{GROUPS, Workload};
 
-/// How long the clients may take for it, beyond the time of the run.
+/// How long the clients may take to reach the goals, beyond the run's duration.
 const GOALS_PATIENCE: Duration = Duration::from_mins(5);
-/// Records of one page, where compaction is looked for.
+/// The number of records to fetch when checking for compaction.
 const PAGE_RECORDS: u32 = 200;
-/// Commits of each group that must have succeeded.
+/// The required number of successful commits per group.
 const COMMITS: u64 = 10;
 
-/// Operations that must have succeeded, by kind.
+/// Returns the required number of successful operations of each kind.
 const fn operations(workload: Workload) -> &'static [(Act, u64)] {
     match workload {
         Workload::Log => &[(Act::Send, 150), (Act::Poll, 100)],
@@ -26,7 +26,7 @@ const fn operations(workload: Workload) -> &'static [(Act, u64)] {
     }
 }
 
-/// Waits until all was done, or until it must be taken that it never will be: then the checker says what is missing.
+/// Waits until all goals are reached or the timeout expires. After a timeout, the checker reports what is missing.
 pub(super) async fn until_reached(
     workload: Workload,
     recorder: &Recorder,
@@ -51,7 +51,7 @@ pub(super) async fn until_reached(
     reached.await.ok();
 }
 
-/// Whether some partition lacks records that were once in it.
+/// Returns whether records have been removed from any partition.
 async fn is_compacted(client: &Client, keys: &[Key]) -> bool {
     for key in keys {
         let wanted = Wanted {

@@ -1,16 +1,16 @@
-//! A run: a cluster, clients, a schedule of harm, the finale; and the history of it all.
+//! Executes a run: starts a cluster and its clients, injects the scheduled faults, and records the history.
 //!
 //! ```text
 //!   environment ─▶ cluster ─▶ topic ─┬─ workload ────────────┐
-//!                                    ├─ schedule of strikes ─┼─▶ finale ─▶ history on disk
+//!                                    ├─ schedule of faults ──┼─▶ finale ─▶ history on disk
 //!                                    └─ observer ────────────┘
 //! ```
 //!
-//! A run goes on until it has seen what it needs to be judged: every kind of harm did something, and the clients
-//! have done enough of everything. Its time is a minimum, and no verdict depends on a clock.
+//! A run continues until it has enough coverage for a verdict: every kind of fault has had an effect, and the clients
+//! have completed enough operations of each kind. Its duration is only a minimum, so no verdict depends on timing.
 //!
-//! A strike that cannot be done is told as skipped, with its reason. A harness that fails, and a cluster that
-//! does not come back, end the run at once.
+//! A fault that cannot be injected is recorded as skipped, with the reason. The run ends early if the harness fails or
+//! the cluster does not recover.
 
 mod dump;
 mod final_reader;
@@ -54,71 +54,71 @@ use finale::{BROKEN_PATIENCE, Finale, HEAL_PATIENCE};
 use progress::{PULSE, pulse};
 use strikes::Strikes;
 
-/// The topic that everything is about.
+/// The topic that the workload uses.
 const TOPIC: &str = "jepsen";
-/// How long the cluster may take to be founded.
+/// The timeout for bootstrapping the cluster.
 const FOUND_PATIENCE: Duration = Duration::from_mins(1);
-/// The broker's deadline of each request: what an election takes, twice. Who waits longer sees nothing of what
-/// comes meanwhile.
+/// The broker-side timeout of each request, which is twice the duration of an election. A client that waited longer
+/// would observe nothing in the meantime.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(1);
-/// A node's volume; sparse, so it takes what is written.
+/// The size of a node's volume. The image is sparse, so it only uses the space that is written.
 const VOLUME_BYTES: u64 = 1 << 30;
-/// Small segments, so that rolls and recycled files are met.
+/// The default server flags: small segments, to exercise segment rolls and file recycling.
 const USUAL: &[&str] = &["--segment-bytes", "1048576"];
-/// The smallest, and looked at often: only what is sealed is compacted.
+/// The server flags for compaction: minimal segments and frequent checks, because only sealed segments are compacted.
 const COMPACTED: &[&str] = &["--segment-bytes", "65536", "--retention-check-ms", "500"];
 
-/// What a run is to be.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// All choices follow from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// How long the load lasts at least: a run goes on until it has seen what it needs to be judged.
+    /// The minimum load duration. A run continues until it has enough coverage for a verdict.
     pub time: Duration,
-    /// What the clients do.
+    /// The client workload.
     pub workload: Workload,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u8,
-    /// Where the cluster lives.
+    /// The environment that the cluster runs in.
     pub environment: Kind,
     /// The storage engine.
     pub engine: String,
     /// The server's binary.
     pub binary: PathBuf,
-    /// More flags for every node.
+    /// Command-line flags for every node. If not empty, they replace the workload's default flags.
     pub flags: Vec<String>,
-    /// More variables of every node's environment.
+    /// Additional environment variables for every node.
     pub variables: Vec<(String, String)>,
-    /// This crate's own, for the janitor.
+    /// This crate's binary, which runs the janitor.
     pub janitor: PathBuf,
-    /// Where history, schedule and logs go.
+    /// The directory for the history, the schedule and the logs.
     pub dir: PathBuf,
-    /// Whether the cluster is closed to strangers.
+    /// Whether the cluster is secured with TLS and authentication.
     pub is_closed: bool,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many clients.
+    /// The number of clients.
     pub clients: u32,
-    /// How many operations a second they begin.
+    /// The maximum number of operations that the clients start per second.
     pub rate: u32,
-    /// The faults, and when they come.
+    /// The faults to inject, and their times.
     pub schedule: Schedule,
-    /// What must have had an effect, or the run proves nothing.
+    /// The faults that must have an effect for the run to be conclusive.
     pub required: Vec<fault::Kind>,
 }
 
-/// What a run left.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Ended {
-    /// The file that has the history.
+    /// The path of the history file.
     pub history: PathBuf,
-    /// How the sends ended.
+    /// The outcomes of the send operations.
     pub tally: Tally,
-    /// Why the cluster is not as it should be, though everything was healed.
+    /// The ways in which the cluster failed to recover after its faults were healed.
     pub lasting: Vec<String>,
 }
 
-/// Does a run. Returns once everything is cleared away.
+/// Executes a run, and returns after all its resources are released.
 pub fn run(settings: &Settings) -> io::Result<Ended> {
     in_environment(settings, async |environment| play(settings, environment).await)
 }
@@ -145,7 +145,7 @@ pub(crate) fn in_environment<T>(
         runtime.shutdown_timeout(Duration::from_secs(5));
         ended
     });
-    // Whatever happened, it is cleared away; and if that fails, so has the run.
+    // Clean up regardless of the outcome. A failed cleanup fails the run.
     janitor.finish()?;
     ended
 }
@@ -238,7 +238,7 @@ pub(crate) fn product(settings: &Settings) -> Product {
     }
 }
 
-/// Makes a topic one that keeps the last record of each key; before anything is in it.
+/// Enables compaction on the topic, before any record is written.
 async fn compact(client: &Client) -> io::Result<()> {
     let mut nodes = client.nodes().into_iter().cycle();
     let mut patience = Patience::of(FOUND_PATIENCE);
@@ -247,7 +247,7 @@ async fn compact(client: &Client) -> io::Result<()> {
         let set = client.set(node, "cleanup.policy", "compact").await;
         set.map_err(Failure::into_words)
     });
-    set.await.map_err(|why| io::Error::other(format!("the topic cannot be compacted: {why}")))
+    set.await.map_err(|why| io::Error::other(format!("cannot enable compaction: {why}")))
 }
 
 pub(crate) fn header(settings: &Settings, environment: &Environment, cluster: &Cluster) -> Header {

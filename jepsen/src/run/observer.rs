@@ -1,4 +1,4 @@
-//! Looks on and writes down what changed: who leads, who is up.
+//! Polls the cluster and records changes of leadership and node state in the history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::environment::{Host, Life};
 use crate::history::{Detail, Key, Kind, Leadership, NodeState, Operation, Process, State};
 use crate::recorder::Recorder;
 
-/// Between two looks.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(400);
 
-/// Looks on until dropped.
+/// Observes the cluster until the future is dropped.
 pub(super) async fn observe(cluster: Arc<Cluster>, recorder: Arc<Recorder>) {
     let mut nodes: BTreeMap<String, NodeState> = BTreeMap::new();
     let mut leaders: BTreeMap<Key, Leadership> = BTreeMap::new();

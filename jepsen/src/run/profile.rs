@@ -1,20 +1,20 @@
-//! Runs that have a name.
+//! Predefined run profiles.
 
 use std::time::Duration;
 
 use crate::fault::Kind;
 
-/// A run that has a name.
+/// A predefined set of faults and a run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
-    /// Every submission: a bit of everything, in about three minutes.
+    /// A sample of the main faults in about three minutes, for every change.
     Ci,
-    /// Every fault this machine allows, one after the other, then at once.
+    /// Every fault that this machine supports, one after the other.
     Nightly,
 }
 
 impl Profile {
-    /// How long the load lasts.
+    /// Returns the load duration.
     pub const fn time(self) -> Duration {
         match self {
             Self::Ci => Duration::from_secs(100),
@@ -22,7 +22,7 @@ impl Profile {
         }
     }
 
-    /// The strikes that it demands, in no order.
+    /// Returns the faults that the profile requires, in no particular order.
     pub const fn demands(self) -> &'static [Kind] {
         match self {
             Self::Ci => &[

@@ -1,4 +1,4 @@
-//! What a person sees while it runs: one line per strike, and a pulse.
+//! Progress output during a run: one line per fault, and a periodic status line.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -7,16 +7,16 @@ use std::time::Duration;
 use crate::index::Act;
 use crate::recorder::Recorder;
 
-/// Between two pulses.
+/// The interval between status lines.
 pub(super) const PULSE: Duration = Duration::from_secs(10);
 
-/// A line on standard error, which may be gone.
+/// Prints a timestamped line to standard error, ignoring write errors.
 pub(crate) fn say(recorder: &Recorder, line: impl Display) {
     let seconds = recorder.elapsed().as_secs();
     drop(writeln!(io::stderr(), "[{seconds:>5}s] {line}"));
 }
 
-/// How the clients do.
+/// Prints the outcomes of the send operations so far.
 pub(super) fn pulse(recorder: &Recorder) {
     let tally = recorder.tally(Act::Send);
     let (ok, fail, unknown) = (tally.ok, tally.fail, tally.unknown);

@@ -1,24 +1,24 @@
-//! Plays that are always the same: schedules that broke others.
+//! Scenarios: fixed fault schedules of a kind that has broken other systems.
 
 use super::schedule::{Planned, Schedule};
 use crate::fault::Kind;
 
-/// A schedule that is always the same.
+/// A fixed fault schedule.
 #[derive(Debug)]
 pub struct Scenario {
-    /// What it is called on the command line.
+    /// The scenario's name on the command line.
     pub name: &'static str,
-    /// What happens, in a sentence.
+    /// A one-sentence description.
     pub about: &'static str,
-    /// When, what, and how long, in milliseconds.
+    /// The start time, kind and duration of each fault. Times are in milliseconds.
     acts: &'static [(u64, Kind, u64)],
 }
 
-/// All of them.
+/// All available scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rotated-quorum",
-        about: "stop A; B and C acknowledge; cut C's power; A goes on, stop B (NATS #7567)",
+        about: "pause A; B and C acknowledge; cut C's power; resume A, pause B (NATS #7567)",
         acts: &[
             (3_000, Kind::RotatedQuorum, 3_000),
             (4_000, Kind::RotatedQuorum, 3_000),
@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "isolated-leader",
-        about: "cut a leader off from its followers while clients write to it; heal",
+        about: "isolate a leader from its followers while clients write to it, then heal",
         acts: &[
             (3_000, Kind::IsolateLeader, 2_000),
             (4_000, Kind::IsolateLeader, 300),
@@ -37,7 +37,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "replaced-tail",
-        about: "cut a leader off, heal, cut its power while its successor's records replace its own",
+        about: "isolate a leader, heal, cut its power while its successor's records replace its own",
         acts: &[
             (3_000, Kind::PowerWhileReplaced, 500),
             (4_000, Kind::PowerWhileReplaced, 500),
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "wiped-node",
-        about: "a node returns with an empty disk under its old id, and must be refused",
+        about: "a node restarts with an empty disk under its old id, and must be rejected",
         acts: &[(3_000, Kind::Wipe, 1_000)],
     },
     Scenario {
@@ -56,22 +56,22 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "rolling-restart",
-        about: "every node ends in good order and starts again, one after the other",
+        about: "every node shuts down gracefully and restarts, one at a time",
         acts: &[(3_000, Kind::RollingRestart, 0), (4_000, Kind::RollingRestart, 0)],
     },
 ];
 
 impl Scenario {
-    /// The play of that name.
+    /// Looks up a scenario by name.
     pub fn named(name: &str) -> Result<&'static Self, String> {
         let found = SCENARIOS.iter().find(|scenario| scenario.name == name);
         found.ok_or_else(|| {
             let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
-            format!("no scenario {name:?}; there are {}", names.join(", "))
+            format!("unknown scenario {name:?}; expected one of {}", names.join(", "))
         })
     }
 
-    /// As a schedule; only the targets follow from the seed.
+    /// Returns the scenario's schedule. The seed determines only the targets of the faults.
     pub fn schedule(&self, seed: u64) -> Schedule {
         let strikes = (0..).zip(self.acts).map(|(place, (at_ms, kind, hold_ms))| Planned {
             at_ms: *at_ms,

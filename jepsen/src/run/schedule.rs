@@ -1,6 +1,7 @@
-//! What is done when: all of it drawn from the seed before the run begins, so that a seed says it all.
+//! The fault schedule, which is derived entirely from the seed before the run starts.
 //!
-//! Targets are drawn when a strike begins, from the strike's own seed: who leads then is the cluster's choice.
+//! Each fault picks its targets when it starts, using its own seed, because the leaders at that time are not known in
+//! advance.
 
 use std::io;
 use std::path::Path;
@@ -16,42 +17,42 @@ use super::Profile;
 use crate::fault::Kind;
 use crate::workload::dice;
 
-/// The stream of the run's seed that the schedule draws from.
+/// The random number stream of the schedule, derived from the run's seed.
 const STREAM: u64 = 1_000_000;
-/// The mean time between two strikes, over all classes, for each node that may be faulty.
+/// The mean time between faults over all classes. It is divided by the number of nodes that may be faulty at once.
 const GAP_MEAN: Duration = Duration::from_secs(6);
-/// How long a harm lasts.
+/// The range of fault durations.
 const HOLD_MS: std::ops::Range<u64> = 500..5000;
-/// The same, where faults come one after the other by the thousand.
+/// The range of fault durations in soak tests, which inject thousands of faults back to back.
 const SHORT_HOLD_MS: std::ops::Range<u64> = 50..1500;
-/// Nothing is done so early, or so near to the end.
+/// The fault-free period at the start and at the end of a run.
 const MARGIN: Duration = Duration::from_secs(3);
 
-/// One strike to come.
+/// A scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// When, since the load began.
+    /// The start time, in milliseconds since the load began.
     pub at_ms: u64,
     /// The kind of fault.
     #[serde(with = "by_name")]
     pub kind: Kind,
-    /// How long it lasts, where it lasts.
+    /// The duration in milliseconds, for faults that have one.
     pub hold_ms: u64,
-    /// Its draws follow from it.
+    /// The seed for the fault's random choices.
     pub seed: u64,
 }
 
-/// All strikes of a run.
+/// All scheduled faults of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// In the order of their times.
+    /// The faults, ordered by start time.
     pub strikes: Vec<Planned>,
-    /// Whether each waits for the one before it.
+    /// Whether each fault waits for the previous one to end.
     pub one_by_one: bool,
 }
 
 impl Schedule {
-    /// Of a profile: everything it demands, in a drawn order, one after the other over `time`.
+    /// Schedules the profile's supported faults in random order, one at a time, spread over `time`.
     pub fn of_profile(profile: Profile, seed: u64, time: Duration, possible: &[Kind]) -> Self {
         let mut dice = dice(seed, STREAM);
         let mut kinds: Vec<Kind> =
@@ -65,7 +66,7 @@ impl Schedule {
         Self { strikes: strikes.collect(), one_by_one: true }
     }
 
-    /// Of random strikes: each class comes again and again with exponential gaps, all at once.
+    /// Schedules random faults. Each class recurs at exponentially distributed intervals, and faults may overlap.
     pub fn random(seed: u64, time: Duration, kinds: &[Kind], minority: u32) -> Self {
         let mut dice = dice(seed, STREAM);
         let mut classes: Vec<&str> = kinds.iter().map(|kind| kind.class()).collect();
@@ -88,7 +89,7 @@ impl Schedule {
         Self { strikes, one_by_one: false }
     }
 
-    /// Of these faults in this order, each as soon as the one before it is over.
+    /// Schedules `kinds` in the given order, each starting as soon as the previous one ends.
     pub fn in_a_row(kinds: &[Kind], dice: &mut ChaCha8Rng) -> Self {
         let strike = |kind: &Kind| Planned {
             hold_ms: dice.random_range(SHORT_HOLD_MS),
@@ -97,7 +98,7 @@ impl Schedule {
         Self { strikes: kinds.iter().map(strike).collect(), one_by_one: true }
     }
 
-    /// The kinds in it, each once.
+    /// Returns the distinct kinds of fault in the schedule.
     pub fn kinds(&self) -> Vec<Kind> {
         let mut kinds: Vec<Kind> = self.strikes.iter().map(|strike| strike.kind).collect();
         kinds.sort_unstable();
@@ -105,21 +106,21 @@ impl Schedule {
         kinds
     }
 
-    /// Reads one that was written.
+    /// Reads a schedule from a JSON file.
     pub fn read(path: &Path) -> io::Result<Self> {
         let text = std::fs::read_to_string(path)?;
         serde_json::from_str(&text)
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
     }
 
-    /// Writes it, to be replayed.
+    /// Writes the schedule to a JSON file, so that it can be replayed.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         std::fs::write(path, serde_json::to_string_pretty(self)? + "\n")
     }
 }
 
 impl Planned {
-    /// A strike of a kind at a time; the rest is drawn.
+    /// Schedules a fault of `kind` at time `at`, with a random duration and seed.
     pub(super) fn draw(at: Duration, kind: Kind, dice: &mut ChaCha8Rng) -> Self {
         let hold_ms = dice.random_range(HOLD_MS);
         let at_ms = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);

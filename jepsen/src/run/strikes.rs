@@ -1,4 +1,4 @@
-//! Carries out the schedule, and repeats the kinds of harm that did nothing until they did.
+//! Executes the fault schedule, then repeats each kind of fault that had no effect until it has one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,28 +17,28 @@ use crate::fault::{FaultContext, Kind, Strike, Trouble};
 use crate::patience::Patience;
 use crate::workload::dice;
 
-/// How long strikes that go on at the end may take: each is bounded by itself.
+/// How long to wait for faults that are still active at the end of the schedule. Each also has its own timeouts.
 const STRIKES_PATIENCE: Duration = Duration::from_mins(5);
-/// How long a kind of harm may find no target, or do nothing measurable, before the run goes on without it.
+/// How long to repeat a fault that finds no target or has no effect, before the run continues without it.
 const EFFECT_PATIENCE: Duration = Duration::from_mins(3);
-/// The stream of the run's seed that repeated strikes draw from.
+/// The random number stream for repeated faults, derived from the run's seed.
 const REPEATED_STREAM: u64 = 3_000_000;
 
-/// The harm of a run.
+/// The executor of a run's faults.
 pub(super) struct Strikes<'a> {
     settings: &'a Settings,
     arena: Arc<FaultContext>,
-    /// The number of the last strike.
+    /// The id of the most recent fault.
     number: u64,
-    /// Kinds that measurably did something.
+    /// The kinds of fault that have had a measurable effect.
     effective: BTreeSet<Kind>,
-    /// Kinds that cannot be done in this run.
+    /// The kinds of fault that cannot be injected in this run.
     impossible: BTreeSet<Kind>,
-    /// What did not heal.
+    /// The ways in which the cluster failed to recover.
     lasting: Vec<String>,
 }
 
-/// How a strike ended.
+/// The outcome of one fault injection.
 pub(crate) struct Ended {
     kind: Kind,
     /// Whether the fault had a measurable effect.
@@ -57,8 +57,8 @@ impl<'a> Strikes<'a> {
         }
     }
 
-    /// Does everything; returns no sooner than the time of the run is over, unless something did not heal, which
-    /// is what it returns.
+    /// Injects all faults and waits for the run's minimum duration. If the cluster fails to recover, returns early with
+    /// the reasons.
     pub(super) async fn carry_out(mut self) -> io::Result<Vec<String>> {
         let began = Instant::now();
         self.follow_schedule(began).await?;
@@ -70,7 +70,7 @@ impl<'a> Strikes<'a> {
     }
 
     async fn follow_schedule(&mut self, began: Instant) -> io::Result<()> {
-        // On this task, not on tasks of their own: they end when the run does.
+        // Poll the faults on this task instead of spawning them, so that they are cancelled with the run.
         let mut running = FuturesUnordered::new();
         let settings = self.settings;
         for planned in &settings.schedule.strikes {
@@ -99,7 +99,8 @@ impl<'a> Strikes<'a> {
         Ok(())
     }
 
-    /// Of strikes that overlap some find no target, and some hit what has nothing to do just then.
+    /// Repeats the faults that had no effect. Overlapping faults may find no target, or hit one that is idle at the
+    /// time.
     async fn repeat(&mut self) -> io::Result<()> {
         let mut dice: ChaCha8Rng = dice(self.settings.seed, REPEATED_STREAM);
         let settings = self.settings;
@@ -148,7 +149,7 @@ impl<'a> Strikes<'a> {
     }
 }
 
-/// One strike; whether it measurably did something.
+/// Injects one fault, records and prints its outcome, and returns whether it had a measurable effect.
 pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> Ended {
     let recorder = Arc::clone(stage.recorder());
     let began = Instant::now();

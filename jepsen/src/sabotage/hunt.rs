@@ -1,4 +1,4 @@
-//! Runs of one trial, each with a new seed, until the bug is found or its time is over.
+//! Repeats a trial with new seeds until its bug is detected or the time limit is reached.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -14,61 +14,61 @@ use crate::index::Index;
 use crate::run::{Schedule, Settings, run};
 use crate::workload::Workload;
 
-/// Clients of a run.
+/// The number of clients per run.
 const CLIENTS: u32 = 8;
-/// Operations a second that they begin at most.
+/// The maximum number of operations that the clients start per second.
 const RATE: u32 = 250;
 
-/// Where all hunts take place.
+/// The settings shared by all trials.
 #[derive(Clone, Debug)]
 pub struct Ground {
     /// The kind of environment.
     pub environment: Kind,
-    /// What can be done there.
+    /// The faults that the environment supports.
     pub possible: Vec<fault::Kind>,
-    /// The server, built with the bugs in it.
+    /// The server binary, built with the planted bugs.
     pub binary: PathBuf,
-    /// This crate's own, for the janitor.
+    /// This crate's binary, which runs the janitor.
     pub janitor: PathBuf,
-    /// Where histories and logs go.
+    /// The directory for histories and logs.
     pub dir: PathBuf,
     /// The storage engine.
     pub engine: String,
-    /// The first seed; each run has the next.
+    /// The first seed, which is incremented for each further run.
     pub seed: u64,
 }
 
-/// What is hunted.
+/// A search for one planted bug, or a control run.
 #[derive(Clone, Copy, Debug)]
 pub enum Hunt<'a> {
-    /// The bug of a trial.
+    /// A search for the bug of a trial.
     Bug(&'a Trial),
-    /// Nothing: all that the trials of a workload do, with no bug awake.
+    /// A control run: all faults from the trials of a workload, with no bug enabled.
     Control(Workload, &'a [&'a Trial]),
 }
 
-/// What came of a hunt.
+/// The result of a search for a bug, or of a control run.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Catch {
-    /// The bug's name, or the control's.
+    /// The name of the bug or of the control run.
     pub name: String,
-    /// Whether it came out as it has to: a bug found under one of its names, a control valid.
+    /// Whether the result is as expected: the bug showed an expected symptom, or the control run was valid.
     pub good: bool,
-    /// What was done to the cluster, each once.
+    /// The distinct faults that were scheduled.
     pub faults: Vec<&'static str>,
-    /// What the last run was found to be, each sign once; of a bug those that it has to be found as first.
+    /// The distinct symptoms of the last run, with a bug's expected symptoms first.
     pub signs: Vec<String>,
-    /// The first of these in words; or why nothing can be said.
+    /// A description of the first symptom, or the reason why there is none.
     pub words: String,
-    /// Runs that it took.
+    /// The number of runs executed.
     pub runs: u32,
-    /// Seconds, all runs together, building the cluster and reading everything back included.
+    /// The total time of all runs in seconds, including cluster setup and the final reads.
     pub seconds: f64,
     /// The seed of the last run.
     pub seed: u64,
 }
 
-/// What a run was found to be.
+/// The checker's result for one run.
 struct Finding {
     verdict: Verdict,
     signs: Vec<(Sign, String)>,
@@ -76,7 +76,7 @@ struct Finding {
 }
 
 impl Hunt<'_> {
-    /// What it is called.
+    /// Returns the name of the bug or of the control run.
     pub fn name(&self) -> String {
         match self {
             Self::Bug(trial) => trial.bug.to_owned(),
@@ -91,7 +91,7 @@ impl Hunt<'_> {
         }
     }
 
-    /// Hunts for so long, to the end of the run that is under way then.
+    /// Executes runs until the result is as expected or `time` has elapsed. A run in progress is completed.
     pub fn go(&self, ground: &Ground, time: Duration) -> Catch {
         let began = Instant::now();
         let kinds = self.schedule(0).kinds();
@@ -114,7 +114,7 @@ impl Hunt<'_> {
             let found = self.run(ground, last.seed);
             last.seconds = began.elapsed().as_secs_f64();
             self.note(found, &mut last);
-            // A control has one try: what is right is right the first time.
+            // A control run is never retried: a correct server must pass the first time.
             let is_over = began.elapsed() >= time || matches!(self, Self::Control(..));
             if last.good || is_over {
                 return last;

@@ -1,14 +1,13 @@
-//! The proof of the harness: bugs are planted in the product, and it has to find every one of them.
+//! Validates the harness: bugs are planted in the server, and the harness must detect every one of them.
 //!
 //! ```text
-//!   Trial   a planted bug, what exposes it, and the names under which it has to be found
-//!   Hunt    runs of a trial with new seeds, until it is found or its time is over
-//!   Table   what came of all hunts
+//!   Trial   a planted bug, the faults that expose it, and its expected symptoms
+//!   Hunt    repeats a trial with new seeds until the bug is detected or time runs out
+//!   Table   the results of all trials
 //! ```
 //!
-//! A bug that is not found says that the harness is blind there, and fails the whole. So does a control, a
-//! run of the very same build with all the same harm and no bug awake, that is not valid: who finds bugs
-//! where there are none has found nothing.
+//! An undetected bug reveals a blind spot in the harness, and fails the command. So does a control run that is not
+//! valid. A control run uses the same build and the same faults with no bug enabled, to rule out false positives.
 
 mod hunt;
 mod table;

@@ -1,21 +1,21 @@
-//! What came of all hunts, as a table for a person.
+//! Formats the results of all trials as a Markdown table.
 
 use std::fmt;
 
 use super::hunt::Catch;
 
-/// Signs of one row.
+/// The maximum number of symptoms shown per row.
 const SIGNS_SHOWN: usize = 3;
 
-/// The results of all hunts.
+/// The results of all trials and control runs.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Table {
-    /// In the order in which they ended.
+    /// The results, in order of completion.
     pub catches: Vec<Catch>,
 }
 
 impl Table {
-    /// Whether every bug was found and every control was valid.
+    /// Returns whether every bug was detected and every control run was valid.
     pub fn is_good(&self) -> bool {
         self.catches.iter().all(|catch| catch.good)
     }
@@ -29,7 +29,7 @@ impl fmt::Display for Table {
             writeln!(f, "{catch}")?;
         }
         let bad = self.catches.iter().filter(|catch| !catch.good).count();
-        write!(f, "{} as they have to be, {bad} not", self.catches.len() - bad)
+        write!(f, "{} passed, {bad} failed", self.catches.len() - bad)
     }
 }
 
@@ -41,14 +41,14 @@ impl fmt::Display for Catch {
             (true, []) => "valid".to_owned(),
             (true, signs) => shown(signs),
             (false, []) => format!("**not found**: {}", self.words),
-            (false, signs) => format!("**not as it has to be**: {}", shown(signs)),
+            (false, signs) => format!("**unexpected result**: {}", shown(signs)),
         };
         let (name, runs, seconds) = (&self.name, self.runs, self.seconds);
         write!(f, "| {name} | {faults} | {found} | {runs} | {seconds:.0} |")
     }
 }
 
-/// The first few: one bug shows in many ways.
+/// Lists only the first few symptoms, because one bug can cause many.
 fn shown(signs: &[String]) -> String {
     let first = signs.get(..SIGNS_SHOWN).unwrap_or(signs).join(", ");
     match signs.len().saturating_sub(SIGNS_SHOWN) {
@@ -85,6 +85,6 @@ mod tests {
         assert!(!table.is_good());
         let text = table.to_string();
         assert!(text.contains("| b | kill-leader | **not found**: valid:  | 2 | 42 |"), "{text}");
-        assert!(text.ends_with("1 as they have to be, 1 not"), "{text}");
+        assert!(text.ends_with("1 passed, 1 failed"), "{text}");
     }
 }

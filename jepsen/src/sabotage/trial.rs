@@ -1,5 +1,6 @@
-//! What exposes each planted bug. A short play, the same every time but for its targets; whoever finds the
-//! bug under none of the names that stand here has found something else.
+//! The trial for each planted bug: a short, fixed fault schedule in which only the targets vary.
+//!
+//! A bug counts as detected only if the run shows one of the symptoms listed for it.
 
 use std::fmt;
 
@@ -8,12 +9,12 @@ use crate::fault::Kind;
 use crate::run::schedule::{Planned, Schedule};
 use crate::workload::Workload;
 
-/// How a bug shows.
+/// A symptom of a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sign {
-    /// The checker names it.
+    /// The checker reports this anomaly.
     Anomaly(Name),
-    /// The cluster does not come back, or not as it was.
+    /// The cluster does not recover to its previous state.
     DoesNotHeal,
 }
 
@@ -26,32 +27,32 @@ impl fmt::Display for Sign {
     }
 }
 
-/// The environment variable that names the bug to a server that was built with the feature `sabotage`.
+/// The environment variable that enables a bug in a server built with the `sabotage` feature.
 pub(super) const VARIABLE: &str = "OTTLA_SABOTAGE";
 
-/// One bug's play.
+/// The workload and faults that expose one planted bug.
 #[derive(Debug)]
 pub struct Trial {
     /// The name of the planted bug, as the server knows it.
     pub bug: &'static str,
-    /// What the clients do.
+    /// The client workload.
     pub workload: Workload,
-    /// How many partitions they do it to.
+    /// The number of partitions.
     pub partitions: u32,
-    /// More flags for every node.
+    /// Command-line flags for every node.
     pub flags: &'static [&'static str],
-    /// How long the load lasts at least, in seconds.
+    /// The minimum load duration, in seconds.
     pub load: u64,
-    /// When, what, and how long, in milliseconds; one after the other.
+    /// The start time, kind and duration of each fault, in milliseconds. The faults run one at a time.
     pub acts: &'static [(u64, Kind, u64)],
-    /// Any of these is the bug.
+    /// The expected symptoms, any of which counts as detecting the bug.
     pub signs: &'static [Sign],
 }
 
-/// How long the load lasts at least, in seconds, where a trial says nothing else.
+/// The default minimum load duration, in seconds.
 pub(super) const LOAD: u64 = 6;
 
-/// A trial of the workload `log` on four partitions.
+/// Returns a trial with the `log` workload on four partitions.
 const fn log(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
@@ -60,7 +61,7 @@ const fn log(
     Trial { bug, workload: Workload::Log, partitions: 4, flags: &[], load: LOAD, acts, signs }
 }
 
-/// The same of idempotent producers.
+/// Returns a trial with idempotent producers on four partitions.
 const fn idempotent(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
@@ -77,7 +78,7 @@ const fn idempotent(
     }
 }
 
-/// The same of a consumer group; its members come, go and sleep by themselves.
+/// Returns a trial with consumer groups on four partitions. Members join, leave and stall on their own.
 const fn group(
     bug: &'static str,
     acts: &'static [(u64, Kind, u64)],
@@ -86,12 +87,12 @@ const fn group(
     Trial { bug, workload: Workload::Group, partitions: 4, flags: &[], load: 20, acts, signs }
 }
 
-/// Records that were acknowledged are gone, or others stand in their place.
+/// The symptoms of acknowledged records that are lost or overwritten.
 const LOST: &[Sign] = &[Sign::Anomaly(Name::MissingAcked), Sign::Anomaly(Name::LostWrite)];
-/// A batch that was sent again is there again.
+/// The symptoms of a retried batch that is appended twice.
 const TWICE: &[Sign] = &[Sign::Anomaly(Name::Duplicate), Sign::Anomaly(Name::IdempotenceBroken)];
 
-/// Replicas that moved have lost what they had, or have something else.
+/// The symptoms of moved replicas that lost data or diverged.
 const MOVED_BADLY: &[Sign] = &[
     Sign::DoesNotHeal,
     Sign::Anomaly(Name::MissingAcked),
@@ -99,10 +100,10 @@ const MOVED_BADLY: &[Sign] = &[
     Sign::Anomaly(Name::ReplicaDivergence),
 ];
 
-/// Somebody did what he may not.
+/// The symptom of an unauthorized operation that succeeded.
 const TRESPASSED: &[Sign] = &[Sign::Anomaly(Name::RightsExceeded)];
 
-/// All of them, in the order in which they are hunted.
+/// All trials, in execution order.
 pub const TRIALS: &[Trial] = &[
     log("ack-before-fsync", &[(2_000, Kind::PowerAll, 300)], LOST),
     log("ignore-fsync-error", &[(2_000, Kind::PowerAllAfterError, 1_000)], LOST),
@@ -142,7 +143,7 @@ pub const TRIALS: &[Trial] = &[
         ],
     ),
     Trial {
-        // A node that leads many of them has many tails to be replaced, one after the other.
+        // A node that leads many partitions has many uncommitted tails, which are replaced one after another.
         partitions: 24,
         ..log(
             "tail-committed",
@@ -153,7 +154,7 @@ pub const TRIALS: &[Trial] = &[
                 (3_000, Kind::PowerWhileReplaced, 500),
                 (3_500, Kind::PowerWhileReplaced, 500),
             ],
-            // openraft's debug assertion stops the replica; without it, it differs from then on.
+            // A debug assertion in openraft stops the replica; without the assertion, the replica diverges.
             &[
                 Sign::DoesNotHeal,
                 Sign::Anomaly(Name::ReplicaDivergence),
@@ -177,7 +178,7 @@ pub const TRIALS: &[Trial] = &[
         &[Sign::Anomaly(Name::UnstableRead)],
     ),
     Trial {
-        // A deposed reader is met after the pause.
+        // Keep the load running after the pause, so that a read reaches the deposed leader.
         load: 12,
         ..log(
             "serve-deposed",
@@ -207,7 +208,7 @@ pub const TRIALS: &[Trial] = &[
         &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
     ),
     Trial {
-        // Requests for one partition come while an earlier one is under way.
+        // With one partition, requests arrive while an earlier one is still in flight.
         partitions: 1,
         ..log(
             "merged-offsets",
@@ -219,7 +220,7 @@ pub const TRIALS: &[Trial] = &[
             &[Sign::Anomaly(Name::InconsistentOffsets), Sign::Anomaly(Name::MissingAcked)],
         )
     },
-    // Two requests of Kafka's protocol wait for their answers on one connection.
+    // The workload pipelines two Kafka requests on one connection.
     log(
         "answers-overtake",
         &[],
@@ -277,7 +278,7 @@ pub const TRIALS: &[Trial] = &[
         &[(1_500, Kind::Move, 300)],
         &[Sign::DoesNotHeal, Sign::Anomaly(Name::MissingAcked), Sign::Anomaly(Name::LostWrite)],
     ),
-    // A leader has to die just after its order, or between two steps: some of several do.
+    // A leader must die just after a reassignment or between two of its steps, so this takes several attempts.
     log(
         "newcomer-founds",
         &[(1_500, Kind::MoveAgain, 4_000), (2_000, Kind::MoveAgain, 4_000)],
@@ -319,7 +320,7 @@ pub const TRIALS: &[Trial] = &[
     log("claim-ignored", &[(1_500, Kind::Copy, 300)], &[Sign::Anomaly(Name::CopyDiffers)]),
     idempotent("epoch-unchecked", &[], &[Sign::Anomaly(Name::ZombieWrite)]),
     Trial {
-        // Some member has to oversleep, and then commit what another has by then.
+        // A member must miss its session timeout, then commit for a partition that has been reassigned.
         load: 60,
         ..group(
             "no-generation-check",
@@ -335,11 +336,11 @@ pub const TRIALS: &[Trial] = &[
     group("two-owners", &[], &[Sign::Anomaly(Name::TwoOwners)]),
     log("stranger-heard", &[(1_500, Kind::Stranger, 300)], &[Sign::Anomaly(Name::StrangerObeyed)]),
     log("room-unchecked", &[(1_500, Kind::DisksFull, 500)], &[Sign::Anomaly(Name::NoRoomKept)]),
-    // The quiet span that is looked at is longer than a silence after which a replica stands.
+    // The observed idle interval is longer than the election timeout.
     log(
         "silent-at-rest",
         &[(1_500, Kind::Rest, 3_000)],
-        // On a slow machine some partition is without a leader whenever one looks.
+        // On a slow machine, some partition has no leader at every check.
         &[Sign::Anomaly(Name::NeedlessElection), Sign::DoesNotHeal],
     ),
     log(
@@ -365,17 +366,17 @@ impl fmt::Display for Trial {
 }
 
 impl Trial {
-    /// The trial of a bug.
+    /// Returns the trial for the bug with this name.
     pub fn of(bug: &str) -> Option<&'static Self> {
         TRIALS.iter().find(|trial| trial.bug == bug)
     }
 
-    /// Its play, as a schedule; only the targets follow from the seed.
+    /// Returns the trial's schedule. The seed determines only the targets of the faults.
     pub fn schedule(&self, seed: u64) -> Schedule {
         play(self.acts.iter().copied(), seed)
     }
 
-    /// The play of a control: all that is done in trials of a workload, each kind once.
+    /// Returns the schedule of a control run, with one fault of each kind from the trials of `workload`.
     pub fn control(workload: Workload, trials: &[&Self], seed: u64) -> Schedule {
         let of_workload = trials.iter().filter(|trial| trial.workload == workload);
         let mut acts: Vec<(u64, Kind, u64)> =
@@ -402,8 +403,8 @@ mod tests {
     use super::*;
     use storage::sabotage::{self, Bug};
 
-    /// Clients of one cluster see these rarely or never. In `.ci/nightly planted`, the simulation, a test of `raft` and the
-    /// model test of backups and mirrors find them.
+    /// Bugs that the clients of a single cluster rarely or never observe. In `.ci/nightly planted`, they are detected
+    /// by the simulation, a test of `raft`, and the model test of backups and mirrors.
     const FOUND_FROM_WITHIN: [Bug; 12] = [
         Bug::JournalReusedEarly,
         Bug::JournalOldLap,

@@ -1,4 +1,4 @@
-//! How many faults of which kinds a soak is to have seen.
+//! The target number of faults of each kind for a soak test.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,16 +8,16 @@ use serde::Serialize;
 
 use crate::fault::Kind;
 
-/// Faults that count once they measurably did something.
+/// The target count for each kind of fault. Only faults with a measured effect count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Goals(BTreeMap<Kind, u64>);
 
-/// How far one kind of fault is.
+/// The progress towards the target for one kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Progress {
-    /// Faults that had an effect, in runs that were judged.
+    /// The number of faults that had an effect in conclusive runs.
     pub done: u64,
-    /// How many there are to be.
+    /// The target number of faults.
     pub wanted: u64,
 }
 
@@ -45,11 +45,11 @@ impl fmt::Display for Goals {
 impl FromStr for Goals {
     type Err = String;
 
-    /// Reads `kill-leader=10000,power-cut-all=1000`.
+    /// Parses a list such as `kill-leader=10000,power-cut-all=1000`.
     fn from_str(text: &str) -> Result<Self, String> {
         let goal = |part: &str| {
             let (name, count) =
-                part.split_once('=').ok_or_else(|| format!("{part:?} is no NAME=COUNT"))?;
+                part.split_once('=').ok_or_else(|| format!("expected NAME=COUNT, got {part:?}"))?;
             let count = count.parse().map_err(|error| format!("{name}: {count:?}: {error}"))?;
             Ok((name.parse()?, count))
         };
@@ -58,12 +58,12 @@ impl FromStr for Goals {
 }
 
 impl Goals {
-    /// The kinds of faults, each once.
+    /// Returns the kinds of fault that have a target.
     pub fn kinds(&self) -> impl Iterator<Item = Kind> {
         self.0.keys().copied()
     }
 
-    /// How far each kind is, given how many there were of each name.
+    /// Returns the progress for each kind, given the completed fault counts by name.
     pub fn progress(&self, done: &BTreeMap<String, u64>) -> BTreeMap<Kind, Progress> {
         let of = |(kind, wanted): (&Kind, &u64)| {
             let done = done.get(kind.name()).copied().unwrap_or(0);
@@ -74,7 +74,7 @@ impl Goals {
 }
 
 impl Progress {
-    /// How many faults are missing.
+    /// Returns the number of faults still needed.
     pub fn missing(self) -> u64 {
         self.wanted.saturating_sub(self.done)
     }

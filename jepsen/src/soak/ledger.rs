@@ -1,4 +1,4 @@
-//! The file in which the results of a soak add up: a line for each run.
+//! The results file of a soak test, with one line per run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -10,44 +10,44 @@ use serde::{Deserialize, Serialize};
 use super::Intensity;
 use crate::check::Verdict;
 
-/// The form of the lines.
+/// The format version of the lines.
 const FORM: u32 = 1;
 
-/// What came of one run.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The form of this line.
+    /// The format version of this line.
     pub form: u32,
-    /// What the server said of its version, and a checksum of its program.
+    /// The server's version and a checksum of its binary.
     pub server: String,
     /// The run's seed.
     pub seed: u64,
-    /// What its clients did.
+    /// The client workload.
     pub workload: String,
-    /// How much they did.
+    /// The load level.
     pub intensity: Intensity,
     /// The storage engine.
     pub engine: String,
-    /// Whether the cluster was closed to strangers.
+    /// Whether the cluster was secured with TLS and authentication.
     pub is_closed: bool,
-    /// How long it took.
+    /// The duration of the run, in seconds.
     pub seconds: f64,
-    /// The checker's verdict; `invalid` too if the cluster did not heal.
+    /// The checker's verdict, or `invalid` if the cluster did not recover.
     pub verdict: Verdict,
-    /// What made it so, if it is not valid.
+    /// The reasons for a verdict other than `valid`.
     pub reasons: Vec<String>,
     /// Records that were acknowledged.
     pub acknowledged: u64,
-    /// Of those, how many were lost.
+    /// Acknowledged records that were lost.
     pub lost: u64,
     /// Faults with a measured effect, by name.
     pub faults: BTreeMap<String, u64>,
-    /// How long a partition that a fault had hit acknowledged nothing, in milliseconds, by the fault's name.
+    /// How long affected partitions acknowledged no writes, in milliseconds, by fault name.
     pub failovers_ms: BTreeMap<String, Vec<u64>>,
 }
 
 impl Entry {
-    /// A line with nothing in it yet, for a run of this server.
+    /// Creates an entry without results for a run of `server`.
     pub fn new(server: String, seed: u64, intensity: Intensity) -> Self {
         Self {
             form: FORM,
@@ -68,23 +68,23 @@ impl Entry {
     }
 }
 
-/// All runs of a soak.
+/// The results of all runs of a soak test.
 #[derive(Debug)]
 pub struct Ledger {
     path: PathBuf,
     entries: Vec<Entry>,
 }
 
-/// What the runs add up to.
+/// The totals over all runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Totals {
-    /// Runs by their verdict.
+    /// The number of runs, by verdict.
     pub runs: BTreeMap<String, u64>,
     /// Hours of load.
     pub hours: f64,
     /// Records that were acknowledged.
     pub acknowledged: u64,
-    /// Of those, how many were lost.
+    /// Acknowledged records that were lost.
     pub lost: u64,
     /// Faults with a measured effect, by name.
     pub faults: BTreeMap<String, u64>,
@@ -93,7 +93,7 @@ pub struct Totals {
 }
 
 impl Ledger {
-    /// Opens the file, or begins one. A last line that was not written to its end is cut off.
+    /// Loads the results file, if it exists. An incomplete last line is truncated.
     pub fn open(path: &Path) -> io::Result<Self> {
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
@@ -107,7 +107,7 @@ impl Ledger {
                 io::Error::other(format!("{}: line {}: {error}", path.display(), number + 1))
             })?;
             if entry.form != FORM {
-                let message = format!("{}: form {} is not known", path.display(), entry.form);
+                let message = format!("{}: unknown format version {}", path.display(), entry.form);
                 return Err(io::Error::other(message));
             }
             entries.push(entry);
@@ -119,12 +119,12 @@ impl Ledger {
         Ok(Self { path: path.to_owned(), entries })
     }
 
-    /// The runs so far.
+    /// Returns the results of all runs so far.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// Adds a run; it is on disk when this returns.
+    /// Appends a run's result and syncs it to disk.
     pub fn append(&mut self, entry: Entry) -> io::Result<()> {
         let line = serde_json::to_string(&entry)? + "\n";
         let mut file: File = OpenOptions::new().create(true).append(true).open(&self.path)?;
@@ -134,7 +134,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// What all runs add up to. Faults of runs that proved nothing do not count.
+    /// Returns the totals over all runs. Faults and records of inconclusive runs are not counted.
     pub fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for entry in &self.entries {
@@ -171,7 +171,7 @@ mod tests {
         let mut ledger = Ledger::open(&path).unwrap();
         ledger.append(entry(1, Verdict::Valid)).unwrap();
         ledger.append(entry(2, Verdict::Unknown)).unwrap();
-        // The machine went off while the third was written.
+        // Simulate a crash while the third entry was being written.
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(br#"{"form":1,"server":"ott"#).unwrap();
         let mut ledger = Ledger::open(&path).unwrap();
@@ -189,6 +189,6 @@ mod tests {
         let path = dir.path().join("runs.ndjson");
         let later = Entry { form: 2, ..entry(1, Verdict::Valid) };
         fs::write(&path, serde_json::to_string(&later).unwrap() + "\n").unwrap();
-        assert!(Ledger::open(&path).unwrap_err().to_string().contains("form 2"));
+        assert!(Ledger::open(&path).unwrap_err().to_string().contains("format version 2"));
     }
 }

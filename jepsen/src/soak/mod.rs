@@ -1,13 +1,13 @@
-//! Runs that add up: faults by the thousand, in slices of any length, on any days.
+//! Soak tests: repeated runs that accumulate thousands of faults, over any number of invocations.
 //!
 //! ```text
-//!   Goals ── what is still missing ──▶ Plan of the next run ──▶ run, check ──▶ Entry, a line of the ledger
+//!   Goals ──── remaining faults ─────▶ Plan of the next run ──▶ run, check ──▶ Entry, a line of the ledger
 //!     ▲                                                                            │
 //!     └──────────────────────────────── Ledger (runs.ndjson) ◀─────────────────────┘
 //! ```
 //!
-//! Every run is a whole one: a cluster of its own, a schedule that is drawn from its seed, and a verdict. Only the next run
-//! depends on those before it, so a soak can be stopped at any time, and goes on where it was.
+//! Each run is self-contained, with its own cluster, a schedule derived from its seed, and a verdict. Only the plan for
+//! the next run depends on earlier results, so a soak test can be stopped at any time and resumed later.
 
 mod goals;
 mod ledger;

@@ -1,4 +1,4 @@
-//! What the next run of a soak is.
+//! Plans the next run of a soak test.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,35 +11,35 @@ use crate::fault::Kind;
 use crate::run::Schedule;
 use crate::workload::{Workload, dice};
 
-/// Faults of one run: some minutes of them, so that a run that is cut short loses little.
+/// The number of faults per run. They take a few minutes, so little work is lost if a run is interrupted.
 const FAULTS: u64 = 60;
-/// The stream of a run's seed that the order of its faults is drawn from.
+/// The random number stream for the order of the faults, derived from the run's seed.
 const STREAM: u64 = 4_000_000;
 
-/// How much the clients do.
+/// The load level of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Intensity {
-    /// A few clients that pause.
+    /// A few clients at a low rate.
     Light,
-    /// As much as the cluster takes.
+    /// As much load as the cluster can handle.
     Heavy,
 }
 
-/// One run, before it begins.
+/// The plan for one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// All its choices follow from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// What its clients do.
+    /// The client workload.
     pub workload: Workload,
-    /// How much they do.
+    /// The load level.
     pub intensity: Intensity,
     /// The storage engine.
     pub engine: &'static str,
-    /// Whether the cluster is closed to strangers.
+    /// Whether the cluster is secured with TLS and authentication.
     pub is_closed: bool,
-    /// Its faults, one after the other.
+    /// The faults, which run one at a time.
     pub schedule: Schedule,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Intensity {
 }
 
 impl Intensity {
-    /// Clients, and the operations that they begin in a second at most.
+    /// Returns the number of clients, and the maximum number of operations that they start per second.
     pub const fn clients(self) -> (u32, u32) {
         match self {
             Self::Light => (6, 60),
@@ -63,8 +63,10 @@ impl Intensity {
 }
 
 impl Plan {
-    /// The run that comes after `number` others; nothing if no fault is missing. Workloads, engines, security and load take
-    /// turns in periods that share no divisor, so every combination comes.
+    /// Plans the run that follows `number` earlier runs, or returns `None` if all goals are met.
+    ///
+    /// The workload, engine, security mode and load level rotate with different periods, so that every combination
+    /// occurs.
     pub fn next(number: usize, seed: u64, progress: &BTreeMap<Kind, Progress>) -> Option<Self> {
         let faults = share(progress)?;
         let workloads = [
@@ -87,7 +89,7 @@ impl Plan {
     }
 }
 
-/// Of each kind as many faults as its part of all that are missing, and one at least.
+/// Divides a run's faults among the kinds in proportion to their remaining counts, with at least one for each.
 fn share(progress: &BTreeMap<Kind, Progress>) -> Option<BTreeMap<Kind, u64>> {
     let missing = || progress.iter().map(|(kind, it)| (*kind, it.missing())).filter(|it| it.1 > 0);
     let all: u64 = missing().map(|(_, count)| count).sum();
@@ -111,7 +113,7 @@ mod tests {
         let plan = Plan::next(0, 1, &progress(&[])).unwrap();
         let count = |kind| plan.schedule.strikes.iter().filter(|it| it.kind == kind).count();
         assert_eq!((count(Kind::KillLeader), count(Kind::PowerAll)), (54, 5));
-        assert_eq!(Plan::next(0, 1, &progress(&[])).unwrap(), plan, "a seed says it all");
+        assert_eq!(Plan::next(0, 1, &progress(&[])).unwrap(), plan, "the seed determines the plan");
         let near = Plan::next(9, 1, &progress(&[("kill-leader", 120), ("power-cut-all", 8)]));
         assert_eq!(near.unwrap().schedule.kinds(), [Kind::PowerAll]);
         let done = progress(&[("kill-leader", 100), ("power-cut-all", 10)]);

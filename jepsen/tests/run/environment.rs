@@ -1,5 +1,5 @@
-//! The environments do what they say: packets are cut one way, a power cut takes what was not flushed, and
-//! nothing is left behind.
+//! Tests of the environments: links can be cut in one direction, a power cut discards unflushed data, and all resources
+//! are cleaned up.
 
 use jepsen::environment::janitor::is_mounted;
 use jepsen::environment::{
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::{PATIENCE, until};
 
-/// Sent last: what arrives before it is all that arrives.
+/// The sentinel packet, which is sent last and marks the end of a test sequence.
 const LAST: u32 = u32::MAX;
 
 fn janitor() -> Arc<Janitor> {
@@ -29,7 +29,7 @@ fn built(dir: &TempDir, kind: Kind, nodes: u8) -> Environment {
     Environment::build(&plan, janitor()).unwrap()
 }
 
-/// A socket of a node, on its own network.
+/// Binds a UDP socket in a node's network namespace.
 fn socket(environment: &Environment, id: u8) -> UdpSocket {
     let site = environment.sites.iter().find(|site| site.id == id).unwrap();
     let address = (address_of(Host::Node(id)), 9000);
@@ -45,7 +45,7 @@ fn send(from: &UdpSocket, to: &UdpSocket, numbers: impl IntoIterator<Item = u32>
     }
 }
 
-/// What arrives, each with its time, up to the packet that is sent last.
+/// Returns the arrival time of each packet before the sentinel.
 fn received(socket: &UdpSocket) -> Vec<Instant> {
     let mut arrived = Vec::new();
     loop {
@@ -64,13 +64,13 @@ pub(crate) fn packets_are_cut_one_way_delayed_lost_and_doubled_as_the_table_says
     let links = &environment.links;
     let (one, two) = (socket(&environment, 1), socket(&environment, 2));
     let there = (Host::Node(1), Host::Node(2));
-    // What a layer on the links from one to two makes of so many packets.
+    // Sends `count` packets from node 1 to node 2 with `layer` on the link.
     let under = |fault: u64, layer: Layer, count: u32| {
         let before = links.traffic(&[there]);
         links.impose(fault, &[there], layer);
         send(&one, &two, 0..count);
-        // The layer is lifted once every packet has met it.
-        until("every packet is decided about", || {
+        // Remove the layer only after the switch has processed every packet.
+        until("the switch has processed every packet", || {
             let now = links.traffic(&[there]);
             let decided = now.passed + now.dropped - before.passed - before.dropped;
             decided == u64::from(count)
@@ -86,7 +86,7 @@ pub(crate) fn packets_are_cut_one_way_delayed_lost_and_doubled_as_the_table_says
     assert_eq!((received(&two).len(), received(&one).len()), (0, 20));
     assert_eq!(links.traffic(&[there]).dropped, 20);
 
-    // Late packets come in the order of their times, the last one after them.
+    // Delayed packets are delivered in time order, so the sentinel arrives last.
     let delay = Duration::from_millis(120);
     links.impose(2, &[there], Layer { delay, ..Layer::default() });
     let sent = Instant::now();
@@ -149,7 +149,7 @@ pub(crate) fn nothing_is_left_behind_however_a_run_ends() {
         .collect();
     let namespace = environment.sites[0].namespace.as_ref().unwrap().path().to_owned();
     assert!(namespace.exists());
-    // As after a panic or a kill: nobody says that it is over, the pipe just ends.
+    // Close the pipe without calling `finish`, as after a panic or a kill.
     drop(environment);
     for mount in &mounts {
         assert!(!is_mounted(mount), "{}", mount.display());

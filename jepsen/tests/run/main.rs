@@ -1,8 +1,8 @@
-//! Clusters of real servers: what they live on, one run of each workload, and one that is killed and leaves nothing.
+//! Tests with real server processes: the environments, one run of each workload, and cleanup after a killed run.
 //!
-//! The servers are this very program: it is never missing and never older than the sources, whichever tests are
-//! asked for. That is why it has a `main` of its own. What this machine does not allow is listed as ignored, with
-//! what is missing.
+//! This test binary doubles as the server, so the server is always present and up to date, whichever tests are
+//! selected. That is why it has its own `main`. Tests that this machine cannot run are listed as ignored, with the
+//! missing prerequisite.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -31,10 +31,10 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-/// The longest that any wait takes before its test fails, on a machine with nothing else to do.
+/// The timeout of every wait, on an idle machine.
 const PATIENCE: Duration = Duration::from_mins(5);
 
-/// Tests by the names of their functions, each with what it needs of the machine.
+/// Builds the test list from function names, each followed by its machine prerequisites.
 macro_rules! tests {
     ($found:expr, $($name:ident [$($need:ident)*])*) => {
         vec![$({
@@ -53,7 +53,8 @@ macro_rules! tests {
 }
 
 fn main() -> ExitCode {
-    // How the harness starts a node, and reads its disk; one word alone may be a filter of tests.
+    // Act as the server when the harness starts a node or dumps its disk. Match two arguments, because a single one
+    // could be a test filter.
     let arguments: Vec<OsString> = std::env::args_os().skip(1).take(2).collect();
     if arguments == ["server", "--exit-with-parent"] || arguments == ["log", "dump"] {
         return ottla::main();
@@ -75,7 +76,7 @@ fn main() -> ExitCode {
     libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
 }
 
-/// What this machine allows.
+/// Probes the capabilities of this machine.
 fn found() -> Findings {
     let dir = tempfile::tempdir().unwrap();
     let program = Path::new(env!("CARGO_BIN_EXE_jepsen"));
@@ -90,7 +91,7 @@ fn command(dir: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Processes that have `words` on their command line.
+/// Returns the command lines of the server processes that contain `words`.
 fn processes_of(words: &str) -> Vec<String> {
     let entries = fs::read_dir("/proc").unwrap().flatten();
     let lines = entries.filter_map(|entry| {
@@ -106,11 +107,12 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
         let mut patience = Patience::of(PATIENCE);
         let holds =
             patience.until(async || if condition() { Ok(()) } else { Err(what.to_owned()) });
-        holds.await.unwrap_or_else(|what| panic!("it never came: {what}"));
+        holds.await.unwrap_or_else(|what| panic!("timed out waiting until: {what}"));
     });
 }
 
-/// What a run says that lasts as long as it must: until each fault did something, and the clients did enough.
+/// Executes a minimal run, which ends once its fault and workload goals are met. Asserts that it is valid and returns
+/// its summary.
 fn run_of(dir: &Path, workload: &str, faults: &str, partitions: &str) -> Value {
     let arguments = [
         ["run", "--seed=5", "--time=1", "--environment=loopback", "--clients=8", "--rate=150"]
@@ -132,7 +134,7 @@ fn kills_and_cuts_on_loopback_lose_nothing_and_the_run_proves_it() {
     assert!(summary["acknowledged"].as_u64().unwrap() > 100, "{summary}");
     assert!(summary["faults"]["kill-leader"]["effect"]["processes_killed"].as_u64() > Some(0));
     assert!(summary["faults"]["isolate-leader"]["effect"]["packets_dropped"].as_u64() > Some(0));
-    assert!(!dir.path().join("nodes").exists(), "its data is cleared away");
+    assert!(!dir.path().join("nodes").exists(), "the node data must be removed");
     assert_eq!(processes_of(dir.path().to_str().unwrap()), Vec::<String>::new());
 }
 
@@ -141,7 +143,7 @@ fn producers_that_insist_append_exactly_once() {
     let summary = run_of(dir.path(), "idempotent", "kill-leader", "4");
     assert_eq!(summary["workload"], "idempotent");
     assert!(summary["operations"]["send"]["ok"].as_u64() > Some(100), "{summary}");
-    assert!(summary["fenced"].as_u64() > Some(0), "an older epoch was refused: {summary}");
+    assert!(summary["fenced"].as_u64() > Some(0), "no stale epoch was fenced: {summary}");
 }
 
 fn members_of_a_group_own_and_commit_while_its_coordinator_is_killed() {
@@ -161,7 +163,7 @@ fn members_of_a_group_own_and_commit_while_its_coordinator_is_killed() {
 
 fn of_each_key_the_last_record_stays_while_leaders_are_killed() {
     let dir = tempfile::tempdir().unwrap();
-    // All that is written goes to one partition: the sooner there is something to compact.
+    // Use a single partition, so that there is something to compact sooner.
     let summary = run_of(dir.path(), "compacted", "kill-leader", "1");
     assert!(summary["compacted_away"].as_u64() > Some(0), "{summary}");
 }
@@ -195,14 +197,14 @@ fn a_run_that_is_killed_leaves_nothing() {
         .spawn()
         .unwrap();
     until("the load begins", || {
-        assert_eq!(run.try_wait().unwrap(), None, "the run ends by itself");
+        assert_eq!(run.try_wait().unwrap(), None, "the run exited early");
         fs::metadata(dir.path().join("history.ndjson")).is_ok_and(|found| found.len() > 10_000)
     });
     let words = dir.path().to_str().unwrap();
     assert_eq!(processes_of(words).len(), 3);
     run.kill().unwrap();
     run.wait().unwrap();
-    until("its data is cleared away", || !dir.path().join("nodes").exists());
+    until("the node data is removed", || !dir.path().join("nodes").exists());
     assert_eq!(processes_of(words), Vec::<String>::new());
     assert!(!is_mounted(&dir.path().join("nodes/n1")));
 }

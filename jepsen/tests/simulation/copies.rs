@@ -1,4 +1,4 @@
-//! What the replicas of a partition have on their disks, as histories say it.
+//! Reads a partition's replicas from the simulated disks, in the form that histories record.
 
 use jepsen::client::payload;
 use jepsen::history::{Key, Replica, TermStart};
@@ -7,12 +7,12 @@ use protocol::batch::{RecordBatch, is_empty};
 use std::io;
 use storage::{EntryKind, GroupId, Index, Store};
 
-/// Payload bytes that are read at once.
+/// The number of payload bytes per read.
 const READ_BYTES: usize = 1 << 20;
-/// The most bytes that a batch inflates to.
+/// The maximum decompressed size of a batch.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// A node's copy of a partition.
+/// Reads a node's replica of a partition.
 pub fn copy(node: &str, key: Key, store: &Store, group: GroupId) -> io::Result<Copy> {
     let log = store.log(group)?;
     let state = log.state();

@@ -1,51 +1,51 @@
-//! What can happen to the cluster, how often, and in which state it was then.
+//! The simulated faults with their weights, and the cluster states in which they can occur.
 
 simulation::faults! {
-    Kill        = 8 "kill"          "a process dies, perhaps between two calls of its disk";
-    PowerCut    = 8 "power-cut"     "a machine loses its power, perhaps between two calls of its disk";
-    Blackout    = 2 "blackout"      "all machines lose their power at once";
-    Restart     = 4 "restart"       "a process stops in order and comes back";
-    Isolate     = 6 "isolate"       "a node hears none of the others, and they do not hear it; clients reach it";
-    OneWay      = 6 "one-way"       "a node hears the others, but they do not hear it";
-    PairCut     = 4 "pair-cut"      "two nodes do not hear each other, and both hear the rest";
-    SlowLinks   = 4 "slow-links"    "what a node sends and gets takes long";
-    ClientCut   = 6 "client-cut"    "clients do not hear a node, or it does not hear them";
+    Kill        = 8 "kill"          "a process is killed, possibly between two disk operations";
+    PowerCut    = 8 "power-cut"     "a machine loses power, possibly between two disk operations";
+    Blackout    = 2 "blackout"      "all machines lose power at once";
+    Restart     = 4 "restart"       "a process shuts down gracefully and restarts";
+    Isolate     = 6 "isolate"       "a node is partitioned from all other nodes, but clients can reach it";
+    OneWay      = 6 "one-way"       "a node can receive from the other nodes but not send to them";
+    PairCut     = 4 "pair-cut"      "two nodes cannot reach each other, but both reach the rest";
+    SlowLinks   = 4 "slow-links"    "traffic to and from a node is delayed";
+    ClientCut   = 6 "client-cut"    "the link between the clients and a node is cut in one or both directions";
     Reset       = 4 "reset"         "every connection is reset";
-    SlowDisk    = 5 "slow-disk"     "commit cycles of a node take long";
+    SlowDisk    = 5 "slow-disk"     "a node's commit cycles are slow";
     FailedSync  = 2 "failed-sync"   "a disk fails to sync";
-    FailedWrite = 2 "failed-write"  "a disk writes a part and fails";
+    FailedWrite = 2 "failed-write"  "a disk fails after a partial write";
     FailedRead  = 2 "failed-read"   "a disk fails to read";
     FullDisk    = 3 "full-disk"     "a disk is full for a while";
-    ClockJump   = 2 "clock-jump"    "the time of day jumps by minutes, forth or back, on all machines";
-    ClockSkew   = 3 "clock-skew"    "the time of day of one node is wrong, by minutes or weeks";
-    Move        = 8 "move"          "the replicas of a partition are to be on other nodes, one to five";
+    ClockJump   = 2 "clock-jump"    "the wall clock jumps forward or back by minutes on all machines";
+    ClockSkew   = 3 "clock-skew"    "one node's wall clock is off by minutes or weeks";
+    Move        = 8 "move"          "a partition is reassigned to between one and five nodes";
 }
 
-/// A state in which a fault can meet the cluster.
+/// A state that the cluster can be in when a fault is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// None of the following.
+    /// None of the other states applies.
     Calm,
-    /// Another fault is not over.
+    /// Another fault is still active.
     OtherFault,
-    /// Nobody leads the metadata.
+    /// The metadata group has no leader.
     NoController,
     /// A partition has no leader.
     NoLeader,
     /// A replica is not in sync.
     CatchingUp,
-    /// Replicas are on their way to other nodes.
+    /// A replica move is in progress.
     Moving,
-    /// An operation is under way: a broker is replaced, or the cluster is upgraded.
+    /// An operation is in progress, such as a broker replacement or an upgrade.
     Operation,
 }
 
 impl State {
-    /// What each is called.
+    /// The names of the states, in declaration order.
     pub const NAMES: [&str; 7] =
         ["calm", "other-fault", "no-controller", "no-leader", "catching-up", "moving", "operation"];
 
-    /// What it is called.
+    /// Returns the name of the state.
     pub const fn name(self) -> &'static str {
         Self::NAMES[self as usize]
     }

@@ -1,20 +1,21 @@
-//! Whole servers in one thread, by simulated time, all from one seed: their brokers, their metadata, the coordinators of
-//! consumer groups, HTTP and Kafka's protocol, on disks and a network that fail as the seed says. The clients are those of the
-//! harness, and so is the judgement of what they saw.
+//! Deterministic simulation of complete servers, on one thread and in simulated time.
+//!
+//! It covers brokers, metadata, group coordinators, HTTP and the Kafka protocol. One seed determines all disk and
+//! network faults. The clients and the history checker are those of the fault injection harness.
 //!
 //! ```text
-//!   cluster ── nodes that run or do not, faults and repairs; what has to hold once everything is mended
+//!   cluster ── runs the nodes, injects and repairs faults, checks recovery
 //!     ├── member ── a node: the server on a machine
-//!     ├── operation ── lost disks, brokers that come and go, upgrades
-//!     ├── drill ─── promises that histories do not show
+//!     ├── operation ── lost disks, brokers that join and leave, upgrades
+//!     ├── drill ─── guarantees that histories cannot show
 //!     ├── outside ─ how clients and attackers reach the nodes
-//!     ├── sasl ──── clients that log in with a password
-//!     ├── membership ── what holds of the members of groups at any time
-//!     ├── round ─── a topic, clients, faults, and the history that is judged
+//!     ├── sasl ──── clients that authenticate with a password
+//!     ├── membership ── invariants of Raft group membership
+//!     ├── round ─── a topic, clients, faults, and the history that is checked
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! `cargo test -p jepsen --test simulation -- --help` says how to run it; `docs/faults.md` says what it covers.
+//! See `cargo test -p jepsen --test simulation -- --help` for usage, and `docs/faults.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! A node of the simulated cluster: the server that runs on a machine for a while.
+//! A node of the simulated cluster: a machine, and the server process that runs on it.
 
 use futures::FutureExt;
 use raft::transport::Endpoint;
@@ -18,22 +18,22 @@ use storage::EngineKind;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-/// Where nodes serve HTTP.
+/// The HTTP port of every node.
 const HTTP_PORT: u16 = 8080;
-/// Where they serve Kafka's protocol.
+/// The Kafka port of every node.
 pub const KAFKA_PORT: u16 = 9092;
-/// The smallest segments, so that logs have many, and most of what is behind is read from disk.
+/// Minimal segment and cache sizes, so that logs have many segments and most older records are read from disk.
 const SIZES: StoreSizes = StoreSizes { segment_bytes: 64 << 10, tail_cache_bytes: 64 << 10 };
-/// How long a process that is dead may take to end behind the scenes.
+/// How long the tasks of a killed process may take to shut down in the background.
 const AFTERLIFE: Duration = Duration::from_mins(1);
-/// How long a node that its cluster does not take may need to see that.
+/// How long a node that the cluster rejects may take to exit.
 const REFUSAL_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a second lasts on the fastest machine and on the slowest, in hundredths: a leader's lease allows for a sixth.
+/// The range of clock rates, as the length of a second in percent. The leader lease tolerates a drift of one sixth.
 const SECONDS: RangeInclusive<u32> = 93..=107;
-/// The secret of an open cluster.
+/// The shared secret of an unsecured cluster.
 pub const SECRET: &str = "the secret of the simulation";
 
-/// A process that runs.
+/// A running server process.
 pub struct Process {
     pub server: Server,
     pub life: Life,
@@ -45,32 +45,32 @@ pub struct Member {
     pub process: Option<Process>,
     /// The feature level of the version that is installed.
     pub level: u32,
-    /// How long a second of its clock lasts, in hundredths. Only the timeouts of Raft go by that clock.
+    /// The length of a second on this node's clock, in percent. Only the Raft timeouts are scaled by it.
     second: u32,
 }
 
-/// What the settings of each node say of the others.
+/// The cluster layout that each node's configuration is derived from.
 pub struct Topology {
     pub founders: Vec<NodeId>,
     /// The nodes that belong to the cluster now.
     pub nodes: Vec<NodeId>,
-    /// Where they listen to each other.
+    /// The port of every node's peer listener.
     pub peer_port: u16,
-    /// Who issues their certificates, if the cluster is closed.
+    /// The CA that issues the node certificates, if the cluster is secured.
     pub security: Option<ClusterFolder>,
 }
 
-/// Where a node is reached by HTTP.
+/// Returns a node's HTTP address.
 pub fn http_of(node: NodeId) -> SocketAddr {
     address_of(node, HTTP_PORT)
 }
 
-/// Where a node is reached by Kafka's protocol.
+/// Returns a node's Kafka address.
 pub fn kafka_of(node: NodeId) -> SocketAddr {
     address_of(node, KAFKA_PORT)
 }
 
-/// The settings of a node.
+/// Builds a node's configuration.
 fn config(member: &Member, topology: &Topology) -> Config {
     let (machine, Topology { founders, nodes, peer_port, security }) = (&member.machine, topology);
     let peer_of = |node: NodeId| address_of(node, *peer_port).to_string();
@@ -97,17 +97,17 @@ fn config(member: &Member, topology: &Topology) -> Config {
         heartbeat: by_its_clock(timing.heartbeat),
         election_min: by_its_clock(timing.election_min),
         election_max: by_its_clock(timing.election_max),
-        // Most faults are over before, and some are not.
+        // Most faults end within this time, but some outlast it and trigger a repair.
         repair_after: Duration::from_secs(10),
         // Each process has a new certificate.
         secure: security.as_ref().map(|it| it.issue_node(machine.id, &hosts).unwrap()),
         insecure: security.is_none(),
         segment_bytes: SIZES.segment_bytes,
         tail_cache_bytes: SIZES.tail_cache_bytes,
-        // What is sealed is compacted, and what is too old goes, while a round lasts.
+        // Check often, so that compaction and retention run within a round.
         retention_check: Duration::from_millis(500),
         coordinators: 2,
-        // Replicas move when a fault moves them.
+        // Disable automatic balancing, so that only faults move replicas.
         balance_every: Duration::ZERO,
         ..Config::default()
     }
@@ -127,11 +127,11 @@ impl Member {
         tasks: &TaskTracker,
     ) -> io::Result<()> {
         let id = self.machine.id;
-        assert!(self.process.is_none(), "node {id} runs");
+        assert!(self.process.is_none(), "node {id} is already running");
         let config = config(self, topology);
         config.check().unwrap();
         let life = self.machine.begin(SIZES, tasks)?;
-        // As the node left it there at its first start.
+        // Provide the secret file that a node stores at its first start.
         fs::write(self.machine.dir().join("cluster.secret"), SECRET)?;
         wires.join(id, &life.death);
         let endpoint = |port| Endpoint::Simulated(wires.listen(id, port));
@@ -155,7 +155,7 @@ impl Member {
         Ok(())
     }
 
-    /// Starts a process for a while, and returns whether it ended by itself.
+    /// Starts a process temporarily, and returns whether it failed to start or exited on its own.
     pub async fn is_refused(
         &mut self,
         topology: &Topology,
@@ -171,12 +171,12 @@ impl Member {
         ended.is_ok()
     }
 
-    /// Why the process cannot go on, if that is so: then it would end by itself.
+    /// Returns the fatal failure that would make a real process exit, if there is one.
     pub fn failure(&self) -> Option<Failure> {
         self.process.as_ref()?.server.failure().now_or_never()
     }
 
-    /// Ends the process at once.
+    /// Kills the process immediately.
     pub fn end(&mut self, end: End, is_flushed: bool, wires: &Wires, tasks: &TaskTracker) {
         let Some(Process { server, life }) = self.process.take() else { return };
         self.machine.end(&life, end, is_flushed);
@@ -189,7 +189,7 @@ impl Member {
         });
     }
 
-    /// Stops the process in order.
+    /// Shuts the process down gracefully.
     pub async fn stop(&mut self, wires: &Wires) -> io::Result<()> {
         let Some(Process { server, life }) = self.process.take() else { return Ok(()) };
         let stopped = server.shutdown().await;

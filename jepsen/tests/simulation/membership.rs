@@ -1,23 +1,23 @@
-//! What has to hold of the members of groups at any time, whatever the clients see.
+//! Invariants of Raft group membership that must always hold, regardless of what clients observe.
 
 use raft::{GroupId, Member};
 use server::broker::Broker;
 use std::collections::BTreeSet;
 
-/// The members that groups have had.
+/// The current and former members of all groups.
 #[derive(Default)]
 pub struct Memberships {
-    /// Of the newest metadata that was seen.
+    /// The highest metadata revision seen so far.
     revision: u64,
     present: BTreeSet<(GroupId, Member)>,
     gone: BTreeSet<(GroupId, Member)>,
 }
 
 impl Memberships {
-    /// Checks that the metadata keeps three voters, and that no replica has the id of one that was deleted.
+    /// Checks that the metadata group keeps at least three voters, and that no replica reuses a deleted member's id.
     pub fn check(&mut self, broker: &Broker) {
         let voters = broker.cluster().metadata_quorum().voters;
-        assert!(!matches!(voters.len(), 1 | 2), "only {voters:?} vote on the metadata");
+        assert!(!matches!(voters.len(), 1 | 2), "the metadata group has too few voters: {voters:?}");
         let image = broker.cluster().metadata();
         if image.revision() <= self.revision {
             return;
@@ -29,7 +29,7 @@ impl Memberships {
             present.extend(placed.map(|it| (it.group, image.member(it.group, node))));
         }
         let returned = present.intersection(&self.gone).next();
-        assert!(returned.is_none(), "a member that was deleted is back: {returned:?}");
+        assert!(returned.is_none(), "a deleted member has reappeared: {returned:?}");
         self.gone.extend(self.present.difference(&present));
         (self.revision, self.present) = (image.revision(), present);
     }

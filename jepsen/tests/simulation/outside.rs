@@ -1,4 +1,4 @@
-//! The cluster as it is reached from the clients' machine: with TLS and logins, if it is closed.
+//! Access to the cluster from the clients' machine, with TLS and authentication if the cluster is secured.
 
 use crate::member::{SECRET, http_of};
 use crate::sasl::LoggedIn;
@@ -27,27 +27,27 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tokio_util::task::TaskTracker;
 
-/// The folder with the certificates of a closed cluster.
+/// The directory that holds the certificates of a secured cluster.
 pub const SECURITY: &str = "security";
 
-/// The ways from the clients' machine to the nodes.
+/// The networks that connect the clients' machine to the nodes.
 pub struct Outside {
     place: Arc<Place>,
-    /// Shows the administrator's certificate, or logs in with his password.
+    /// Authenticates as the administrator, by certificate or by password.
     pub as_admin: Arc<dyn Network>,
-    /// Shows no certificate.
+    /// Presents no client certificate.
     as_anybody: Arc<dyn Network>,
     connections: TaskTracker,
 }
 
-/// A place from which every connection has TLS.
+/// A network endpoint that wraps every outgoing connection in TLS.
 #[derive(Debug)]
 struct Encrypted(Arc<Place>, Arc<ClientConfig>);
 
-/// The same, and what an attacker has to know of the cluster as it is now.
+/// Access to the cluster for an attack, with the current addresses that it needs.
 pub struct Ports<'a> {
     pub outside: &'a Outside,
-    /// The node that takes the administrator's orders.
+    /// The node that receives the administrator's requests.
     pub node: NodeId,
     pub peer_port: u16,
 }
@@ -64,14 +64,14 @@ impl Outside {
         Self { place, as_admin, as_anybody, connections: TaskTracker::new() }
     }
 
-    /// The same for clients of a closed cluster that log in at Kafka's port.
+    /// Makes clients of a secured cluster authenticate with SASL on the Kafka port.
     pub fn with_sasl(self) -> Self {
         let login = fs::read_to_string(Path::new(SECURITY).join(ADMIN_PASSWORD)).unwrap();
         let logged_in = LoggedIn::new(self.as_admin, Arc::clone(&self.as_anybody), login.trim());
         Self { as_admin: Arc::new(logged_in), ..self }
     }
 
-    /// Sends a request on a connection of its own. Nothing is broken meanwhile, so it is answered.
+    /// Sends a request on a new connection. No fault is active at this point, so it must get a response.
     async fn send(
         &self,
         by: &dyn Network,
@@ -90,7 +90,7 @@ impl Outside {
     }
 }
 
-/// The head of a request.
+/// A request builder, which holds the method, URI and headers.
 type Request = hyper::http::request::Builder;
 
 fn request(method: Method, path: &str, login: Option<Login<'_>>) -> Request {
@@ -100,7 +100,7 @@ fn request(method: Method, path: &str, login: Option<Login<'_>>) -> Request {
     request.header("authorization", format!("Basic {login}"))
 }
 
-/// With the administrator's certificate, and without.
+/// Returns two TLS configurations: one with the administrator's certificate, and one without a client certificate.
 fn client_configs(folder: &ClusterFolder) -> [ClientConfig; 2] {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(Path::new(SECURITY).join(AUTHORITY)).unwrap()).unwrap();
@@ -130,7 +130,7 @@ impl Network for Encrypted {
     }
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
-        unreachable!("nobody calls the clients")
+        unreachable!("clients do not accept connections")
     }
 }
 

@@ -1,4 +1,4 @@
-//! One round: a topic, clients that work while faults happen, and the judgement of what they saw.
+//! One round of the simulation: creates a topic, runs clients under faults, and checks their history.
 
 use crate::cluster::{Cluster, Operation};
 use crate::copies::copy;
@@ -25,33 +25,34 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// Where the history of a round is written.
+/// The file that a round's history is written to.
 const HISTORY: &str = "history.ndjson";
-/// The broker's deadline of each request, as in runs of the harness.
+/// The broker-side timeout of each request, which matches that of real runs.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(1);
-/// How long clients go on once everything is mended.
+/// How long the clients continue after all faults are repaired.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// How long a healthy consumer group may take to give a new member everything: others have to be missed first.
+/// How long a healthy consumer group may take to assign all partitions to a new member. The sessions of the old members
+/// must expire first.
 const MEMBER_PATIENCE: Duration = Duration::from_mins(1);
-/// How long a member of a group may be silent.
+/// The session timeout of a group member.
 const SESSION: Duration = Duration::from_secs(5);
-/// By then a node that fell silent is succeeded, also if there were many elections of late.
+/// The maximum failover time for an unresponsive node, even after many recent elections.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
-/// Records that are shown of an anomaly.
+/// The maximum number of examples shown per anomaly.
 const SHOWN_MAX: usize = 5;
 
-/// What a round is to be.
+/// The parameters of a round.
 pub struct Round {
     number: u64,
     rules: Rules,
     partitions: u32,
     time: Duration,
-    /// Whether all machines lose their power before everything is read once more.
+    /// Whether the round ends with a power cut of all machines, followed by another full read.
     ends_dark: bool,
     operation: Option<Operation>,
 }
 
-/// What was counted in all rounds.
+/// The totals over all rounds.
 #[derive(Default)]
 pub struct Totals {
     pub rounds: u64,
@@ -97,7 +98,7 @@ impl Round {
             partitions: chance.random_range(1..=3),
             time: Duration::from_secs(chance.random_range(10..40)),
             ends_dark: chance.random_range(0..3) == 0,
-            // In half of all rounds.
+            // Half of all rounds have an operation.
             operation: Operation::ALL
                 .get(chance.random_range(0..2 * Operation::ALL.len()))
                 .copied(),
@@ -121,7 +122,7 @@ impl Round {
         header
     }
 
-    /// Plays the round in a cluster that is whole, and leaves it whole.
+    /// Runs the round. The cluster must be healthy beforehand, and is healthy afterwards.
     pub async fn play(self, cluster: &mut Cluster, totals: &mut Totals) {
         let Self { rules, time, .. } = &self;
         let topic = TopicName::new(&format!("round-{}", self.number)).unwrap();
@@ -163,7 +164,7 @@ impl Round {
         cluster.drill(&TopicName::new(&format!("drill-{}", self.number)).unwrap()).await;
     }
 
-    /// Clients by HTTP, and those that speak Kafka's protocol where they can.
+    /// Returns an HTTP client, and a client that uses the Kafka protocol where possible.
     fn clients(&self, topic: &TopicName, nodes: &[NodeId], cluster: &Cluster) -> (Client, Client) {
         let number = |node: &NodeId| u8::try_from(node.0).unwrap();
         let nodes = || nodes.iter();
@@ -175,7 +176,7 @@ impl Round {
         (client.clone(), client.with_kafka(kafka))
     }
 
-    /// Notes what each node that has a replica has on its disk.
+    /// Records the on-disk contents of every replica in the history.
     fn compare_disks(&self, topic: &TopicName, cluster: &Cluster, reader: &mut FinalReader) {
         for (node, process) in cluster.processes() {
             let image = process.server.broker().cluster().metadata();
@@ -188,7 +189,8 @@ impl Round {
         }
     }
 
-    /// With one machine off, every other node serves everything that has further replicas, at the first request.
+    /// Powers off one machine, then checks that every other node serves all replicated partitions and groups on the
+    /// first request.
     async fn fail_over(&self, topic: &TopicName, cluster: &mut Cluster, client: &Client) {
         let off = cluster.power_off_one();
         sleep(FAILOVER_MAX).await;
@@ -214,7 +216,7 @@ impl Round {
         cluster.settle().await;
     }
 
-    /// Every group admits a new member, and gives it everything once the others are gone.
+    /// Checks that every group admits a new member, and assigns it all partitions once the other members have expired.
     async fn admit_members(&self, clients: &[&Client]) {
         for (group, client) in self.rules.workload.groups().iter().zip(clients) {
             let deadline = Instant::now() + MEMBER_PATIENCE;
@@ -228,7 +230,7 @@ impl Round {
                         break;
                     }
                     Ok((name, share)) => {
-                        let why = format!("it has {:?} only", share.assigned);
+                        let why = format!("it was assigned only {:?}", share.assigned);
                         member = Some((name, share.generation));
                         why
                     }
@@ -236,7 +238,7 @@ impl Round {
                 };
                 assert!(
                     Instant::now() < deadline,
-                    "for {MEMBER_PATIENCE:?} a new member of {group} gets not everything: {why}"
+                    "a new member of {group} did not get all partitions in {MEMBER_PATIENCE:?}: {why}"
                 );
                 sleep(Duration::from_millis(500)).await;
             }
@@ -244,7 +246,7 @@ impl Round {
     }
 }
 
-/// What a member has, which joins if it has not: over Kafka's protocol it joins each generation anew.
+/// Returns a member's name and assignment, joining first if needed. Over the Kafka protocol, it rejoins every time.
 async fn ask_for_share(
     client: &Client,
     node: u8,
@@ -263,12 +265,12 @@ async fn ask_for_share(
     client.join(node, group, &name, SESSION).await
 }
 
-/// The name of a node in histories.
+/// Returns the name that histories use for a node.
 fn name(node: NodeId) -> String {
     name_of(u8::try_from(node.0).unwrap())
 }
 
-/// Judges the history as the harness does.
+/// Checks the round's history with the harness's checker, and panics if it is invalid.
 fn judge(cluster: &Cluster) -> Summary {
     let bytes = fs::read(HISTORY).unwrap();
     cluster.trace.note(format_args!(

@@ -1,4 +1,4 @@
-//! Clients that show no certificate at Kafka's port, and log in by SASL with the administrator's password.
+//! Clients that authenticate on the Kafka port with SASL and the administrator's password, instead of a certificate.
 
 use crate::member::KAFKA_PORT;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -17,39 +17,39 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;
 
-/// The version of both requests; it has no tagged fields.
+/// The API version of both SASL requests, which has no tagged fields.
 const VERSION: i16 = 1;
 
-/// A network whose connections to Kafka's port have logged in, each by a mechanism that chance picks.
+/// A network that authenticates each connection to the Kafka port with a random SASL mechanism.
 #[derive(Debug)]
 pub struct LoggedIn {
-    /// For all other ports.
+    /// The network for connections to all other ports.
     as_admin: Arc<dyn Network>,
     as_anybody: Arc<dyn Network>,
     name: String,
     password: String,
-    /// Salted passwords by their salt, as real clients keep them.
+    /// A cache of salted passwords by salt, as real clients keep one.
     salted: Mutex<BTreeMap<String, Vec<u8>>>,
 }
 
-/// A mechanism of SCRAM, by its hash function.
+/// A SCRAM mechanism: its name and its hash algorithms.
 struct Scram(&'static str, hmac::Algorithm, pbkdf2::Algorithm);
 
 impl LoggedIn {
-    /// Takes the login as `name:password`.
+    /// Creates the network. `login` has the form `name:password`.
     pub fn new(as_admin: Arc<dyn Network>, as_anybody: Arc<dyn Network>, login: &str) -> Self {
         let (name, password) = login.split_once(':').unwrap();
         let (name, password) = (name.to_owned(), password.to_owned());
         Self { as_admin, as_anybody, name, password, salted: Mutex::default() }
     }
 
-    /// Logs in by `PLAIN` (RFC 4616).
+    /// Authenticates with `PLAIN` (RFC 4616).
     async fn plain(&self, stream: &mut dyn Stream) -> io::Result<()> {
         begin(stream, "PLAIN").await?;
         authenticate(stream, format!("\0{}\0{}", self.name, self.password)).await.map(drop)
     }
 
-    /// Logs in by SCRAM (RFC 5802, section 3).
+    /// Authenticates with SCRAM (RFC 5802, section 3).
     async fn scram(&self, stream: &mut dyn Stream, scram: Scram) -> io::Result<()> {
         let Scram(mechanism, hash, derivation) = scram;
         begin(stream, mechanism).await?;
@@ -77,7 +77,7 @@ impl LoggedIn {
         let answer =
             authenticate(stream, format!("{last},p={}", BASE64_STANDARD.encode(proof))).await?;
         let expected = BASE64_STANDARD.encode(sign(sign(&salted, "Server Key").as_ref(), &all));
-        assert_eq!(answer, format!("v={expected}"), "the node does not know the password");
+        assert_eq!(answer, format!("v={expected}"), "the server signature is wrong");
         Ok(())
     }
 }
@@ -117,11 +117,11 @@ async fn begin(stream: &mut dyn Stream, mechanism: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends a message of a login, and returns the answer. A node may close the connection, but must never refuse the right password:
-/// Kafka's clients give up for good at that.
+/// Sends one SASL message and returns the response. A node may close the connection, but must never reject a correct
+/// password, because Kafka clients treat that error as fatal.
 async fn authenticate(stream: &mut dyn Stream, message: String) -> io::Result<String> {
     let answer = ask(stream, &sasl_authenticate::Request { auth_bytes: message.into() }).await?;
-    assert_eq!(answer.error_code, 0, "the right password is refused: {:?}", answer.error_message);
+    assert_eq!(answer.error_code, 0, "a correct password was rejected: {:?}", answer.error_message);
     Ok(String::from_utf8(answer.auth_bytes.into()).unwrap())
 }
 
@@ -133,6 +133,6 @@ async fn ask<R: Request>(stream: &mut dyn Stream, request: &R) -> io::Result<R::
     stream.flush().await?;
     let mut answer = vec![0; stream.read_u32().await? as usize];
     stream.read_exact(&mut answer).await?;
-    // It begins with the number of the request.
+    // Skip the correlation id at the start of the response.
     Ok(R::decode_response(Bytes::from(answer).slice(4..), VERSION).unwrap())
 }

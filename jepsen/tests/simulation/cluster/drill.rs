@@ -1,5 +1,5 @@
-//! Promises that histories do not show. After each round one of them is tried on the cluster, which is whole then, and has all that
-//! happened to it behind it.
+//! Drills: checks of guarantees that client histories cannot show. One drill runs after each round, on a cluster that
+//! has recovered but still carries the state from all earlier faults.
 
 use super::{CHANGE_PATIENCE, Cluster};
 use crate::faults::State;
@@ -23,38 +23,38 @@ use storage::disk::Disk;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// By then every node has noticed what became of a disk.
+/// The time within which every node detects a change in the state of a disk.
 const NOTICED: Duration = Duration::from_secs(5);
-/// How long partitions take to come to rest, and how long they are watched then.
+/// How long partitions take to become idle, and how long they are observed afterwards.
 const REST: Duration = Duration::from_secs(10);
-/// More than a node looks at in one go.
+/// More partitions than a node checks in one pass.
 const RESTING_PARTITIONS: u32 = 70;
-/// Two such records fill a segment, and the tail cache.
+/// The record size, chosen so that two records fill a segment and the tail cache.
 const VALUE_BYTES: usize = 30_000;
 const FIRST: PartitionId = PartitionId(0);
 
-/// What is tried.
+/// The guarantee that a drill checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Drill {
-    /// Trespassers of a closed cluster, or a stranger at the peers' port of an open one, come to nothing.
+    /// A secured cluster rejects unauthorized clients, and an unsecured one rejects a non-member on the peer port.
     Attack,
-    /// A piece of a copy that is sent twice at the same time is there once.
+    /// A chunk of a copy that is sent twice concurrently is appended once.
     Copy,
-    /// A claimed topic keeps its origin and refuses other writers across a power cut, until its session expires.
+    /// A claimed topic keeps its origin and rejects other writers across a power cut, until its session expires.
     Claim,
-    /// Partitions that nobody uses keep their leaders.
+    /// Idle partitions keep their leaders.
     Rest,
-    /// A node with an empty disk is not let in under the id of a member.
+    /// A node with an empty disk cannot rejoin under the id of a member.
     WipedDisk,
-    /// Records are refused while disks are nearly full, and taken afterwards.
+    /// Writes are rejected while disks are nearly full, and accepted again afterwards.
     FullDisks,
-    /// What could not be opened for want of descriptors goes on without a restart.
+    /// A node recovers from a file descriptor shortage without a restart.
     Descriptors,
-    /// A record that was damaged on its leader's disk is not served.
+    /// A record that is corrupted on the leader's disk is not served.
     Rot,
-    /// A record that was damaged on a follower's disk, where nobody reads, is found.
+    /// Scrubbing detects a corrupted record on a follower's disk, which no client reads.
     Scrub,
-    /// Records that a disk had only pretended to flush, and lost with its power, come back from the other replicas.
+    /// Records that a disk falsely reported as flushed, and lost in a power cut, are restored from the other replicas.
     LyingDisk,
 }
 
@@ -72,7 +72,7 @@ const DRILLS: [(Drill, &str); 10] = [
 ];
 
 impl Cluster {
-    /// Tries one promise, with a topic of that name.
+    /// Runs one random drill, using a temporary topic named `topic`.
     pub async fn drill(&mut self, topic: &TopicName) {
         let (drill, name) = *DRILLS.choose(&mut self.chance).unwrap();
         let needs_segments =
@@ -105,14 +105,14 @@ impl Cluster {
         self.members[&node].process.as_ref().unwrap().server.broker()
     }
 
-    /// The group of the topic's first partition, and its replicas.
+    /// Returns the Raft group and the replicas of the topic's first partition.
     fn placement(&self, node: NodeId, topic: &TopicName) -> (GroupId, Vec<NodeId>) {
         let image = self.broker(node).cluster().metadata();
         let placed = &image.topic(topic).unwrap().partitions[0];
         (placed.group, placed.replicas.clone())
     }
 
-    /// Appends so many large records through a node.
+    /// Appends `count` large records through `node`.
     async fn produce(&self, node: NodeId, topic: &TopicName, count: u32) -> Result<(), ErrorKind> {
         for _ in 0..count {
             let produce = Produce {
@@ -168,7 +168,7 @@ impl Cluster {
         };
         let cluster = self.broker(node).cluster();
         cluster.claim_topic(topic, claim, deadline()).await.unwrap();
-        // These fill several segments of the metadata's log, so that the origin must come back from a checkpoint.
+        // These updates fill several segments of the metadata log, so the origin must be restored from a checkpoint.
         let mut epochs = BTreeMap::new();
         for round in 0..8 {
             let starts = (0..4).map(|at| EpochStart { epoch: round + at, start_offset: 1 << 40 });
@@ -199,7 +199,7 @@ impl Cluster {
             written = write => written,
             never = heartbeats => never,
         };
-        assert_eq!(refused, Err(ErrorKind::PolicyViolation), "a claimed topic took a write");
+        assert_eq!(refused, Err(ErrorKind::PolicyViolation), "a claimed topic accepted a write");
         assert_eq!(self.produce(node, topic, 1).await, Ok(()), "the session has expired");
         sleep(NOTICED).await;
         assert_eq!(origin(self.broker(node)).unwrap().state, CopyState::Written);
@@ -223,7 +223,7 @@ impl Cluster {
                 before.filter(|(leader, _)| *leader != home).map(|(_, term)| (home, term + 1));
             assert!(
                 after.is_some() && [before, at_home].contains(&after),
-                "partition {partition} had an election at rest: {before:?}, then {after:?}"
+                "idle partition {partition} had an election: {before:?}, then {after:?}"
             );
         }
     }
@@ -235,13 +235,13 @@ impl Cluster {
         let (dir, aside) = (empty.machine.dir(), "aside");
         fs::rename(&dir, aside).unwrap();
         let is_refused = empty.is_refused(&self.topology, &self.wires, &self.tasks).await;
-        assert!(is_refused, "node {node} has lost its disk, and is let in");
+        assert!(is_refused, "node {node} lost its disk but was allowed to rejoin");
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(aside, dir).unwrap();
     }
 
     async fn fill_disks(&self, node: NodeId, topic: &TopicName) {
-        // Too little for producers, and enough for followers.
+        // Leave too little space for producers, but enough for followers.
         let least = self.processes().map(|(_, it)| it.life.store.space().least).max().unwrap();
         for (free, expected) in [(Some(least / 4 * 3), Err(ErrorKind::DiskFull)), (None, Ok(()))] {
             self.members.values().for_each(|member| member.machine.disk.limit_space(free));
@@ -254,16 +254,16 @@ impl Cluster {
         let follower = self.placement(node, topic).1[2];
         let disk = &self.members[&follower].machine.disk;
         disk.limit_open_files(Some(0));
-        // More segments than it has spare files open for.
+        // Write more segments than the follower has spare open files for.
         let produced = self.produce(node, topic, 14).await;
-        self.trace.note(format_args!("{follower} can open no file: {produced:?}"));
+        self.trace.note(format_args!("{follower} cannot open files: {produced:?}"));
         disk.limit_open_files(None);
         sleep(NOTICED).await;
         let ready = self.broker(follower).cluster().ready();
-        assert_eq!(ready, Ok(()), "node {follower} has descriptors again");
+        assert_eq!(ready, Ok(()), "node {follower} did not recover from the descriptor shortage");
     }
 
-    /// Fills some segments, and damages the first record on one replica: the preferred leader is number 0.
+    /// Fills several segments, then corrupts the first record on one replica. Replica 0 is the preferred leader.
     async fn damage(&mut self, node: NodeId, topic: &TopicName, replica: usize) {
         self.produce(node, topic, 8).await.unwrap();
         sleep(NOTICED).await;
@@ -279,7 +279,7 @@ impl Cluster {
         let deadline = Instant::now() + 6 * NOTICED;
         let is_damaged = |why: &String| why.starts_with(&format!("{topic}-0 on node"));
         while !self.broker(node).cluster().health().await.broken.iter().any(is_damaged) {
-            assert!(Instant::now() < deadline, "scrubbing does not find a damaged record");
+            assert!(Instant::now() < deadline, "scrubbing did not find the corrupted record");
             sleep(Duration::from_secs(1)).await;
         }
         self.set_scrubbing(node, None).await;
@@ -297,7 +297,8 @@ impl Cluster {
         self.read_whole(node, topic, 0).await;
     }
 
-    /// The others have everything when the power fails: otherwise the liar may have been half of a record's majority.
+    /// Cuts the power of a replica whose disk ignores syncs. The other replicas catch up first, because the faulty one
+    /// might otherwise be needed for a record's majority.
     async fn lose_what_was_flushed(&mut self, node: NodeId, topic: &TopicName) {
         let liar = *self.placement(node, topic).1.choose(&mut self.chance).unwrap();
         let (before, after) = (self.chance.random_range(0..4), self.chance.random_range(1..8));
@@ -312,14 +313,14 @@ impl Cluster {
         let (group, replicas) = self.placement(node, topic);
         for (replica, process) in self.processes().filter(|(it, _)| replicas.contains(it)) {
             let end = process.life.store.log(group).unwrap().state().next_offset;
-            assert_eq!(end.get(), u64::from(before + after + 1), "the end on node {replica}");
+            assert_eq!(end.get(), u64::from(before + after + 1), "log end on node {replica}");
         }
         for offset in 0..before + after {
             self.read_whole(node, topic, offset.into()).await;
         }
     }
 
-    /// Reads one of the large records through a node.
+    /// Reads one large record through `node` and checks that it is intact.
     async fn read_whole(&self, node: NodeId, topic: &TopicName, offset: u64) {
         let fetch = Fetch {
             topic: topic.clone(),

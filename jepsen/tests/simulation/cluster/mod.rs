@@ -1,4 +1,4 @@
-//! The cluster under faults: who runs, what is broken and until when, and whether all comes together again.
+//! The simulated cluster: runs the nodes, injects and repairs faults, and checks that the cluster recovers.
 
 mod drill;
 mod operation;
@@ -33,22 +33,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// The machine that all clients are on. Those before it are for nodes.
+/// The machine that hosts all clients. Lower ids are for nodes.
 const CLIENTS: NodeId = NodeId(100);
-/// How long the cluster may take to be whole again once nothing is broken any more.
+/// How long the cluster may take to recover after all faults are repaired.
 const PATIENCE: Duration = Duration::from_mins(5);
-/// How long a node may have replicas that stopped for good, until it is started again.
+/// How long a node may have stopped or damaged replicas before it is restarted.
 const STOPPED_MAX: Duration = Duration::from_secs(20);
-/// How long a change of the metadata may take that is asked for while nothing is broken.
+/// The timeout for a metadata change while no fault is active.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
-/// How soon a node tells that the quorum is lost.
+/// The time within which a node must report the loss of quorum.
 const QUORUM_LOSS_TOLD: Duration = Duration::from_secs(2);
 
 /// The simulated cluster under test.
 pub struct Cluster {
     pub trace: Arc<Trace>,
     topology: Topology,
-    /// Also those that have left.
+    /// All nodes, including those that have left the cluster.
     members: BTreeMap<NodeId, Member>,
     wires: Wires,
     tasks: TaskTracker,
@@ -56,9 +56,9 @@ pub struct Cluster {
     schedule: Schedule,
     agenda: Agenda,
     memberships: Memberships,
-    /// Since when a node has replicas that stopped for good.
+    /// The time since which each node has had stopped or damaged replicas.
     stopped: BTreeMap<NodeId, Instant>,
-    /// The node whose clock is wrong in this round: the others have to be a majority.
+    /// The only node whose clock is skewed in this round, because a majority must have the correct time.
     skewed: Option<NodeId>,
     engine: EngineKind,
     outside: Outside,
@@ -69,7 +69,7 @@ impl Cluster {
     pub fn new(seed: u64, nodes: Vec<NodeId>, run: &Run) -> Self {
         let (trace, engine, schedule) =
             (Arc::clone(&run.trace), run.engine, Schedule::new(run, &nodes));
-        // One seed in three has TLS and logins, and every second of those has SASL.
+        // One seed in three uses TLS and authentication, and half of those use SASL.
         let close = || ClusterFolder::make(SECURITY.as_ref(), Uuid::new_v4()).unwrap();
         let security = (run.seed % 3 == 1).then(close);
         let mut chance = StdRng::seed_from_u64(seed);
@@ -101,12 +101,12 @@ impl Cluster {
         &self.topology.nodes
     }
 
-    /// Where clients connect from.
+    /// Returns the network that clients connect through.
     pub fn clients(&self) -> Arc<dyn Network> {
         Arc::clone(&self.outside.as_admin)
     }
 
-    /// The processes that run.
+    /// Returns the running processes.
     pub fn processes(&self) -> impl Iterator<Item = (NodeId, &Process)> {
         self.members.iter().filter_map(|(id, member)| Some((*id, member.process.as_ref()?)))
     }
@@ -115,14 +115,14 @@ impl Cluster {
         self.processes().map(|(id, process)| (id, process.server.broker().clone()))
     }
 
-    /// Starts every node that does not run.
+    /// Starts every node that is not running.
     pub async fn start_all(&mut self) {
         for id in self.topology.nodes.clone() {
             self.start(id).await;
         }
     }
 
-    /// Makes a topic, through a cluster that is whole, and waits until it is whole with it.
+    /// Creates a topic in a healthy cluster, and waits until the cluster is healthy again.
     pub async fn create_topic(
         &mut self,
         name: &TopicName,
@@ -143,14 +143,14 @@ impl Cluster {
         self.settle().await;
     }
 
-    /// Deletes one, likewise.
+    /// Deletes a topic from a healthy cluster.
     pub async fn delete_topic(&self, name: &TopicName) {
         let deadline = Instant::now() + CHANGE_PATIENCE;
         let (_, broker) = self.brokers().next().unwrap();
         broker.cluster().delete_topic(name, deadline).await.unwrap();
     }
 
-    /// Has faults happen for so long, and then mends everything.
+    /// Injects faults for `time`, then repairs all of them.
     pub async fn trouble(&mut self, time: Duration) {
         self.chance = StdRng::seed_from_u64(self.schedule.begin_round());
         let until = Instant::now() + time;
@@ -164,7 +164,7 @@ impl Cluster {
         self.mend().await;
     }
 
-    /// Has something mended after a time within these milliseconds.
+    /// Schedules a repair after a random delay from `within`, in milliseconds.
     fn schedule(&mut self, repair: Repair, within: Range<u64>) {
         self.schedule.mend_within(within, repair, &mut self.chance);
     }
@@ -206,14 +206,15 @@ impl Cluster {
         }
     }
 
-    /// Sets the clock of one process minutes behind, or up to a month ahead, which is more than any record is kept for.
+    /// Skews the clock of one process: up to ten minutes back, or up to a month ahead, which exceeds every retention
+    /// time.
     fn skew_clock(&mut self, node: NodeId) {
         let Some(process) = &self.members[self.skewed.get_or_insert(node)].process else { return };
         let most = [600_000, 30 * 86_400_000][self.chance.random_range(0..2)];
         process.life.store.clock().set_skew(self.chance.random_range(-600_000..most));
     }
 
-    /// Breaks a link or a disk, which is mended later.
+    /// Injects a link or disk fault, and schedules its repair.
     fn break_down(&mut self, node: NodeId, breakage: Breakage) {
         let others: Vec<NodeId> =
             self.topology.nodes.iter().copied().filter(|other| *other != node).collect();
@@ -222,7 +223,7 @@ impl Cluster {
         self.schedule(Repair::Mend(mending), within);
     }
 
-    /// Has the replicas of some partition go to other nodes, be they one, three or five, also while they are on their way.
+    /// Reassigns a random partition to one, three or five random nodes, even if it is already moving.
     fn begin_move(&mut self) {
         let brokers: Vec<Broker> = self.brokers().map(|(_, broker)| broker).collect();
         let Some(broker) = brokers.into_iter().choose(&mut self.chance) else { return };
@@ -238,17 +239,17 @@ impl Cluster {
             self.agenda.replica_counts().iter().copied().filter(|count| *count <= replicas.len());
         let Some(count) = counts.choose(&mut self.chance) else { return };
         replicas.truncate(count);
-        self.trace.note(format_args!("{topic}-{partition} is to be on {replicas:?}"));
+        self.trace.note(format_args!("reassigning {topic}-{partition} to {replicas:?}"));
         let moves = MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]);
         let trace = Arc::clone(&self.trace);
         self.tasks.spawn(async move {
             let deadline = Instant::now() + Duration::from_secs(5);
             let outcome = broker.cluster().move_replicas(moves, deadline).await;
-            trace.note(format_args!("the move: {:?}", outcome.map(drop)));
+            trace.note(format_args!("move result: {:?}", outcome.map(drop)));
         });
     }
 
-    /// Ends a process, at once or in the middle of what its disk does next.
+    /// Kills a process, either immediately or partway through its next disk operations.
     async fn strike(&mut self, node: NodeId, end: End) {
         let member = &self.members[&node];
         if member.process.is_some() {
@@ -257,15 +258,15 @@ impl Cluster {
         self.end(node, end);
     }
 
-    /// Cuts the power of some machine until the cluster settles, and says which.
+    /// Cuts the power of a random machine and returns its id. It stays off until the next `settle`.
     pub fn power_off_one(&mut self) -> NodeId {
         let node = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
-        self.trace.happens(node, "loses its power".to_owned());
+        self.trace.happens(node, "loses power".to_owned());
         self.end(node, End::PowerCut);
         node
     }
 
-    /// All machines but one lose their power. That one has to say in time that it is not ready.
+    /// Cuts the power of all machines but one, which must report in time that it is not ready.
     pub async fn lose_quorum(&mut self) {
         let left = self.topology.nodes.iter().copied().choose(&mut self.chance).unwrap();
         for node in self.topology.nodes.clone().into_iter().filter(|node| *node != left) {
@@ -275,11 +276,11 @@ impl Cluster {
         let (_, broker) = self.brokers().next().unwrap();
         assert!(
             broker.cluster().ready().is_err(),
-            "node {left} is alone, and says that it is ready"
+            "node {left} has no quorum but reports that it is ready"
         );
     }
 
-    /// All machines lose their power at once.
+    /// Cuts the power of all machines at once.
     pub fn blackout(&mut self) {
         for node in self.topology.nodes.clone() {
             self.end(node, End::PowerCut);
@@ -303,7 +304,7 @@ impl Cluster {
         let stopped = self.members.get_mut(&node).unwrap().stop(&self.wires).await;
         if let Err(error) = stopped {
             // Its disk may have failed.
-            self.trace.note(format_args!("{node} stopped badly: {error}"));
+            self.trace.note(format_args!("{node} did not shut down cleanly: {error}"));
         }
         self.stopped.remove(&node);
         self.schedule(Repair::Start(node), 0..3000);
@@ -315,7 +316,7 @@ impl Cluster {
             return;
         }
         if let Err(error) = member.start(&self.topology, &self.wires, &self.tasks).await {
-            self.trace.note(format_args!("{node} does not start: {error}"));
+            self.trace.note(format_args!("{node} failed to start: {error}"));
             self.schedule(Repair::Start(node), 500..1000);
         }
     }
@@ -329,7 +330,7 @@ impl Cluster {
         }
     }
 
-    /// Ends every fault.
+    /// Repairs all active faults.
     async fn mend(&mut self) {
         self.skewed = None;
         self.processes().for_each(|(_, process)| process.life.store.clock().set_skew(0));
@@ -338,8 +339,8 @@ impl Cluster {
         }
     }
 
-    /// Does what who operates the nodes does: one that ended by itself is started again, and so is one of which replicas
-    /// stopped over a disk that failed.
+    /// Acts as the operator: restarts nodes that have exited on their own, and nodes with replicas that a disk failure
+    /// has stopped.
     async fn care(&mut self) {
         for (_, broker) in self.brokers().collect::<Vec<_>>() {
             self.memberships.check(&broker);
@@ -347,7 +348,7 @@ impl Cluster {
         self.operate().await;
         for node in self.topology.nodes.clone() {
             if let Some(failure) = self.members[&node].failure() {
-                self.trace.note(format_args!("{node} ends by itself: {}", failure.why));
+                self.trace.note(format_args!("{node} exits on its own: {}", failure.why));
                 self.end(node, End::Killed);
                 continue;
             }
@@ -361,7 +362,7 @@ impl Cluster {
                 continue;
             };
             if self.stopped.entry(node).or_insert_with(Instant::now).elapsed() > STOPPED_MAX {
-                self.trace.note(format_args!("{node} is started again: {why}"));
+                self.trace.note(format_args!("restarting {node}: {why}"));
                 self.end(node, End::Killed);
             }
         }
@@ -392,7 +393,7 @@ impl Cluster {
         if states.is_empty() { vec![State::Calm] } else { states }
     }
 
-    /// Mends everything, and waits until the cluster finds itself healthy.
+    /// Repairs all faults, and waits until the cluster reports that it is healthy.
     pub async fn settle(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -401,20 +402,20 @@ impl Cluster {
             let Some(why) = self.unsettled().await else { return };
             assert!(
                 Instant::now() < deadline,
-                "nothing is broken any more, and for {PATIENCE:?} {why}"
+                "the cluster did not recover within {PATIENCE:?} of the last repair: {why}"
             );
             sleep(Duration::from_millis(500)).await;
         }
     }
 
-    /// Why not everything is as it should be.
+    /// Returns why the cluster has not recovered yet, or `None` if it has.
     async fn unsettled(&self) -> Option<String> {
         if let Some(step) = self.agenda.due() {
-            return Some(format!("an operation does not get beyond {step:?}"));
+            return Some(format!("an operation is stuck at {step:?}"));
         }
         let brokers: Vec<(NodeId, Broker)> = self.brokers().collect();
         if brokers.len() < self.topology.nodes.len() {
-            return Some(format!("{} nodes run", brokers.len()));
+            return Some(format!("only {} nodes are running", brokers.len()));
         }
         for (id, broker) in &brokers {
             if let Err(reasons) = broker.cluster().ready() {
@@ -424,19 +425,19 @@ impl Cluster {
         for (id, broker) in &brokers {
             let health = broker.cluster().health().await;
             if !health.healthy {
-                return Some(format!("node {id} finds: {:?}", health.reasons));
+                return Some(format!("node {id} reports: {:?}", health.reasons));
             }
             let moves = broker.cluster().moves().await;
             if !moves.is_empty() {
-                return Some(format!("node {id} sees replicas move: {moves:?}"));
+                return Some(format!("node {id} reports pending moves: {moves:?}"));
             }
         }
         let images = brokers.iter().map(|(_, broker)| broker.cluster().metadata());
         let images: Vec<_> = images.collect();
         if images.iter().any(|image| image.revision() != images[0].revision()) {
-            return Some("the nodes know different metadata".to_owned());
+            return Some("the nodes have different metadata revisions".to_owned());
         }
-        assert!(images.iter().all(|image| *image == images[0]), "equal revisions, other metadata");
+        assert!(images.iter().all(|image| *image == images[0]), "metadata differs at one revision");
         None
     }
 }

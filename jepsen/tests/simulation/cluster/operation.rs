@@ -1,5 +1,6 @@
-//! What happens to a cluster over the years: disks die, brokers come and go, versions and addresses change. A round has at most
-//! one operation, which takes a step each second while faults go on.
+//! Lifecycle operations: disks fail, brokers join and leave, and versions and addresses change.
+//!
+//! A round has at most one operation, which advances by one step per second while faults continue.
 
 use super::{CLIENTS, Cluster};
 use crate::member::Member;
@@ -17,19 +18,19 @@ use storage::EngineKind;
 use storage::disk::Disk;
 use tokio::time::Instant;
 
-/// How long an order may take. It is given again until the metadata shows it.
+/// The timeout of an admin request. The request is repeated until the metadata reflects it.
 const ORDER_PATIENCE: Duration = Duration::from_secs(1);
 /// A byte that the checksum of a segment's header covers.
 const HEADER_BYTE: u64 = 20;
 
-/// Something that takes an operator several steps, or that the cluster has to repair.
+/// A multi-step operator procedure, or an event that the cluster must repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A node never comes back, and an empty one joins.
     LostDisk,
-    /// An empty node joins, and another one leaves for good.
+    /// An empty node joins, and another one leaves permanently.
     Decommission,
-    /// Each node is drained and gets the next version, one goes back in between, and the upgrade is finalized.
+    /// Each node is drained and upgraded, one is rolled back in between, and the upgrade is finalized.
     Upgrade,
     /// All nodes stop, and start at other addresses.
     NewAddresses,
@@ -52,13 +53,13 @@ impl Operation {
     }
 }
 
-/// A part of an operation, for one node.
+/// One step of an operation, applied to one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Begin(Operation),
     Join,
     Vanish,
-    /// Refused until the cluster has replaced its replicas by itself.
+    /// Removes the broker. This is rejected until the cluster has replaced the broker's replicas automatically.
     Remove,
     Become(BrokerState),
     Install {
@@ -76,18 +77,19 @@ pub enum Step {
 pub struct Agenda {
     operation: Option<(Operation, Instant)>,
     steps: VecDeque<(NodeId, Step)>,
-    /// The node that has left with it.
+    /// The node that left the cluster during the operation.
     gone: Option<NodeId>,
 }
 
 impl Agenda {
-    /// The step that is to be taken now.
+    /// Returns the step that is due now, if any.
     pub fn due(&self) -> Option<(NodeId, Step)> {
         let (_, begins) = self.operation?;
         self.steps.front().copied().filter(|_| begins <= Instant::now())
     }
 
-    /// How many replicas a partition may be given. An only one must not be lost, and one of five has nowhere to go.
+    /// Returns the replica counts that a move may choose during this operation. A sole replica must not be lost, and
+    /// one of five replicas would have no node to move to.
     pub fn replica_counts(&self) -> &'static [usize] {
         match self.operation {
             Some((Operation::LostDisk, _)) => &[3],
@@ -99,7 +101,7 @@ impl Agenda {
 }
 
 impl Cluster {
-    /// Has an operation begin after that time. Returns the nodes that there are, and the one that will join.
+    /// Schedules an operation to start after `after`. Returns the current nodes, plus the node that will join, if any.
     pub fn plan(&mut self, operation: Option<Operation>, after: Duration) -> Vec<NodeId> {
         let mut nodes = self.nodes().to_vec();
         let old = *nodes.choose(&mut self.chance).unwrap();
@@ -132,27 +134,28 @@ impl Cluster {
         nodes
     }
 
-    /// Whether a partition is on this node alone: a topic may outlive the round in which it was moved.
+    /// Returns whether `node` hosts the only replica of a partition. A topic can outlive the round in which it was
+    /// moved.
     fn has_an_only_copy(&self, node: NodeId) -> bool {
         self.brokers().any(|(_, broker)| {
             broker.cluster().metadata().hosted_by(node).any(|(_, it)| it.replicas == [node])
         })
     }
 
-    /// Starts the node that has left in this round once more, with the disk that it had. It has to end by itself.
+    /// Restarts the node that left in this round with its old disk, and asserts that it exits on its own.
     pub async fn refuse_the_removed(&mut self) {
         let Some(node) = self.agenda.gone else { return };
         let member = self.members.get_mut(&node).unwrap();
         let is_refused = member.is_refused(&self.topology, &self.wires, &self.tasks).await;
-        assert!(is_refused, "node {node} was removed, and goes on");
+        assert!(is_refused, "node {node} was removed but keeps running");
     }
 
-    /// Takes the step that is due, or tries it again.
+    /// Executes or retries the step that is due.
     pub(super) async fn operate(&mut self) {
         let images = self.brokers().map(|(_, broker)| broker.cluster().metadata());
         let Some(image) = images.max_by_key(|image| image.revision()) else { return };
         let Some((node, step)) = self.agenda.due() else {
-            // An order to drain may have arrived after the one that was to end it.
+            // A delayed drain request may have been applied after the request that ended the drain.
             for node in self.nodes().to_vec() {
                 if image.state_of(node) == BrokerState::Draining {
                     self.take(node, Step::Become(BrokerState::Active), &image).await;
@@ -219,7 +222,7 @@ impl Cluster {
         true
     }
 
-    /// Gives an order to some node, and does not wait for the answer.
+    /// Sends an admin request to a random node, without waiting for the response.
     fn order<F>(&mut self, order: impl FnOnce(Broker, Instant) -> F)
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
@@ -230,11 +233,11 @@ impl Cluster {
             (order(broker, Instant::now() + ORDER_PATIENCE), Arc::clone(&self.trace));
         self.tasks.spawn(async move {
             let outcome = ordered.await;
-            trace.note(format_args!("the order: {outcome:?}"));
+            trace.note(format_args!("admin request result: {outcome:?}"));
         });
     }
 
-    /// Damages one of the node's replicas that has others beside it, where its next start finds that.
+    /// Corrupts a segment header of one of the node's replicated logs, so that the node detects it at its next start.
     fn flip_bit(&mut self, node: NodeId, image: &Image) {
         self.end(node, End::Killed);
         let machine = &self.members[&node].machine;
@@ -249,7 +252,7 @@ impl Cluster {
     }
 }
 
-/// The steps of a rolling upgrade, which begins with a node that tries the new version and goes back.
+/// Returns the steps of a rolling upgrade. It begins with one node that is upgraded and then rolled back.
 fn upgrade(nodes: &[NodeId], first: NodeId, level: u32) -> Vec<(NodeId, Step)> {
     let tried = [level, level - 1].map(|level| (first, level));
     let installs = tried.into_iter().chain(nodes.iter().map(|node| (*node, level)));
