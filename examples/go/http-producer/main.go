@@ -1,0 +1,76 @@
+// Writes each line of standard input to a topic over HTTP. The first word of a line is its key.
+package main
+
+import (
+	"bufio"
+	"crypto/rand"
+	"fmt"
+	"log"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+
+	"ottla-samples/internal/api"
+)
+
+const batchSize = 100
+
+type record struct {
+	Key   string `json:"key"`
+	Value string `json:"value"`
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) != 3 {
+		log.Fatal("usage: http-producer URL TOPIC")
+	}
+	if err := run(os.Args[1] + "/v1/topics/" + url.PathEscape(os.Args[2]) + "/records"); err != nil {
+		log.Fatalf("error: %v", err)
+	}
+}
+
+func run(endpoint string) error {
+	var batch []record
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
+		key, _, _ := strings.Cut(lines.Text(), " ")
+		batch = append(batch, record{key, lines.Text()})
+		if len(batch) == batchSize {
+			if err := produce(endpoint, batch); err != nil {
+				return err
+			}
+			batch = nil
+		}
+	}
+	if len(batch) > 0 {
+		if err := produce(endpoint, batch); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}
+
+func produce(endpoint string, batch []record) error {
+	// Every attempt sends the same key and body, so the server appends each record only once.
+	header := http.Header{"Idempotency-Key": {rand.Text()}}
+	return api.Retry(func() error {
+		var response struct{ Offsets []api.Error }
+		if err := api.Request("POST", endpoint, header, map[string]any{"records": batch}, &response); err != nil {
+			return err
+		}
+		// Status 207 means that some records failed. Their results contain an error instead of an offset.
+		failed := slices.DeleteFunc(response.Offsets, func(result api.Error) bool { return result.Code == 0 })
+		if len(failed) == 0 {
+			return nil
+		}
+		worst := &failed[0]
+		if i := slices.IndexFunc(failed, func(result api.Error) bool { return !result.Retriable }); i >= 0 {
+			worst = &failed[i]
+		}
+		return fmt.Errorf("%d of %d records failed: %w", len(failed), len(batch), worst)
+	})
+}

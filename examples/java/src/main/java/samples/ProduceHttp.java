@@ -1,0 +1,50 @@
+package samples;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+
+/** Writes each line of standard input to a topic over HTTP. The first word of a line is its key. */
+public final class ProduceHttp {
+    private static final int BATCH_SIZE = 100;
+
+    public static void main(String[] args) throws IOException, InterruptedException {
+        if (args.length != 2) {
+            System.err.println("usage: ProduceHttp URL TOPIC");
+            System.exit(2);
+        }
+        String url = args[0] + "/v1/topics/" + Api.escape(args[1]) + "/records";
+        var batch = new ArrayList<Map<String, String>>();
+        try (var input = Terminal.input()) {
+            for (String line; (line = input.readLine()) != null; ) {
+                batch.add(Map.of("key", line.split(" ", 2)[0], "value", line));
+                if (batch.size() == BATCH_SIZE) {
+                    produce(url, batch);
+                    batch.clear();
+                }
+            }
+        }
+        if (!batch.isEmpty()) {
+            produce(url, batch);
+        }
+    }
+
+    private static void produce(String url, List<Map<String, String>> batch) throws IOException, InterruptedException {
+        // Every attempt sends the same key and body, so the server appends each record only once.
+        var headers = Map.of("Idempotency-Key", UUID.randomUUID().toString());
+        Api.retry(() -> {
+            JsonNode results = Api.request("POST", url, Map.of("records", batch), headers).get("offsets");
+            // Status 207 means that some records failed. Their results contain an error instead of an offset.
+            List<JsonNode> failed = results.findParents("error_code");
+            if (failed.isEmpty()) {
+                return results;
+            }
+            JsonNode worst = failed.stream().filter(result -> !result.get("retriable").asBoolean()).findFirst().orElse(failed.get(0));
+            String message = failed.size() + " of " + batch.size() + " records failed: " + worst.get("message").asText();
+            throw new Api.Failure(message, worst.get("retriable").asBoolean(), worst.get("error_code").asInt());
+        });
+    }
+}

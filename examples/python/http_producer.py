@@ -1,0 +1,46 @@
+"""Writes each line of standard input to a topic over HTTP. The first word of a line is its key."""
+
+import argparse
+import sys
+import uuid
+from itertools import islice
+from urllib.parse import quote
+
+from ottla_api import ApiError, request, retry
+
+BATCH_SIZE = 100
+
+
+def produce(url: str, lines: list[str]) -> None:
+    body = {"records": [{"key": line.partition(" ")[0], "value": line} for line in lines]}
+    # Every attempt sends the same key and body, so the server appends each record only once.
+    headers = {"Idempotency-Key": str(uuid.uuid4())}
+
+    def attempt() -> None:
+        results = request("POST", url, body, headers)["offsets"]
+        # Status 207 means that some records failed. Their results contain an error instead of an offset.
+        failed = [result for result in results if "error_code" in result]
+        if failed:
+            worst = next((result for result in failed if not result["retriable"]), failed[0])
+            message = f"{len(failed)} of {len(results)} records failed: {worst['message']}"
+            raise ApiError(message, worst["retriable"], worst["error_code"])
+
+    retry(attempt)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("url", help="for example http://localhost:8080")
+    parser.add_argument("topic")
+    args = parser.parse_args()
+
+    url = f"{args.url}/v1/topics/{quote(args.topic, safe='')}/records"
+    while lines := [line.rstrip("\r\n") for line in islice(sys.stdin, BATCH_SIZE)]:
+        produce(url, lines)
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except ApiError as error:
+        sys.exit(f"error: {error}")
