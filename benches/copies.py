@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures backups, restores and mirrors on loopback. docs/backup.md has the results.
+"""Measures backups, restores and mirrors on loopback. docs/reference/benchmarks.md has the results.
 
 Usage: copies.py OTTLA throughput GATEWAY [GIB]   against versitygw, whose program is GATEWAY; needs curl
        copies.py OTTLA lag [SECONDS]              a mirror at 20,000 records/s with 10,000 groups

@@ -61,7 +61,12 @@ async fn example() -> Outcome<()> {
     found.sort_unstable();
     expected.sort_unstable();
     if found != expected {
-        return Err(format!("wrong output: found {} words, expected {}", found.len(), expected.len()).into());
+        return Err(format!(
+            "wrong output: found {} words, expected {}",
+            found.len(),
+            expected.len()
+        )
+        .into());
     }
     println!("{} words: none lost, none twice", found.len());
     cluster.stop().await

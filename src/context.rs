@@ -111,7 +111,9 @@ impl Contexts {
         if let Some(there) = self.contexts.get(name).filter(|there| **there != context && !replace)
         {
             let message = format!("context {name} already exists: {}", told(there));
-            return Err(Failure::new(Exit::Conflict, message).hint("pass --replace to overwrite it"));
+            return Err(
+                Failure::new(Exit::Conflict, message).hint("pass --replace to overwrite it")
+            );
         }
         self.contexts.insert(name.to_owned(), context);
         Ok(())
@@ -126,7 +128,8 @@ impl Contexts {
     pub(super) fn named(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let failure = Failure::new(Exit::NotFound, format!("there is no context {name:?}"));
-            failure.hint("`ottla context list` shows the contexts, and `ottla context add` saves one")
+            failure
+                .hint("`ottla context list` shows the contexts, and `ottla context add` saves one")
         })
     }
 }

@@ -443,7 +443,8 @@ fn compare_topic(
     }
     if *replication_factor != found.replication_factor {
         let had = found.replication_factor;
-        let change = format!("~ topic {name}: replication factor from {had} to {replication_factor}");
+        let change =
+            format!("~ topic {name}: replication factor from {had} to {replication_factor}");
         add(change, Step::Replicate(name.clone(), *replication_factor));
     }
     let changes = setting_changes(&found.config, config);

@@ -197,7 +197,10 @@ fn disk(dir: &Path) -> Vec<Finding> {
             if took <= FLUSH_WANTED {
                 finding
             } else {
-                finding.worth(Level::Note, "every acknowledgement waits for a flush: use a faster disk")
+                finding.worth(
+                    Level::Note,
+                    "every acknowledgement waits for a flush: use a faster disk",
+                )
             }
         }
         Err(error) => Finding::new("flush", format!("{shown}: {error}"))
@@ -287,11 +290,13 @@ fn versions(view: &ClusterView) -> Finding {
     versions.dedup();
     let finding = Finding::new("versions", versions.join(", "));
     if versions.len() > 1 {
-        return finding.worth(Level::Note, "upgrade the remaining brokers, then run ottla cluster finalize");
+        return finding
+            .worth(Level::Note, "upgrade the remaining brokers, then run ottla cluster finalize");
     }
     let level = view.brokers.iter().filter_map(|broker| broker.feature_level).min();
     if level.is_some_and(|level| level > view.feature_level) {
-        return finding.worth(Level::Note, "the upgrade is not finalized: run ottla cluster finalize");
+        return finding
+            .worth(Level::Note, "the upgrade is not finalized: run ottla cluster finalize");
     }
     finding
 }
@@ -309,13 +314,17 @@ async fn addresses(view: &ClusterView) -> Vec<Finding> {
                 Err(_elapsed) => "timed out".to_owned(),
             };
             let found = format!("broker {} advertises {address}: {why}", broker.id);
-            let advice = format!("start the broker with --advertise-{kind} HOST:PORT, using an address that clients can reach");
+            let advice = format!(
+                "start the broker with --advertise-{kind} HOST:PORT, using an address that clients can reach"
+            );
             findings.push(Finding::new("addresses", found).worth(Level::Problem, advice));
         }
     }
     if findings.is_empty() {
-        findings
-            .push(Finding::new("addresses", "all advertised addresses are reachable from this machine"));
+        findings.push(Finding::new(
+            "addresses",
+            "all advertised addresses are reachable from this machine",
+        ));
     }
     findings
 }
@@ -333,8 +342,10 @@ async fn handshakes(view: &ClusterView, client: &Client) -> Vec<Finding> {
         let there = shown.date.and_then(|date| rfc2822::parse(&date).ok());
         let apart = there.map_or(0, |there| (there.timestamp().as_second() - now).abs());
         if apart > CLOCKS_APART_MAX {
-            let found =
-                format!("the clock of broker {} differs from this machine's by {apart} s", broker.id);
+            let found = format!(
+                "the clock of broker {} differs from this machine's by {apart} s",
+                broker.id
+            );
             let advice =
                 "run chrony or systemd-timesyncd: retention and timestamps depend on the clock";
             findings.push(Finding::new("clock", found).worth(Level::Problem, advice));

@@ -68,7 +68,9 @@ pub(super) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Fail
     let LogCommand::Dump(args) = command;
     let (copy, store) = args.data.open_copy(output)?;
     let image = image(&store).unwrap_or_else(|error| {
-        output.note(format!("cannot read the metadata, so logs are identified by number only: {error}"));
+        output.note(format!(
+            "cannot read the metadata, so logs are identified by number only: {error}"
+        ));
         Image::default()
     });
     let shown = show(&store, &image, &args, output);

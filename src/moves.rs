@@ -102,7 +102,8 @@ pub(super) async fn await_moves(
         let per_second = Size(before.map_or(0, rate));
         before = Some((now, copied));
         let waits = moves.iter().find_map(|moving| Some((&moving.name, moving.waits_for.first()?)));
-        let waits = waits.map_or_else(String::new, |(name, why)| format!("; {name} is waiting: {why}"));
+        let waits =
+            waits.map_or_else(String::new, |(name, why)| format!("; {name} is waiting: {why}"));
         bar.set_message(format!(
             "{} to move, {} of {} copied, {per_second}/s{waits}",
             moves.len(),

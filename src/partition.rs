@@ -215,7 +215,10 @@ async fn has_no_replica(
     if client.cluster().await?.brokers.iter().all(|view| view.id != broker) {
         return Ok(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
     }
-    let message = format!("broker {broker} has no replica of {topic}-{at}: the replicas are on {}", ids(replicas));
+    let message = format!(
+        "broker {broker} has no replica of {topic}-{at}: the replicas are on {}",
+        ids(replicas)
+    );
     let hint = format!("move a replica there with `ottla partition move {topic}-{at} --to …`");
     Ok(Failure::new(Exit::Conflict, message).hint(hint))
 }

@@ -79,7 +79,9 @@ impl Position {
 
 /// Parses a partition number.
 pub(super) fn partition(text: &str) -> Result<u32, String> {
-    text.parse().map_err(|_not_a_number| format!("{text:?} is not a partition number: partitions count from 0"))
+    text.parse().map_err(|_not_a_number| {
+        format!("{text:?} is not a partition number: partitions count from 0")
+    })
 }
 
 /// Parses a partition number, or -1 for any partition, as Kafka's tools do.

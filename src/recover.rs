@@ -131,7 +131,10 @@ fn plan(view: &RecoveryView, is_done: bool) -> String {
         ));
     }
     if !is_done && !view.survivors.is_empty() {
-        lines.push("To apply this plan, run ottla recover apply with --cluster and the same --lost.".to_owned());
+        lines.push(
+            "To apply this plan, run ottla recover apply with --cluster and the same --lost."
+                .to_owned(),
+        );
     }
     lines.join("\n\n")
 }
@@ -142,7 +145,8 @@ fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
     let refuse = |message: String| Failure::new(Exit::Conflict, message);
     let store = args.data.open()?;
     let identity = Identity::read(store.state()).map_err(failed)?;
-    let identity = identity.ok_or_else(|| refuse("no node has initialized this directory".to_owned()))?;
+    let identity =
+        identity.ok_or_else(|| refuse("no node has initialized this directory".to_owned()))?;
     let image = image(&store).map_err(failed)?;
     let log = store.log(METADATA_GROUP).map_err(failed)?;
     let voters: BTreeSet<NodeId> =

@@ -205,7 +205,9 @@ fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
             let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
             let command = words::command().mut_subcommand("server", |server| file.below(server));
             let matches = command.get_matches();
-            let server = matches.subcommand_matches("server").expect("the first parse found this subcommand");
+            let server = matches
+                .subcommand_matches("server")
+                .expect("the first parse found this subcommand");
             Config::from_arg_matches(server).map_err(|error| error.to_string())?
         }
         None => config,
@@ -273,7 +275,9 @@ fn read_again(live: &LiveConfig, file: Option<&Path>) {
             let (file, live) = (path.display(), LIVE.join(", "));
             tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");
         }
-        Err(error) => tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}"),
+        Err(error) => {
+            tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}")
+        }
     }
 }
 

@@ -221,9 +221,8 @@ pub(super) async fn users(
                 return Err(Failure::new(Exit::NotFound, format!("no user {name}")));
             }
             args.apply(&wanted, client).await?;
-            output.done(&serde_json::json!({ "user": name }), |_| {
-                format!("updated user {name}")
-            })?;
+            output
+                .done(&serde_json::json!({ "user": name }), |_| format!("updated user {name}"))?;
         }
         UserCommand::Delete { name } => delete(user_name(&name), client, output).await?,
     }

@@ -91,7 +91,7 @@ pub fn check_root_certificates() -> Result<(), String> {
 /// before any Ottla client, and `reqwest` was built without a TLS provider.
 #[expect(
     deprecated,
-    reason = "the default provider takes twice as long to build; see docs/architecture.md"
+    reason = "the default provider takes twice as long to build; see docs/internals/decisions.md"
 )]
 pub fn prepare_tls() {
     let mut provider = rustls::crypto::ring::default_provider();

@@ -37,7 +37,10 @@ impl Tasks {
         self.stop.cancel();
         self.tracker.close();
         if timeout(patience, self.tracker.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tracker.len(), "tasks are still running after {patience:?}");
+            tracing::warn!(
+                tasks = self.tracker.len(),
+                "tasks are still running after {patience:?}"
+            );
         }
     }
 }

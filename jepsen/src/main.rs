@@ -60,7 +60,7 @@ mod tests {
     /// The documented commands take hours, so this only parses them. `.ci/nightly` runs the most important ones.
     #[test]
     fn the_commands_of_the_documentation_are_understood() {
-        let lines = include_str!("../../docs/faults.md").lines();
+        let lines = include_str!("../../docs/internals/fault-tests.md").lines();
         let commands = lines.filter_map(|line| line.strip_prefix("cargo run --release -p jepsen "));
         let parsed = commands.map(|command| {
             // The `--` takes the position of the program name.

@@ -31,14 +31,21 @@ pub struct Row {
 }
 
 macro_rules! rows {
-    ($($(#[$doc:meta])* $kind:ident = $status:literal $code:literal $kafka:ident $retriable:ident $outcome:ident;)*) => {
+    ($($(#[doc = $doc:literal])* $kind:ident = $status:literal $code:literal $kafka:ident $retriable:ident $outcome:ident;)*) => {
         /// The kind of an error. [`ErrorKind::row`] returns its client-visible properties.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-        pub enum ErrorKind { $($(#[$doc])* $kind,)* }
+        pub enum ErrorKind { $($(#[doc = $doc])* $kind,)* }
 
         impl ErrorKind {
             /// All error kinds, in table order.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
+
+            /// Returns the meaning of this error kind, as the error code reference states it.
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $(Self::$kind => concat!($($doc),*).trim_ascii_start(),)*
+                }
+            }
 
             /// Returns the client-visible properties of this error kind.
             pub const fn row(self) -> Row {

@@ -160,7 +160,10 @@ impl Inner {
 
     /// Records why the group stopped. Only the first reason is kept.
     pub(crate) fn stop(&self, why: &str) {
-        self.broken.lock().expect("nothing panics under this lock").get_or_insert_with(|| why.to_owned());
+        self.broken
+            .lock()
+            .expect("nothing panics under this lock")
+            .get_or_insert_with(|| why.to_owned());
     }
 
     /// Returns the reason why the core no longer accepts proposals.

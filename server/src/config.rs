@@ -483,7 +483,9 @@ impl Config {
             );
         }
         if self.oidc_issuer.is_some() && self.secure.is_none() {
-            return refuse("oidc-issuer requires secure: an unsecured node does not authenticate".into());
+            return refuse(
+                "oidc-issuer requires secure: an unsecured node does not authenticate".into(),
+            );
         }
         if self.oidc_issuer.is_none()
             && (self.oidc_user_prefix.is_some() || !self.oidc_admins.is_empty())

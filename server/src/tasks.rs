@@ -29,7 +29,8 @@ pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let running = spawn_blocking(Box::new(|| Box::new(work())));
-    running.map_ok(|result| *result.downcast().expect("the result has the type that the work returns"))
+    running
+        .map_ok(|result| *result.downcast().expect("the result has the type that the work returns"))
 }
 
 #[expect(clippy::disallowed_methods, reason = "all blocking work is spawned here")]

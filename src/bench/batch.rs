@@ -37,7 +37,9 @@ impl FromStr for Batch {
         match batch {
             Some(Self::Records(0) | Self::Bytes(0)) => Err(format!("{text:?} must be at least 1")),
             Some(batch) => Ok(batch),
-            None => Err(format!("{text:?} is neither a record count (1000) nor a size (64KiB, 1MiB)")),
+            None => {
+                Err(format!("{text:?} is neither a record count (1000) nor a size (64KiB, 1MiB)"))
+            }
         }
     }
 }

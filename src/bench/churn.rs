@@ -71,7 +71,9 @@ pub(super) async fn run(
             nodes.pids().into_iter().map(process::resident_bytes).collect();
         let most = Size(resident_bytes.iter().copied().max().unwrap_or_default());
         let seconds = began.elapsed().as_secs();
-        output.note(format!("{seconds} s: {topics} topics created and deleted, the largest node uses {most}"));
+        output.note(format!(
+            "{seconds} s: {topics} topics created and deleted, the largest node uses {most}"
+        ));
         let idempotency_keys = topics * KEYS_A_TOPIC;
         looks.push(Look { seconds, topics, idempotency_keys, resident_bytes });
     }

@@ -106,7 +106,9 @@ impl Earlier {
         };
         match report.get("bench").and_then(Value::as_str) {
             Some(other) if other == bench => Ok(Self { file, report }),
-            Some(other) => refuse(format!("the file is a result of `bench {other}`, not of `{bench}`")),
+            Some(other) => {
+                refuse(format!("the file is a result of `bench {other}`, not of `{bench}`"))
+            }
             None => refuse("the file is not a result of `bench`".to_owned()),
         }
     }
@@ -118,7 +120,10 @@ impl Earlier {
         }
         let (there, here) =
             if is_series { ("one run", "several") } else { ("several runs", "one") };
-        let why = format!("--compare {}: the file contains {there}, but this command performs {here}", self.file);
+        let why = format!(
+            "--compare {}: the file contains {there}, but this command performs {here}",
+            self.file
+        );
         Err(Failure::new(Exit::Usage, why).hint("both need the same --partitions and --rate"))
     }
 

@@ -129,7 +129,8 @@ impl Connection {
     /// by its size in hexadecimal, and a size of zero ends the body.
     pub(super) async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
         let line = self.until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
-        let size = chunk_bytes(&line).ok_or_else(|| strange("a response chunk has no valid size"))?;
+        let size =
+            chunk_bytes(&line).ok_or_else(|| strange("a response chunk has no valid size"))?;
         if size > 0 {
             let chunk = self.bytes(size).await?;
             self.until(b"\r\n", 2).await?;

@@ -89,7 +89,10 @@ pub(super) async fn run(
     drop(idle);
     let mut rounds = Vec::new();
     for each in [0, args.rate].repeat(PAIRS) {
-        output.note(format!("producing for {:?} with {each} new connections per second", args.duration));
+        output.note(format!(
+            "producing for {:?} with {each} new connections per second",
+            args.duration
+        ));
         rounds.push(round(&target, &load, each, args).await?);
     }
     Ok(ConnectionsReport {

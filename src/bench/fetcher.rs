@@ -141,8 +141,8 @@ impl Page {
         let Answer { status, next_offset, log_start, body } = answer;
         if status == 200 {
             let offsets = next_offset.zip(log_start);
-            let (next, log_start) =
-                offsets.ok_or_else(|| Refusal::Never("the response has no offset headers".to_owned()))?;
+            let (next, log_start) = offsets
+                .ok_or_else(|| Refusal::Never("the response has no offset headers".to_owned()))?;
             return Ok(Self { log_start, next, batches: body });
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
@@ -166,7 +166,9 @@ impl Page {
                 let next = last.and_then(|last| u64::try_from(last.next_offset()).ok());
                 Ok(Self { next: next.unwrap_or(offset), ..page })
             }
-            ErrorCode::NOT_LEADER_OR_FOLLOWER => Err(Refusal::Again("the broker is not the leader".to_owned())),
+            ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+                Err(Refusal::Again("the broker is not the leader".to_owned()))
+            }
             error => Err(Refusal::Never(error.name().unwrap_or("an unknown error").to_owned())),
         }
     }

@@ -62,7 +62,8 @@ pub(super) fn of_failover(report: &FailoverReport, path: &Path) -> Result<(), Fa
     let bars =
         Bars { title: "Gap between acknowledgements, per fault", unit: "ms", groups: &groups };
     let is_good = report.check().is_ok();
-    let verdict = if is_good { "no records lost or duplicated" } else { "records lost or duplicated" };
+    let verdict =
+        if is_good { "no records lost or duplicated" } else { "records lost or duplicated" };
     let verdict = (is_good, verdict.to_owned());
     let (did, text) = (report.title(), report.figures());
     let page = Page { name: "failover", did, verdict, plots: bars.svg(), text };

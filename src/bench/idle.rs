@@ -149,8 +149,9 @@ async fn until(
                 break;
             }
             if Instant::now() >= deadline {
-                let why =
-                    format!("topic {topic}: not all partitions reached the state {wanted:?} within {PATIENCE:?}");
+                let why = format!(
+                    "topic {topic}: not all partitions reached the state {wanted:?} within {PATIENCE:?}"
+                );
                 return Err(Failure::new(Exit::Unavailable, why));
             }
         }

@@ -192,7 +192,8 @@ impl Comparison {
         if self.equal {
             return Ok(());
         }
-        let why = format!("the consumed records differ from the acknowledged records: {}", self.shown());
+        let why =
+            format!("the consumed records differ from the acknowledged records: {}", self.shown());
         Err(Failure::new(Exit::Failed, why))
     }
 

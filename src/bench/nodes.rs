@@ -45,7 +45,9 @@ pub(super) fn check_disk(nodes: &Nodes) -> Result<(), Failure> {
         return Ok(());
     }
     let at = nodes.data().display();
-    let why = format!("{at}: only {free} B are free on this disk, below the reserve of {DISK_FREE_BYTES_MIN} B");
+    let why = format!(
+        "{at}: only {free} B are free on this disk, below the reserve of {DISK_FREE_BYTES_MIN} B"
+    );
     Err(Failure::new(Exit::Failed, why).hint(
         "use a shorter --duration or a lower --rate, pass --keep 4GiB to `produce`, or set \
          TMPDIR to another disk",

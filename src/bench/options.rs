@@ -414,7 +414,9 @@ impl LoadArgs {
             (Path::Single | Path::Keyless, None) => Batch::Records(1),
             (Path::Single | Path::Keyless, Some(batch)) if batch.records(size) != 1 => {
                 let path = self.path.name();
-                return refuse(format!("--batch {batch}: --path {path} sends one record per request"));
+                return refuse(format!(
+                    "--batch {batch}: --path {path} sends one record per request"
+                ));
             }
             (_, Some(batch)) => batch,
             (Path::Raw | Path::Kafka | Path::Json | Path::Ndjson, None) => {
@@ -435,7 +437,9 @@ impl LoadArgs {
             ));
         }
         if self.path == Path::Kafka && self.acks.acks() == Acks::None {
-            return refuse("--acks none: there are no responses to measure with --path kafka".into());
+            return refuse(
+                "--acks none: there are no responses to measure with --path kafka".into(),
+            );
         }
         if let Some(replicas @ (0 | 2 | 4 | 6..)) = self.replication_factor {
             return refuse(format!("--replication-factor {replicas}: must be 1, 3 or 5"));

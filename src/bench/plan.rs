@@ -109,7 +109,10 @@ impl Step {
         let each_second = reached * u128::from(percent) * 10 / self.job.span.duration.as_millis();
         let records = u64::try_from(each_second).unwrap_or(u64::MAX);
         if records == 0 {
-            let why = format!("{}: the preceding run wrote {reached} records, too few to derive a rate", self.name);
+            let why = format!(
+                "{}: the preceding run wrote {reached} records, too few to derive a rate",
+                self.name
+            );
             return Err(Failure::new(Exit::Failed, why));
         }
         let load = Load { records_per_second: Some(records), ..self.job.load.clone() };

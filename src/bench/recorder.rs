@@ -159,7 +159,10 @@ mod tests {
         assert_eq!((all.records, all.refused), (12, 1));
         let latency = all.latency().unwrap();
         assert!((3.9..4.1).contains(&latency.p50), "{latency:?}");
-        assert!(latency.max >= 3.5e6, "an excessive latency is clamped to the maximum: {latency:?}");
+        assert!(
+            latency.max >= 3.5e6,
+            "an excessive latency is clamped to the maximum: {latency:?}"
+        );
         assert_eq!(recorder.take().latency(), None);
     }
 }

@@ -158,7 +158,9 @@ impl Report {
         self.comparison.check()?;
         match self.delivered {
             Some(Delivered { records, equal: false }) => {
-                let why = format!("the {records} records that the consumers received do not match the log");
+                let why = format!(
+                    "the {records} records that the consumers received do not match the log"
+                );
                 Err(Failure::new(Exit::Failed, why))
             }
             Some(_) | None => Ok(()),
@@ -171,11 +173,17 @@ impl Report {
         parts.extend(self.baselines());
         parts.push(self.costs());
         if self.unsent_records > 0 {
-            parts.push(format!("{} records were scheduled but not sent", Count(self.unsent_records)));
+            parts.push(format!(
+                "{} records were scheduled but not sent",
+                Count(self.unsent_records)
+            ));
         }
         if let Some(Delivered { records, equal }) = self.delivered {
             let word = if equal { "match" } else { "do not match" };
-            parts.push(format!("the consumers received {} records, which {word} the records read back", Count(records)));
+            parts.push(format!(
+                "the consumers received {} records, which {word} the records read back",
+                Count(records)
+            ));
         }
         parts.push(match self.keep_bytes {
             None => self.comparison.shown(),
@@ -260,7 +268,10 @@ impl Report {
         );
         let of_each = |of| part(of, |of| Some(of.file_each_copy));
         row(
-            format!("the file's share for each of {} replicas, if they share the disk", self.replicas),
+            format!(
+                "the file's share for each of {} replicas, if they share the disk",
+                self.replicas
+            ),
             [
                 dash(),
                 megabytes(baseline.file_megabytes_per_second_each_copy),
@@ -323,7 +334,10 @@ impl Report {
         }
         match self.engine {
             Some(_) => table.lines(),
-            None => format!("{}\n(use --demo to also measure broker CPU, disk and memory)", table.lines()),
+            None => format!(
+                "{}\n(use --demo to also measure broker CPU, disk and memory)",
+                table.lines()
+            ),
         }
     }
 }

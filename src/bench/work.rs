@@ -135,8 +135,10 @@ async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Fa
     match unknown.requests() {
         0 => Ok(()),
         lost => {
-            let why =
-                format!("{}: cannot count the work, because {lost} requests have an unknown outcome", case.name);
+            let why = format!(
+                "{}: cannot count the work, because {lost} requests have an unknown outcome",
+                case.name
+            );
             Err(Failure::new(Exit::Unavailable, why))
         }
     }

@@ -113,7 +113,8 @@ fn begin(offset: Position) -> Result<Begin, Failure> {
         Position::At(_) | Position::Last(_) | Position::Since(_) | Position::Ago(_) => {
             let message = "with --group, --offset must be earliest or latest, and applies only where \
                            the group has no committed offset";
-            Err(Failure::new(Exit::Usage, message).hint("`ottla group reset` changes the committed offsets"))
+            Err(Failure::new(Exit::Usage, message)
+                .hint("`ottla group reset` changes the committed offsets"))
         }
     }
 }

@@ -236,7 +236,7 @@ impl AccessPlan {
         lines.extend(remove.users.keys().map(|name| format!("- user {name}")));
         if !set.rules.is_empty() || !remove.rules.is_empty() {
             let (more, fewer) = (set.rules.len(), remove.rules.len());
-            lines.push(format!("~ access rules: {more} more, {fewer} fewer"));
+            lines.push(format!("~ ACLs: {more} to add, {fewer} to remove"));
         }
         lines.extend(set.quotas.values().map(|it| format!("~ quota of {}", quota_owner(it))));
         lines.extend(remove.quotas.values().map(|it| format!("- quota of {}", quota_owner(it))));

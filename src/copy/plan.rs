@@ -313,7 +313,7 @@ pub(crate) fn gap(partition: &str, first: u64, next: u64) -> String {
 fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {
     match had.cmp(&wanted) {
         std::cmp::Ordering::Less => {
-            Some(format!("~ topic {name}: {had} partitions become {wanted}"))
+            Some(format!("~ topic {name}: from {had} to {wanted} partitions"))
         }
         std::cmp::Ordering::Equal => None,
         std::cmp::Ordering::Greater => Some(format!(

@@ -129,7 +129,7 @@ fn close(plan: &Plan, data: &Path) -> Result<(), Failure> {
     if plan::directory(data, 1).exists() {
         let message = format!("the cluster in {} is unsecured", data.display());
         return Err(Failure::new(Exit::Conflict, message)
-            .hint("start a new cluster with --data DIR; docs/security.md explains how to secure an existing one"));
+            .hint("start a new cluster with --data DIR; docs/operate/security.md explains how to secure an existing one"));
     }
     let failed = |error: std::io::Error| Failure::new(Exit::Failed, error.to_string());
     let folder = ClusterFolder::make(&path, Uuid::new_v4()).map_err(failed)?;
@@ -263,7 +263,8 @@ async fn not_ready(node: &Client, nodes: usize) -> Result<Option<String>, Failur
     let brokers = node.cluster().await?.brokers;
     // New partitions are placed only on live brokers.
     let answering = brokers.iter().filter(|broker| broker.alive).count();
-    Ok((answering < nodes).then(|| format!("{answering} of {nodes} nodes have joined and are reachable")))
+    Ok((answering < nodes)
+        .then(|| format!("{answering} of {nodes} nodes have joined and are reachable")))
 }
 
 /// A node in the JSON output.

@@ -107,7 +107,8 @@ impl Plan {
         let has = plan.nodes.len();
         match nodes {
             Some(wanted) if usize::from(wanted) != has => {
-                let message = format!("{}: the cluster has {has} nodes, not {wanted}", path.display());
+                let message =
+                    format!("{}: the cluster has {has} nodes, not {wanted}", path.display());
                 Err(Failure::new(Exit::Conflict, message)
                     .hint("omit -n, or start a new cluster with --data DIR"))
             }

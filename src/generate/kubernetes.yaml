@@ -1,7 +1,7 @@
-# Three brokers, each with a disk of its own. First, once:
+# Three brokers, each with its own volume. Create the cluster secret before you apply this file:
 #   head -c 32 /dev/urandom | base64 > cluster.secret
 #   kubectl create secret generic ottla --from-file=cluster.secret
-# The brokers are open to whoever reaches them inside the cluster of Kubernetes: docs/security.md says how to close them.
+# Any client inside the Kubernetes cluster can use the brokers. To require TLS and a login, see docs/operate/security.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +9,7 @@ metadata:
   labels: { app: ottla }
 spec:
   clusterIP: None
-  # Brokers find each other before they are ready.
+  # Brokers must be able to resolve each other before they are ready.
   publishNotReadyAddresses: true
   selector: { app: ottla }
   ports:
@@ -57,7 +57,7 @@ spec:
         - name: ottla
           image: ottla
           command: ["/bin/sh", "-c"]
-          # Ids begin at 1. A disk that was lost never comes back under its id: give the new one a higher --node-id and --join.
+          # Node ids start at 1. The id of a lost volume cannot be reused: start its replacement with a new --node-id and --join.
           args:
             - >-
               exec ottla server

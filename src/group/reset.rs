@@ -72,7 +72,8 @@ pub(super) async fn run(
     let reset = client.reset_group(name.as_str(), &reset);
     let offsets = output.waiting("querying the partitions", reset).await?;
     if offsets.is_empty() {
-        let message = format!("group {name} has no committed offsets, so there is nothing to reset");
+        let message =
+            format!("group {name} has no committed offsets, so there is nothing to reset");
         return Err(Failure::new(Exit::NotFound, message).hint(
             "pass --topic TOPIC to set its offsets in that topic; `ottla group list` shows the groups",
         ));

@@ -234,7 +234,11 @@ mod tests {
         assert!(push(&mut gather, 1, None, &large).is_empty());
         assert_eq!(push(&mut gather, 2, None, &large), [2]);
         let huge = "x".repeat(2000);
-        assert_eq!(push(&mut gather, 3, None, &huge), [2, 2], "a single record may exceed the limit");
+        assert_eq!(
+            push(&mut gather, 3, None, &huge),
+            [2, 2],
+            "a single record may exceed the limit"
+        );
     }
 
     #[test]

@@ -219,7 +219,8 @@ impl Lane {
             }
             WriteOutcome::Unknown => {
                 failure.exit = crate::exit::Exit::Unavailable;
-                failure.message = format!("{which} may or may not have been appended: {}", failure.message);
+                failure.message =
+                    format!("{which} may or may not have been appended: {}", failure.message);
                 failure.hint = Some(match self.sending.producer {
                     Some(_) => "check for them with `ottla consume`".to_owned(),
                     None => "check for them with `ottla consume`; --retry-unknown resends such lines, but may \

@@ -134,7 +134,9 @@ pub(super) fn text(number: u64, line: &[u8]) -> Result<&[u8], String> {
     let mut line = line;
     if number == 1 {
         if is_utf16(line) {
-            return Err("is UTF-16, not UTF-8; convert it with `iconv -f UTF-16 -t UTF-8`".to_owned());
+            return Err(
+                "is UTF-16, not UTF-8; convert it with `iconv -f UTF-16 -t UTF-8`".to_owned()
+            );
         }
         line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
     }

@@ -212,9 +212,8 @@ fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, 
         InputArg::Json if keying == Keying::Without && nulls == Nulls::default() => Ok(Input::Json),
         InputArg::Json => {
             let message = "with --input json each line has its own key and value";
-            Err(Failure::new(Exit::Usage, message).hint(
-                "omit --key, --key-separator, --key-field, --tombstone and --null-marker",
-            ))
+            Err(Failure::new(Exit::Usage, message)
+                .hint("omit --key, --key-separator, --key-field, --tombstone and --null-marker"))
         }
     }
 }

@@ -137,6 +137,9 @@ mod tests {
         };
         assert_eq!(replicas(&topic(1), 1), "t has 1 replica of each partition");
         let told = replicas(&topic(3), 1);
-        assert!(told.starts_with("t will have 1 replica of each partition, and has 3 now"), "{told}");
+        assert!(
+            told.starts_with("t will have 1 replica of each partition, and has 3 now"),
+            "{told}"
+        );
     }
 }

@@ -68,7 +68,9 @@ pub(super) async fn run(
     };
     if !created.differences.is_empty() {
         let differences = created.differences.join(", ");
-        output.note(format!("topic {name} differs from the request and was not changed: {differences}"));
+        output.note(format!(
+            "topic {name} differs from the request and was not changed: {differences}"
+        ));
     }
     output.done(&created, |Outcome { created, topic, .. }| {
         let done = if *created { "created" } else { "already exists:" };

@@ -159,9 +159,6 @@ mod tests {
         assert_eq!(wrong(extra), "chapter \"XIII\" was never written");
         let mut gap = read_back(&words);
         gap[7].offset = 8;
-        assert_eq!(
-            compare(&words, &gap).unwrap_err(),
-            "partition 0: got offset 8, expected 7"
-        );
+        assert_eq!(compare(&words, &gap).unwrap_err(), "partition 0: got offset 8, expected 7");
     }
 }

@@ -223,7 +223,11 @@ fn a_cut_removes_what_follows_and_appends_go_on(make: Make) {
     frames.extend(more);
     assert_eq!(read_all(&*engine, id(1, 0)), all_stored(&frames));
     engine.cut(id(1, 0), Some(index(79))).unwrap();
-    assert_eq!(read_all(&*engine, id(1, 0)), all_stored(&frames), "truncating at the end changes nothing");
+    assert_eq!(
+        read_all(&*engine, id(1, 0)),
+        all_stored(&frames),
+        "truncating at the end changes nothing"
+    );
 }
 
 fn a_cut_to_nothing_empties_the_segment(make: Make) {

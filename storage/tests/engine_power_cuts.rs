@@ -264,7 +264,10 @@ impl World {
         let known_groups: Vec<u64> =
             self.engine.groups().unwrap().iter().map(|group| group.get()).collect();
         let groups: Vec<u64> = self.logs.keys().copied().collect();
-        assert!(known_groups.iter().all(|group| groups.contains(group)), "a removed group reappeared");
+        assert!(
+            known_groups.iter().all(|group| groups.contains(group)),
+            "a removed group reappeared"
+        );
         for (group, log) in &mut self.logs {
             let on_disk = self.engine.segments(GroupId::new(*group)).unwrap();
             assert_eq!(on_disk, log.keys().copied().collect::<Vec<_>>(), "segments of {group}");
@@ -309,7 +312,10 @@ fn recover(engine: &SegmentEngine, segment: SegmentId, model: &mut ModelSegment,
     let headers = engine.recover(segment, known).unwrap();
     assert!(headers.len() >= model.durable, "{} of {} durable", headers.len(), model.durable);
     let (found, written) = (headers.len(), model.entries.len());
-    assert!(found <= written, "found {found} entries in {segment:?}, but only {written} were written");
+    assert!(
+        found <= written,
+        "found {found} entries in {segment:?}, but only {written} were written"
+    );
     assert!(cut || headers.len() == model.entries.len(), "lost without a power cut");
     model.entries.truncate(headers.len());
     model.durable = headers.len();

@@ -68,7 +68,11 @@ fn a_log_that_stopped_over_a_full_disk_goes_on_once_there_is_room() {
     disk.limit_space(None);
     let again = store.log(GROUP).unwrap();
     assert!(log.failure().is_some(), "the old handle still reports the failure");
-    assert_eq!(again.state().last.unwrap().index, Index::new(last), "no acknowledged entry is lost");
+    assert_eq!(
+        again.state().last.unwrap().index,
+        Index::new(last),
+        "no acknowledged entry is lost"
+    );
     append(&again, vec![data(1, last + 1, batch(1, 100, 9))]);
     append(&other, vec![data(1, 1, batch(1, 100, 1))]);
     drop((log, again, other, store));

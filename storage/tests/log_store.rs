@@ -75,7 +75,11 @@ fn a_removed_group_is_gone_and_its_id_is_free() {
         store.remove(GROUP).unwrap();
         assert_eq!(store.groups().unwrap(), []);
         assert!(log.append(Vec::new(), Box::new(drop)).is_err(), "the old handle rejects appends");
-        assert_eq!(store.remove(GROUP).err().map(|error| error.to_string()), None, "removal is idempotent");
+        assert_eq!(
+            store.remove(GROUP).err().map(|error| error.to_string()),
+            None,
+            "removal is idempotent"
+        );
 
         drop(log);
         let log = store.log(GROUP).unwrap();
@@ -127,7 +131,11 @@ fn a_purge_at_a_sealed_end_returns_the_space() {
         assert_eq!(log.sealed_ends().len(), 1);
         assert!(log.disk_bytes().unwrap() < full / 2, "{full}");
         log.purge(ends[0].marker).unwrap();
-        assert_eq!(log.state().purged, Some(ends[ends.len() - 2].marker), "the purge point never moves back");
+        assert_eq!(
+            log.state().purged,
+            Some(ends[ends.len() - 2].marker),
+            "the purge point never moves back"
+        );
         let wrong = Marker { next_offset: Offset::new(1), ..ends[ends.len() - 1].marker };
         assert!(log.purge(wrong).unwrap_err().to_string().contains("next offset"));
     }
@@ -449,7 +457,10 @@ fn a_batch_of_other_offsets_is_not_put_in_the_place_of_one() {
         fill(&log, 4);
         let other = batch(2, 100, 1);
         let error = log.rewrite(Index::new(1), &mut |_| Ok(Some(other.clone()))).unwrap_err();
-        assert!(error.to_string().contains("entry 0: the replacement spans 2 offsets instead of 3"), "{error}");
+        assert!(
+            error.to_string().contains("entry 0: the replacement spans 2 offsets instead of 3"),
+            "{error}"
+        );
         let last = log.rewrite(Index::new(3), &mut |_| Ok(Some(other.clone())));
         assert_eq!(last.unwrap(), 0, "the active segment is not rewritten");
     }

@@ -34,7 +34,10 @@ fn every_durable_flush_reaches_the_device() {
     match (device_before, device_flushes(dir.path())) {
         (Some(before), Some(after)) => {
             let flushed = after - before;
-            assert!(flushed >= FLUSHES, "{FLUSHES} durable flushes caused {flushed} device flushes");
+            assert!(
+                flushed >= FLUSHES,
+                "{FLUSHES} durable flushes caused {flushed} device flushes"
+            );
         }
         // The file system has no block device statistics (tmpfs, overlay). The calls were counted above.
         _ => println!(

@@ -1,4 +1,4 @@
-//! Checks every HTTP route and every Kafka API against the permission tables in `docs/security.md`, in both directions:
+//! Checks every HTTP route and every Kafka API against the permission tables in `docs/reference/permissions.md`, in both directions:
 //! a user with only the documented permissions is allowed, and a user with all permissions except one of them is
 //! denied.
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-const PAGE: &str = include_str!("../../docs/security.md");
+const PAGE: &str = include_str!("../../docs/reference/permissions.md");
 const PASSWORD: &str = "a-planted-password";
 
 /// A permission: an operation and a resource type, spelled as in REST Proxy v3.
@@ -375,7 +375,8 @@ async fn a_node_that_may_have_missed_changes_of_the_rules_allows_nothing_but_dia
         cluster.terminate(at).await;
     }
     start(&mut cluster, 0, &path, &[]);
-    eventually("the node describes the cluster", async || cluster.get(0, "/v1/cluster").await).await;
+    eventually("the node describes the cluster", async || cluster.get(0, "/v1/cluster").await)
+        .await;
     let status = async |client: &Client, path: &str| {
         client.get(cluster.url(0, path)).send().await.unwrap().status()
     };

@@ -121,7 +121,10 @@ async fn a_group_is_consumed_described_reset_and_deleted() {
     let beyond = ottla(&cluster, &["group", "reset", "g", "--to", "99"]).await;
     assert_eq!(beyond.status.code(), Some(0));
     let note = String::from_utf8(beyond.stderr).unwrap();
-    assert!(note.contains("t partition 0 has no offset 99: the nearest valid offset is 25"), "{note}");
+    assert!(
+        note.contains("t partition 0 has no offset 99: the nearest valid offset is 25"),
+        "{note}"
+    );
     let nobody = ottla(&cluster, &["group", "reset", "nobody", "--to", "earliest"]).await;
     assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
 

@@ -72,7 +72,10 @@ fn nobody_answering_is_exit_6_with_a_hint() {
         let output = ottla(&[args, &["--server", NOBODY]].concat());
         assert_eq!(output.status.code(), Some(6), "{args:?}");
         let said = text(&output.stderr);
-        assert!(said.starts_with("error: no broker is reachable at 127.0.0.1:1 "), "{args:?}: {said}");
+        assert!(
+            said.starts_with("error: no broker is reachable at 127.0.0.1:1 "),
+            "{args:?}: {said}"
+        );
         assert!(
             said.contains("hint: start a cluster with `") && said.contains("ottla demo`"),
             "{args:?}: {said}"

@@ -99,7 +99,10 @@ async fn read(client: &reqwest::Client, nodes: &[String], topic: &str) -> Vec<Fo
                 key: record["key"].as_str().unwrap().to_owned(),
                 number: value.map(|value| value.split('.').next().unwrap().parse().unwrap()),
             };
-            assert!(found.last().is_none_or(|last| last.offset < record.offset), "offsets increase");
+            assert!(
+                found.last().is_none_or(|last| last.offset < record.offset),
+                "offsets increase"
+            );
             found.push(record);
         }
         let next = page["next_offset"].as_u64().unwrap();

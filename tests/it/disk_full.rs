@@ -250,8 +250,10 @@ async fn a_replica_without_room_stays_behind_and_catches_up_once_it_has_some() {
     assert!(disk.free_bytes() > 1 << 20);
 
     std::fs::remove_file(ballast).unwrap();
-    eventually("node 3 catches up", async || (cluster.disk_bytes(2) > 2 * LEFT_BYTES).then_some(()))
-        .await;
+    eventually("node 3 catches up", async || {
+        (cluster.disk_bytes(2) > 2 * LEFT_BYTES).then_some(())
+    })
+    .await;
     cluster.until_healthy().await;
 }
 

@@ -27,7 +27,11 @@ async fn check(cluster: &Cluster, topic: &str, ledger: &crate::harness::load::Le
         for at in (0..cluster.nodes.len()).filter(|at| cluster.runs(*at)) {
             let log = cluster.read_all(at, topic, partition).await;
             ledger.check(partition, &log);
-            assert_eq!(first.get_or_insert_with(|| log.clone()), &log, "all nodes return the same log");
+            assert_eq!(
+                first.get_or_insert_with(|| log.clone()),
+                &log,
+                "all nodes return the same log"
+            );
         }
     }
 }

@@ -73,8 +73,7 @@ async fn a_poll_whose_delivery_was_not_confirmed_has_given_nothing() {
     let mut waiting = member.clone();
     let poll = tokio::spawn(async move { waiting.try_poll(LONG).await });
     let at_leader = cluster.broker(leader);
-    eventually("the fetch waits", async || (at_leader.metrics().fetches > 0).then_some(()))
-        .await;
+    eventually("the fetch waits", async || (at_leader.metrics().fetches > 0).then_some(())).await;
     ways.lose_answers_of(coordinator);
     produce(cluster.broker(leader), &at("t", partition), &["a"]).await;
     let error = poll.await.unwrap().unwrap_err();

@@ -27,9 +27,9 @@ pub async fn bodies_bytes(client: &Client) -> u64 {
 
 /// Returns the memory components that the operations guide documents.
 fn documented() -> BTreeSet<String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operate.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operate/sizing.md");
     let page = std::fs::read_to_string(path).unwrap();
-    let (_, section) = page.split_once("## What a node takes").expect("the page has the section");
+    let (_, section) = page.split_once("## Memory use").expect("the page has the section");
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     rows.map(|(part, _)| part.to_owned()).collect()
 }

@@ -51,13 +51,16 @@ async fn each_metric_of_the_alerts_and_the_dashboard_is_there_and_each_alert_is_
         let mut bases = ends.iter().filter_map(|end| name.strip_suffix(end));
         assert!(bases.any(|name| known.contains(name)) || elsewhere.contains(&name), "no {name}");
     }
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/monitor.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/monitoring.md");
     let page = std::fs::read_to_string(page).unwrap();
     let told: Vec<&str> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(told.len() > 10, "{alerts}");
     for alert in told {
-        assert!(page.contains(&format!("\n### {alert}\n")), "docs/monitor.md has no {alert}");
+        assert!(
+            page.contains(&format!("\n### {alert}\n")),
+            "docs/operate/monitoring.md has no {alert}"
+        );
     }
 }
 

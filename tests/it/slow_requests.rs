@@ -98,7 +98,8 @@ async fn a_write_that_waits_for_stopped_followers_says_so() {
     assert!(line.contains("client=\"test\""), "{line}");
     eventually("an event reports the slow requests", async || {
         let events = cluster.get(leader, "/v1/events?since_ms=0").await?.to_string();
-        (events.contains("slow-requests") && events.contains("in the replicate stage")).then_some(())
+        (events.contains("slow-requests") && events.contains("in the replicate stage"))
+            .then_some(())
     })
     .await;
 }

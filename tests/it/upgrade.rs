@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const EARLIER: &str = "2";
 const LATER: &str = "3";
 
-/// Restarts a node with another version, following `docs/moves.md`: drain it, then wait until it is safe to stop.
+/// Restarts a node with another version, following `docs/operate/upgrades.md`: drain it, then wait until it is safe to stop.
 async fn restart(cluster: &mut Cluster, at: usize, version: &str) {
     let (id, other) = (cluster.nodes[at].id.to_string(), (at + 1) % cluster.nodes.len());
     done(cluster, other, &["broker", "drain", &id, "--wait"]).await;

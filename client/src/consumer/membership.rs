@@ -58,7 +58,11 @@ impl Membership {
         if let (Some(member), None) = (joined, &self.wish.instance_id) {
             let left = timeout(LEAVE_PATIENCE, self.client.leave_group(&self.group, &member)).await;
             if !matches!(left, Ok(Ok(()))) {
-                tracing::debug!(group = self.group, member, "failed to leave the group; the session will expire");
+                tracing::debug!(
+                    group = self.group,
+                    member,
+                    "failed to leave the group; the session will expire"
+                );
             }
         }
     }

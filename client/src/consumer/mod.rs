@@ -526,7 +526,9 @@ impl Consumer {
     fn check_unsubscribed(&self) -> Result<(), Error> {
         match self.news {
             None => Ok(()),
-            Some(_) => Err(Error::Invalid("cannot assign partitions to a consumer that has a subscription".to_owned())),
+            Some(_) => Err(Error::Invalid(
+                "cannot assign partitions to a consumer that has a subscription".to_owned(),
+            )),
         }
     }
 }

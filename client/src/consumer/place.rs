@@ -76,9 +76,9 @@ impl Begin {
         match self {
             Self::Earliest => Ok(ends.log_start),
             Self::Latest => Ok(ends.high_watermark),
-            Self::Nowhere => {
-                Err(Error::Invalid(format!("{at}: no committed offset, and offset reset is disabled")))
-            }
+            Self::Nowhere => Err(Error::Invalid(format!(
+                "{at}: no committed offset, and offset reset is disabled"
+            ))),
         }
     }
 }

@@ -170,7 +170,9 @@ impl ProducerBuilder {
             return Err("no server was given".to_owned());
         }
         if batch_bytes > BATCH_BYTES_MAX {
-            return Err(format!("batch_bytes {batch_bytes} exceeds the maximum of {BATCH_BYTES_MAX}"));
+            return Err(format!(
+                "batch_bytes {batch_bytes} exceeds the maximum of {BATCH_BYTES_MAX}"
+            ));
         }
         if buffer_bytes < batch_bytes || buffer_bytes > Semaphore::MAX_PERMITS {
             return Err(format!(
@@ -195,7 +197,10 @@ impl ProducerBuilder {
                 );
             }
             Acks::None => {
-                return Err("acks none is not supported: a producer reports the offset of each record".to_owned());
+                return Err(
+                    "acks none is not supported: a producer reports the offset of each record"
+                        .to_owned(),
+                );
             }
         }
         let in_flight = self.in_flight.unwrap_or(if idempotent { IN_FLIGHT_MAX } else { 1 });

@@ -108,7 +108,8 @@ impl Queue {
         batch.records.push(timestamp, record.key, record.value, record.headers.iter().copied());
         let (number, is_full) =
             (batch.number, batch.records.len_bytes() >= self.limits.batch_bytes);
-        let fate = gathered.fates.get(&number).expect("a queued batch has an outcome future").clone();
+        let fate =
+            gathered.fates.get(&number).expect("a queued batch has an outcome future").clone();
         if is_full {
             gathered.close();
             closed = true;

@@ -64,7 +64,9 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["assignment-mismatch 1: a holds the partition in generation 3, outside its target assignment"]
+            [
+                "assignment-mismatch 1: a holds the partition in generation 3, outside its target assignment"
+            ]
         );
     }
 

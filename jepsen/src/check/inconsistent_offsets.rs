@@ -52,7 +52,10 @@ mod tests {
             .send(0, Info, &[(X, 0, 1), (Y, none(), 1)])
             .send(1, Ok, &[(X, 0, 2)])
             .poll(2, Ok, &[(Y, 5, 1)]);
-        assert_eq!(tale.found(check), ["inconsistent-offsets 0: offset 0 has conflicting values [2, 1]"]);
+        assert_eq!(
+            tale.found(check),
+            ["inconsistent-offsets 0: offset 0 has conflicting values [2, 1]"]
+        );
     }
 
     #[test]

@@ -36,7 +36,9 @@ fn missing(index: &Index, sent: &SentAt) -> Option<String> {
         return None;
     }
     Some(match kept {
-        Some(kept) => format!("value {value} was acknowledged at offset {offset}, which holds {kept}"),
+        Some(kept) => {
+            format!("value {value} was acknowledged at offset {offset}, which holds {kept}")
+        }
         None => format!(
             "value {value} was acknowledged at offset {offset}; the final log is {}..{}",
             last.log_start,

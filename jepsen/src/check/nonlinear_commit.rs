@@ -60,7 +60,9 @@ mod tests {
             HistoryBuilder::new().commit(0, Ok, ("a", 1), &[(X, 5)]).committed(1, &[(X, None)]);
         assert_eq!(
             tale.found(check),
-            ["nonlinear-commit 0: no order of g's commits explains this response; possible offsets: 5"]
+            [
+                "nonlinear-commit 0: no order of g's commits explains this response; possible offsets: 5"
+            ]
         );
     }
 

@@ -82,7 +82,9 @@ mod tests {
         );
         assert_eq!(
             tale.found(check),
-            ["nonlinear-register: no order of the operations on t explains this result; possible states: 1"]
+            [
+                "nonlinear-register: no order of the operations on t explains this result; possible states: 1"
+            ]
         );
     }
 

@@ -19,7 +19,10 @@ pub(super) fn check(index: &Index) -> Found {
         if let (Some((next, by)), true, false) = (known, above_start, op.local) {
             let ops = [by, *id];
             found.add(index, Name::RefusedInside, Some(*key), &Proof::ops(&ops), || {
-                format!("offset {offset} was rejected although offset {} was known to exist", next - 1)
+                format!(
+                    "offset {offset} was rejected although offset {} was known to exist",
+                    next - 1
+                )
             });
         }
     }

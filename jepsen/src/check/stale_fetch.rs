@@ -62,7 +62,9 @@ mod tests {
         let tale = read(HistoryBuilder::new().send(0, Ok, &[(X, 4, 1)]), 4, ReadMode::Linearizable);
         assert_eq!(
             tale.found(check),
-            ["stale-fetch 0: a read returned high watermark 4 although offset 4 was known to exist"]
+            [
+                "stale-fetch 0: a read returned high watermark 4 although offset 4 was known to exist"
+            ]
         );
     }
 

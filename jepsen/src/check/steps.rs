@@ -50,10 +50,7 @@ impl Step {
         let more = (to - from).saturating_sub(SHOWN_MAX);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let (before, after) = self.values;
-        format!(
-            "value {after} follows value {before}, skipping {}{more}",
-            shown.join(", ")
-        )
+        format!("value {after} follows value {before}, skipping {}{more}", shown.join(", "))
     }
 
     /// Describes how far this step goes backwards.

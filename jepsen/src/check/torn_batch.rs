@@ -38,9 +38,7 @@ pub(super) fn check(index: &Index) -> Found {
             let ops = [*op, mark.op];
             found.add(index, Name::TornBatch, Some(mark.key), &Proof::ops(&ops), || {
                 let told = mark.offset;
-                format!(
-                    "a read returned high watermark {told}, inside the batch {base}..={last}"
-                )
+                format!("a read returned high watermark {told}, inside the batch {base}..={last}")
             });
         }
     }

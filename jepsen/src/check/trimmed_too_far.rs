@@ -25,7 +25,10 @@ pub(super) fn check(index: &Index) -> Found {
         let furthest = asked.before(&mark.key, told).map_or(0, |(offset, _)| offset);
         if mark.offset > furthest {
             found.add(index, Name::TrimmedTooFar, Some(mark.key), &Proof::ops(&[mark.op]), || {
-                format!("the log starts at {}, but the highest requested trim offset is {furthest}", mark.offset)
+                format!(
+                    "the log starts at {}, but the highest requested trim offset is {furthest}",
+                    mark.offset
+                )
             });
         }
     }

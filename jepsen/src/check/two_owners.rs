@@ -49,7 +49,10 @@ mod tests {
     #[test]
     fn two_members_may_not_own_one_partition_in_one_generation() {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 3, &[X, Y]);
-        assert_eq!(tale.found(check), ["two-owners 0: generation 3 of g assigns the partition to both a and b"]);
+        assert_eq!(
+            tale.found(check),
+            ["two-owners 0: generation 3 of g assigns the partition to both a and b"]
+        );
     }
 
     #[test]

@@ -28,7 +28,9 @@ pub(super) fn check(index: &Index) -> Found {
             if let Some(offset) = missed {
                 found.add(index, Name::Undelivered, Some(key), &Proof::ops(&[by]), || {
                     let group = index.names.name(group);
-                    format!("{group} has committed {end}, but no member received offsets {offset}..{to}")
+                    format!(
+                        "{group} has committed {end}, but no member received offsets {offset}..{to}"
+                    )
                 });
             }
         }

@@ -98,12 +98,17 @@ fn fenced(index: &Index, known: &Known, act: &GroupAct) -> Option<(OpId, String)
     if let Some((newest, by)) = newer(known.acknowledged.before(&(act.group, member), began)) {
         return Some((
             by,
-            format!("{who} in generation {said} was accepted after the member had acknowledged {newest}"),
+            format!(
+                "{who} in generation {said} was accepted after the member had acknowledged {newest}"
+            ),
         ));
     }
     if index.header.protocol_of(name(act.group)) == GroupProtocol::Eager {
         let (newest, by) = newer(known.heard.before(&act.group, began))?;
-        return Some((by, format!("{who} in generation {said} was accepted in generation {newest}")));
+        return Some((
+            by,
+            format!("{who} in generation {said} was accepted in generation {newest}"),
+        ));
     }
     let GroupBody::Commit { offsets, .. } = &act.body else { return None };
     for (key, _) in offsets {
@@ -134,7 +139,9 @@ mod tests {
         let tale = HistoryBuilder::new().hold(0, "a", 3, &[X]).hold(1, "b", 4, &[X]);
         assert_eq!(
             tale.clone().commit(0, Ok, ("a", 3), &[(X, 7)]).found(check),
-            ["unfenced: a's commit of partition 0 in generation 3 was accepted after b held it in 4"]
+            [
+                "unfenced: a's commit of partition 0 in generation 3 was accepted after b held it in 4"
+            ]
         );
         assert!(tale.clone().commit(0, Fail, ("a", 3), &[(X, 7)]).found(check).is_empty());
         assert!(tale.commit(0, Ok, ("a", 3), &[(Y, 7)]).found(check).is_empty());

@@ -17,7 +17,10 @@ pub(super) fn check(index: &Index) -> Found {
         let owned: BTreeSet<Key> = members.iter().flat_map(|(_, keys)| keys).copied().collect();
         for key in subscribed.iter().filter(|key| !owned.contains(key)) {
             found.add(index, Name::UnownedPartition, Some(*key), &Proof::ops(&[act.op]), || {
-                format!("{} is stable, but the partition is unassigned", index.names.name(act.group))
+                format!(
+                    "{} is stable, but the partition is unassigned",
+                    index.names.name(act.group)
+                )
             });
         }
     }
@@ -32,7 +35,10 @@ mod tests {
     #[test]
     fn a_stable_group_leaves_nothing_to_nobody() {
         let tale = HistoryBuilder::new().view(3, &[("a", &[X])], &[X, Y]);
-        assert_eq!(tale.found(check), ["unowned-partition 1: g is stable, but the partition is unassigned"]);
+        assert_eq!(
+            tale.found(check),
+            ["unowned-partition 1: g is stable, but the partition is unassigned"]
+        );
     }
 
     #[test]

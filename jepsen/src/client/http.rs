@@ -130,8 +130,9 @@ impl Simulated {
         let authority = request.url().authority().to_owned();
         let host = HeaderValue::from_str(&authority).map_err(|error| unsent(words(&error)))?;
         request.headers_mut().insert(HOST, host);
-        let address: SocketAddr =
-            authority.parse().map_err(|_name| unsent(format!("{authority} is not a socket address")))?;
+        let address: SocketAddr = authority
+            .parse()
+            .map_err(|_name| unsent(format!("{authority} is not a socket address")))?;
         let mut request: hyper::Request<Body> =
             request.try_into().map_err(|error: reqwest::Error| unsent(words(&error)))?;
         let path = request.uri().path_and_query().map(|path| path.as_str().parse());

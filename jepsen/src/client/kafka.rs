@@ -170,7 +170,8 @@ impl KafkaClient {
             let asked = self.connections.ask(node, EPOCH_ENDS, &request, Duration::ZERO).await;
             let mut response = asked.map_err(as_read)?;
             let end = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
-            let end = end.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
+            let end =
+                end.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
             return match (ErrorCode(end.error_code), u64::try_from(end.end_offset)) {
                 (ErrorCode::NONE, Ok(end)) => {
                     Ok(Told { high_watermark: Some(end), ..told_by(node) })
@@ -193,7 +194,8 @@ impl KafkaClient {
         let asked = self.connections.ask(node, LIST_OFFSETS, &request, Duration::ZERO).await;
         let mut response = asked.map_err(as_read)?;
         let found = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
-        let found = found.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
+        let found =
+            found.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
         match ErrorCode(found.error_code) {
             ErrorCode::NONE => Ok(Some(found.leader_epoch)),
             ErrorCode::NOT_LEADER_OR_FOLLOWER => Ok(None),
@@ -245,8 +247,8 @@ impl KafkaClient {
             let mut response = response.map_err(as_read)?;
             let topic = response.responses.pop();
             let partition = topic.and_then(|mut topic| topic.partitions.pop());
-            let partition =
-                partition.ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
+            let partition = partition
+                .ok_or_else(|| Failure::Fail("the response has no partition".to_owned()))?;
             let told = Told {
                 high_watermark: u64::try_from(partition.high_watermark).ok(),
                 log_start: u64::try_from(partition.log_start_offset).ok(),
@@ -281,7 +283,9 @@ impl Tried {
         };
         match (ErrorCode(partition.error_code), u64::try_from(partition.base_offset)) {
             (ErrorCode::NONE, Ok(base)) => Self::At(base),
-            (ErrorCode::NONE, Err(_)) => Self::Failed(Failure::Info("the response has no offset".to_owned())),
+            (ErrorCode::NONE, Err(_)) => {
+                Self::Failed(Failure::Info("the response has no offset".to_owned()))
+            }
             (ErrorCode::NOT_LEADER_OR_FOLLOWER, _) => {
                 let leader = partition.current_leader.map(|named| named.leader_id);
                 Self::Elsewhere(leader.and_then(|id| u8::try_from(id).ok()))

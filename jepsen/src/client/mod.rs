@@ -305,7 +305,10 @@ impl Client {
         let offsets: Option<Vec<u64>> = offsets.offsets.iter().map(|one| one.offset).collect();
         match offsets {
             Some(offsets) if offsets.len() == texts.len() => Ok(Appended { offsets, told }),
-            _ => Err(Failure::Info(format!("the 200 response does not contain {} offsets", texts.len()))),
+            _ => Err(Failure::Info(format!(
+                "the 200 response does not contain {} offsets",
+                texts.len()
+            ))),
         }
     }
 

@@ -23,7 +23,7 @@ pub(crate) fn trusting(
 
 #[expect(
     deprecated,
-    reason = "the other crypto provider takes twice as long to build; see docs/architecture.md"
+    reason = "the other crypto provider takes twice as long to build; see docs/internals/decisions.md"
 )]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

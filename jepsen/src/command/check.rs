@@ -221,7 +221,9 @@ fn write(arguments: &Imagine) -> Result<(), Box<dyn Error>> {
         let mutation = model::mutation::MUTATIONS.get(nth).ok_or("no such mutation")?;
         let mut events = model::events(&shape);
         if !mutation.apply(&mut events) {
-            return Err(format!("mutation does not apply to this history: {}", mutation.what).into());
+            return Err(
+                format!("mutation does not apply to this history: {}", mutation.what).into()
+            );
         }
         say(format_args!("{}: expected anomaly {}", mutation.what, mutation.name));
         events.iter_mut().try_for_each(|event| writer.append(event))?;

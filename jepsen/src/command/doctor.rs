@@ -12,7 +12,7 @@ use super::{failed, say};
 /// The arguments of `jepsen doctor`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// A scratch directory, which is deleted afterwards with all its contents
+    /// The directory in which to create a temporary subdirectory for the checks
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -29,7 +29,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 
 fn look(arguments: &Arguments) -> io::Result<Findings> {
     let name = format!("jepsen-doctor-{}", std::process::id());
-    let dir = arguments.dir.clone().unwrap_or_else(|| std::env::temp_dir().join(name));
+    let dir = arguments.dir.clone().unwrap_or_else(std::env::temp_dir).join(name);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let findings = runtime.block_on(Findings::gather(&std::env::current_exe()?, &dir));
     std::fs::remove_dir_all(&dir)?;

@@ -97,7 +97,8 @@ async fn move_to(stage: &mut Strike, guest: u8, topic: &str) -> Result<(), Troub
 
 /// Returns the leader of the topic's only partition, followed by its two in-sync followers.
 async fn placed(cluster: &Cluster, topic: &str) -> Result<[u8; 3], String> {
-    let view = cluster.view_of(topic).await.remove(&Key(0)).ok_or("no node reports the partition")?;
+    let view =
+        cluster.view_of(topic).await.remove(&Key(0)).ok_or("no node reports the partition")?;
     let PartitionView { leader: Some(leader), replicas, in_sync, .. } = view else {
         return Err("the partition has no leader".to_owned());
     };

@@ -215,9 +215,10 @@ impl Kind {
         match (exact.is_empty(), meant.is_empty()) {
             (false, _) => Ok(exact),
             (true, false) => Ok(meant),
-            (true, true) => {
-                Err(format!("unknown fault {name:?}; the classes are {}", Self::classes().join(", ")))
-            }
+            (true, true) => Err(format!(
+                "unknown fault {name:?}; the classes are {}",
+                Self::classes().join(", ")
+            )),
         }
     }
 }

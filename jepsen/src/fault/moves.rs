@@ -145,8 +145,8 @@ async fn go(stage: &mut Strike, key: Key, replicas: &[u8]) -> Result<(), Trouble
     let mut patience = Patience::of(RECOVERY_PATIENCE);
     let lasting = |why| Trouble::Lasting(format!("partition {} to {replicas:?}: {why}", key.0));
     let cluster = stage.cluster();
-    let led = patience
-        .until(async || cluster.leader_of(key).await.ok_or_else(|| "no leader".to_owned()));
+    let led =
+        patience.until(async || cluster.leader_of(key).await.ok_or_else(|| "no leader".to_owned()));
     let (leader, _) = led.await.map_err(lasting)?;
     let topic = &cluster.product.topic;
     let asked = patience.until(async || cluster.admin.move_partition(topic, key.0, replicas).await);

@@ -40,7 +40,10 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         let now = match led(&cluster, &topic).await {
             Ok(now) => now,
             Err(why) if patience.is_over() => {
-                stage.broke(Promise::NoElectionAtRest, format!("{why}, although no fault is active"));
+                stage.broke(
+                    Promise::NoElectionAtRest,
+                    format!("{why}, although no fault is active"),
+                );
                 break;
             }
             Err(_) => continue,

@@ -64,7 +64,8 @@ pub async fn speak_as_stranger(
     for node in nodes {
         for group in groups.iter().copied() {
             for (what, lane, kind, body) in said(term + LEAP) {
-                let refused = |why| io::Error::other(format!("n{node} rejected the handshake: {why}"));
+                let refused =
+                    |why| io::Error::other(format!("n{node} rejected the handshake: {why}"));
                 let greeted = cluster.greet(*node, lane, &hello_to(*node), None).await?;
                 let mut probe = greeted.map_err(refused)?;
                 effect.add("messages_sent", 1);

@@ -180,7 +180,8 @@ async fn uses_up_his_quota(
                 .status(Some((user, PASSWORD)), *node, (Method::POST, records), &body)
                 .await?;
             if bytes == 1 && status == Ok(StatusCode::TOO_MANY_REQUESTS) {
-                let seen = format!("{} throttled a user for another user's traffic", name_of(*node));
+                let seen =
+                    format!("{} throttled a user for another user's traffic", name_of(*node));
                 broke(Promise::QuotasApart, seen);
             }
         }

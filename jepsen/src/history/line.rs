@@ -18,10 +18,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the two flags are independent"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "the two flags are independent")]
 struct Line<'a> {
     i: u64,
     t: u64,
@@ -181,7 +178,9 @@ fn operation_of(process: Process, f: &str, v: Option<&RawValue>) -> serde_json::
         (_, "final-read") => Operation::FinalRead(parse(v)?),
         (_, "replica-dump") => Operation::ReplicaDump(parse(v)?),
         (_, other) => {
-            return Err(serde::de::Error::custom(format!("unknown operation {other:?} for process {process}")));
+            return Err(serde::de::Error::custom(format!(
+                "unknown operation {other:?} for process {process}"
+            )));
         }
     })
 }

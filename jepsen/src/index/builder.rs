@@ -277,7 +277,10 @@ impl Builder {
     }
 
     /// Records an operation on a group, a topic or a setting.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "`metadata` handles the remaining operations")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "`metadata` handles the remaining operations"
+    )]
     fn said(&mut self, op: OpId, ends: &Ends<'_>, operation: &Operation) {
         let begun = ends.begin.map(|open| &open.operation);
         match operation {

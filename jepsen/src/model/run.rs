@@ -2,10 +2,7 @@
 //!
 //! Each operation is invoked, takes effect atomically and completes. Other operations can interleave between these
 //! steps. An operation whose response is lost may have taken effect, may do so later, or may never do so.
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "each match handles only a few operations"
-)]
+#![expect(clippy::wildcard_enum_match_arm, reason = "each match handles only a few operations")]
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,9 @@ fn meaning(verdict: Verdict) -> &'static str {
         Verdict::Valid => {
             "No client observation violates the cluster's guarantees, and every kind of injected fault had a measurable effect."
         }
-        Verdict::Invalid => "The cluster violated its guarantees. The operations that demonstrate this are listed below.",
+        Verdict::Invalid => {
+            "The cluster violated its guarantees. The operations that demonstrate this are listed below."
+        }
         Verdict::Unknown => "The run is inconclusive: it is neither a pass nor a failure.",
     }
 }

@@ -109,7 +109,9 @@ impl FinalReader {
             }
         });
         accepted.await.map_err(|why| {
-            Trouble::Lasting(format!("partition {key} accepts no write after all faults healed: {why}"))
+            Trouble::Lasting(format!(
+                "partition {key} accepts no write after all faults healed: {why}"
+            ))
         })
     }
 

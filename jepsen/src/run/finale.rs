@@ -48,7 +48,8 @@ impl Finale {
             }
         }
         let mut patience = Patience::of(self.patience);
-        let lasting = |error: io::Error| Trouble::Lasting(format!("after all faults healed: {error}"));
+        let lasting =
+            |error: io::Error| Trouble::Lasting(format!("after all faults healed: {error}"));
         self.cluster.until_healthy(&mut patience).await.map_err(lasting)?;
         self.cluster.until_in_sync(&mut patience).await.map_err(lasting)
     }
@@ -77,7 +78,8 @@ impl Finale {
                 Some((id, copies)) if patience.is_over() => {
                     let found: Vec<u32> = copies.iter().map(|(replica, _)| replica.key.0).collect();
                     let name = name_of(*id);
-                    let why = format!("the disk of {name} has replicas of only partitions {found:?}");
+                    let why =
+                        format!("the disk of {name} has replicas of only partitions {found:?}");
                     return Err(Trouble::Lasting(why));
                 }
                 Some(_) => self.heal().await?,

@@ -15,7 +15,7 @@
 //!     └── the crate `simulation` ── machines, network, time; a process for each seed
 //! ```
 //!
-//! See `cargo test -p jepsen --test simulation -- --help` for usage, and `docs/faults.md` for coverage.
+//! See `cargo test -p jepsen --test simulation -- --help` for usage, and `docs/internals/simulation.md` for coverage.
 
 #![allow(
     clippy::unwrap_used,

@@ -17,7 +17,10 @@ impl Memberships {
     /// Checks that the metadata group keeps at least three voters, and that no replica reuses a deleted member's id.
     pub fn check(&mut self, broker: &Broker) {
         let voters = broker.cluster().metadata_quorum().voters;
-        assert!(!matches!(voters.len(), 1 | 2), "the metadata group has too few voters: {voters:?}");
+        assert!(
+            !matches!(voters.len(), 1 | 2),
+            "the metadata group has too few voters: {voters:?}"
+        );
         let image = broker.cluster().metadata();
         if image.revision() <= self.revision {
             return;

@@ -103,7 +103,10 @@ impl RecordBatch {
     /// Panics unless `end` is greater than the base offset and at most the next offset.
     #[must_use]
     pub fn ending_before(self, end: i64) -> Self {
-        assert!((self.base_offset() + 1..=self.next_offset()).contains(&end), "{end} is outside the batch");
+        assert!(
+            (self.base_offset() + 1..=self.next_offset()).contains(&end),
+            "{end} is outside the batch"
+        );
         let last = i32::try_from(end - self.base_offset() - 1).expect("the span does not grow");
         let header = Header { last_offset_delta: last, ..self.header };
         Self::seal(header, BytesMut::from(self.bytes))

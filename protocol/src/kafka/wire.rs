@@ -179,7 +179,8 @@ impl Output {
         if self.flexible {
             self.varint(length.map_or(0, |length| length + 1));
         } else if of_text {
-            let length = length.map(|length| i16::try_from(length).expect("a string is below 32 KiB"));
+            let length =
+                length.map(|length| i16::try_from(length).expect("a string is below 32 KiB"));
             self.open.put_i16(length.unwrap_or(-1));
         } else {
             let length =

@@ -137,9 +137,7 @@ fn hunt(bug: Bug, first: &Case, runs: u64, options: &Options) -> bool {
         (Format::Text, None) => println!("{name:<22} NOT FOUND in {seconds} simulated seconds"),
         (Format::Text, Some((seconds, seed, why))) => {
             let why: String = why.lines().next().unwrap_or_default().chars().take(120).collect();
-            println!(
-                "{name:<22} found {count} times, median {seconds} s; seed {seed}: {why}"
-            );
+            println!("{name:<22} found {count} times, median {seconds} s; seed {seed}: {why}");
         }
     }
     median.is_some()

@@ -99,8 +99,9 @@ impl Options {
                         Some(value()?.split_terminator(',').map(str::to_owned).collect());
                 }
                 "--plant" => {
-                    let bug =
-                        |name| Bug::named(name).ok_or_else(|| format!("--plant: unknown bug {name:?}"));
+                    let bug = |name| {
+                        Bug::named(name).ok_or_else(|| format!("--plant: unknown bug {name:?}"))
+                    };
                     let names = value()?;
                     options.task = Task::Hunt(names.split(',').map(bug).collect::<Result<_, _>>()?);
                 }
@@ -111,8 +112,9 @@ impl Options {
                 "--trace" => options.trace = true,
                 "--log" => {
                     let level = value()?;
-                    let parsed =
-                        level.parse().map_err(|_unknown| format!("--log: unknown level {level:?}"))?;
+                    let parsed = level
+                        .parse()
+                        .map_err(|_unknown| format!("--log: unknown level {level:?}"))?;
                     options.log = Some(parsed);
                 }
                 "--list" => options.task = Task::List,

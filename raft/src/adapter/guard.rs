@@ -192,7 +192,9 @@ fn check_payload(entry: &Entry) -> Result<(), Breach> {
         EntryKind::Data if planted!(FollowerDiffers) => Ok(()),
         EntryKind::Data => match RecordBatch::split_stored(data.payload.clone()) {
             Ok(batches) if batches.len() == 1 => Ok(()),
-            Ok(batches) => breach(format!("entry {at} has {} record batches, not 1", batches.len())),
+            Ok(batches) => {
+                breach(format!("entry {at} has {} record batches, not 1", batches.len()))
+            }
             Err(error) => breach(format!("entry {at}: {error}")),
         },
         EntryKind::Trim if data.payload.len() != TRIM_BYTES => {

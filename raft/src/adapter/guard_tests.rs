@@ -29,7 +29,10 @@ fn why(checked: Result<(), Breach>) -> String {
 #[test]
 fn a_message_is_its_senders_and_he_a_member() {
     assert_eq!(guard().check_vote(&Vote::new(6, 2)), Ok(()));
-    assert_eq!(why(guard().check_vote(&Vote::new(6, 3))), "node 2 sent a message on behalf of node 3");
+    assert_eq!(
+        why(guard().check_vote(&Vote::new(6, 3))),
+        "node 2 sent a message on behalf of node 3"
+    );
     let stranger = Guard { sender: Sender::Stranger, ..guard() };
     assert_eq!(why(stranger.check_vote(&Vote::new(6, 2))), "node 2 is not a member of the group");
     // The sender was removed while it was leader, and this replica has not committed the removal yet.

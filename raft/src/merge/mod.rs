@@ -158,7 +158,9 @@ impl<'a> Small<'a> {
             Way::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
                 Ok(Ok(None)) => None,
-                Ok(Err(_dropped)) => return Outcome::Unknown("the node stopped during the write".into()),
+                Ok(Err(_dropped)) => {
+                    return Outcome::Unknown("the node stopped during the write".into());
+                }
                 Err(_elapsed) => return Outcome::Unknown("the deadline passed".into()),
             },
         };

@@ -240,7 +240,10 @@ async fn read_replies(
             }
         }
         if leaving && calls.are_answered() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer is shutting down"));
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the peer is shutting down",
+            ));
         }
         let check = calls.owed_since().unwrap_or_else(Instant::now) + idle;
         tokio::select! {

@@ -222,7 +222,9 @@ pub(super) async fn greet(
     }
     let version = socket.read_u16_le().await?;
     if version != VERSION {
-        return Err(invalid(format!("the peer chose protocol version {version}, expected {VERSION}")));
+        return Err(invalid(format!(
+            "the peer chose protocol version {version}, expected {VERSION}"
+        )));
     }
     let mut asked = [0; PROOF_BYTES];
     socket.read_exact(&mut asked).await?;
@@ -302,7 +304,8 @@ pub(super) async fn receive(
     let version = socket.read_u16_le().await?;
     if version <= UNPROVEN_VERSION {
         if !takes_unproven {
-            let why = "the peer runs an older version that cannot authenticate with the cluster secret";
+            let why =
+                "the peer runs an older version that cannot authenticate with the cluster secret";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let lane = lane_of(socket.read_u8().await?)?;

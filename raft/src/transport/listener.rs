@@ -203,7 +203,8 @@ fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Ref
     match certified {
         Some(node) if node != hello.from && !planted!(PeerUnchecked) => {
             let from = hello.from;
-            let why = format!("a peer with the certificate of node {node} claims to be node {from}");
+            let why =
+                format!("a peer with the certificate of node {node} claims to be node {from}");
             Err(Refused { told: Refusal::Unwanted, why })
         }
         Some(_) | None => Ok(()),

@@ -99,7 +99,10 @@ impl FrameReader {
             None => reading.await?,
         };
         if bytes == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "the peer closed the connection",
+            ));
         }
         self.traffic.received_bytes(bytes);
         Ok(())

@@ -169,7 +169,10 @@ fn check_own(call: &Register, from: NodeId, disk: Uuid) -> Result<(), Error> {
     if (call.broker.id, call.broker.disk) == (from, disk) {
         return Ok(());
     }
-    let message = format!("node {from} tried to register node {} with an ID or disk that is not its own", call.broker.id);
+    let message = format!(
+        "node {from} tried to register node {} with an ID or disk that is not its own",
+        call.broker.id
+    );
     tracing::warn!("rejected a registration: {message}");
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }

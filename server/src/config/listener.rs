@@ -40,7 +40,9 @@ impl FromStr for KafkaListener {
             && name.len() <= 64
             && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_name {
-            return Err(format!("invalid listener name {name:?}: use 1 to 64 letters, digits, - and _"));
+            return Err(format!(
+                "invalid listener name {name:?}: use 1 to 64 letters, digits, - and _"
+            ));
         }
         let has_port = address
             .rsplit_once(':')
@@ -77,9 +79,9 @@ pub(super) fn check(
     };
     match advertised.iter().find(|said| !is_known(said)) {
         None => Ok(()),
-        Some(KafkaListener { name, .. }) => {
-            Err(ConfigError(format!("advertise-kafka names listener {name:?}, which kafka does not define")))
-        }
+        Some(KafkaListener { name, .. }) => Err(ConfigError(format!(
+            "advertise-kafka names listener {name:?}, which kafka does not define"
+        ))),
     }
 }
 

@@ -30,11 +30,16 @@ impl FromStr for TraceUrl {
         let url: Option<Url> = text.parse().ok();
         let is_web = |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none();
         let Some(url) = url.filter(is_web) else {
-            return Err(format!("expected none or a URL such as http://collector:4318, not {text:?}"));
+            return Err(format!(
+                "expected none or a URL such as http://collector:4318, not {text:?}"
+            ));
         };
         if !url.username().is_empty() || url.password().is_some() {
-            let why = "the URL must not contain a user or password, because settings are not secret";
-            return Err(format!("{why}; use a Collector, such as http://collector:4318, to add them"));
+            let why =
+                "the URL must not contain a user or password, because settings are not secret";
+            return Err(format!(
+                "{why}; use a Collector, such as http://collector:4318, to add them"
+            ));
         }
         Ok(Self(Some(text.strip_suffix(PATH).unwrap_or(text).to_owned())))
     }

@@ -152,7 +152,9 @@ impl Group {
                 .find(|member| member.fenced.as_ref().is_some_and(|(fenced, _)| fenced == id));
             match successor.and_then(|member| member.spec.instance.as_ref()) {
                 Some(instance) => {
-                    let message = format!("member {id} was fenced by a newer member with instance id {instance}");
+                    let message = format!(
+                        "member {id} was fenced by a newer member with instance id {instance}"
+                    );
                     Error::new(ErrorKind::FencedInstance, message)
                 }
                 None => Error::new(ErrorKind::UnknownMember, format!("no member {id}")),
@@ -225,7 +227,8 @@ impl Group {
         for partition in partitions {
             let owner = self.owners.get(partition);
             if owner != id {
-                let whose = owner.map_or_else(|| "no member".to_owned(), |id| format!("member {id}"));
+                let whose =
+                    owner.map_or_else(|| "no member".to_owned(), |id| format!("member {id}"));
                 let message = format!("{partition} belongs to {whose}");
                 return Err(Error::new(ErrorKind::NotOwner, message));
             }
@@ -264,7 +267,8 @@ impl Group {
         let predecessor = spec.instance.as_ref().and_then(|instance| self.instance(instance));
         if let Some(member) = there.filter(|_| predecessor != Some(&id)) {
             let joined = member.joined_at_ms;
-            let message = format!("the group already has a member {id}, which joined at {joined} ms");
+            let message =
+                format!("the group already has a member {id}, which joined at {joined} ms");
             return Err(Error::new(ErrorKind::MemberExists, message));
         }
         if let Some(predecessor) = predecessor.cloned() {
@@ -421,7 +425,8 @@ impl Group {
         let mut given = BTreeSet::new();
         for (id, share) in &target.members {
             if !self.members.contains_key(id) {
-                let message = format!("the target assignment refers to {id}, which is not a member");
+                let message =
+                    format!("the target assignment refers to {id}, which is not a member");
                 return Err(Error::new(ErrorKind::Internal, message));
             }
             if let Some(twice) = share.0.iter().find(|partition| !given.insert(*partition)) {

@@ -324,7 +324,10 @@ mod a_heartbeat {
     fn with_a_generation_before_the_acknowledged_or_after_the_newest_is_stale() {
         let error = two().beat(&member("a"), Some(1)).unwrap_err();
         assert_eq!(error.kind, ErrorKind::StaleGeneration);
-        assert_eq!(error.message, "member a sent generation 1; it acknowledged 2 and the latest is 2");
+        assert_eq!(
+            error.message,
+            "member a sent generation 1; it acknowledged 2 and the latest is 2"
+        );
         assert_eq!(kind(two().beat(&member("a"), Some(3))), ErrorKind::StaleGeneration);
     }
 

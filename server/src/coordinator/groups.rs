@@ -237,7 +237,9 @@ impl Groups {
             1 => storage::codec::decode::<First>(bytes)?.into(),
             FORM => storage::codec::decode(bytes)?,
             form => {
-                let why = format!("the groups checkpoint has format {form}; this version supports formats up to {FORM}");
+                let why = format!(
+                    "the groups checkpoint has format {form}; this version supports formats up to {FORM}"
+                );
                 return Err(io::Error::new(io::ErrorKind::Unsupported, why));
             }
         };
@@ -419,8 +421,9 @@ impl Groups {
         if bytes <= STATE_BYTES_MAX {
             return Ok(());
         }
-        let why =
-            format!("the coordinator's groups would use {bytes} bytes; the limit is {STATE_BYTES_MAX}");
+        let why = format!(
+            "the coordinator's groups would use {bytes} bytes; the limit is {STATE_BYTES_MAX}"
+        );
         Err(Error::new(ErrorKind::GroupFull, why))
     }
 
@@ -488,7 +491,8 @@ fn check_no_classic(classic: &ClassicGroup) -> Result<(), Error> {
     match classic.members.len() {
         0 => Ok(()),
         count => {
-            let message = format!("the group has members that use the classic Kafka protocol: {count}");
+            let message =
+                format!("the group has members that use the classic Kafka protocol: {count}");
             Err(Error::new(ErrorKind::GroupNotEmpty, message))
         }
     }

@@ -69,7 +69,10 @@ impl Access {
 
     fn serves(&self, authority: &Authority) -> Result<(), Error> {
         if authority.as_str().contains('@') {
-            return Err(Error::new(ErrorKind::InvalidRequest, "a Host must not contain a user name"));
+            return Err(Error::new(
+                ErrorKind::InvalidRequest,
+                "a Host must not contain a user name",
+            ));
         }
         let host = authority.host();
         let name = host.trim_end_matches('.').to_ascii_lowercase();

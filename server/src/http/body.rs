@@ -158,8 +158,9 @@ fn coding(headers: &HeaderMap) -> Result<Option<Coding>, Error> {
         "deflate" => Ok(Some(Coding::Zlib)),
         "zstd" => Ok(Some(Coding::Zstd)),
         other => {
-            let message =
-                format!("Content-Encoding {other:?} is not supported; supported: gzip, deflate, zstd");
+            let message = format!(
+                "Content-Encoding {other:?} is not supported; supported: gzip, deflate, zstd"
+            );
             Err(Error::new(ErrorKind::UnsupportedType, message))
         }
     }

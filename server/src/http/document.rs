@@ -27,8 +27,9 @@ impl<T: DeserializeOwned> FromRequest<HttpState> for Document<T> {
             media::check_document(&head.headers)?;
         }
         let text = if empty { b"{}" } else { text(&received.bytes)? };
-        let document = objects::from_slice(text)
-            .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}")))?;
+        let document = objects::from_slice(text).map_err(|error| {
+            Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
+        })?;
         Ok(Self(document))
     }
 }

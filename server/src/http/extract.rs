@@ -29,7 +29,9 @@ impl Named {
     /// Returns the path parameter `name`.
     pub(super) fn get(&self, name: &str) -> Result<&str, Error> {
         let found = self.0.iter().find(|(each, _)| *each == name).map(|(_, value)| value);
-        found.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("the path has no {name} parameter")))
+        found.ok_or_else(|| {
+            Error::new(ErrorKind::NotFound, format!("the path has no {name} parameter"))
+        })
     }
 
     /// Returns the topic in the path.

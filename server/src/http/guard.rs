@@ -135,7 +135,8 @@ async fn answer(asked: &Asked, request: Request, next: Next) -> Response {
             .or_else(|| panic.downcast_ref::<String>().cloned())
             .unwrap_or_default();
         tracing::error!(%why, id = ?asked.id, "a handler panicked");
-        let message = "internal error (a bug in Ottla); search the node's log for this request's id";
+        let message =
+            "internal error (a bug in Ottla); search the node's log for this request's id";
         Error::new(ErrorKind::Internal, message).into_response()
     })
 }

@@ -55,7 +55,8 @@ impl Media {
         let text = value.to_str().unwrap_or("");
         let name = plain_name(text);
         taken.iter().copied().find(|media| media.is(name)).ok_or_else(|| {
-            let message = format!("Content-Type {text:?} is not supported here; supported: {}", names());
+            let message =
+                format!("Content-Type {text:?} is not supported here; supported: {}", names());
             Error::new(ErrorKind::UnsupportedType, message)
         })
     }

@@ -1,4 +1,4 @@
-//! The permission that each route requires of its caller. A route without a row is rejected. `docs/security.md` repeats
+//! The permission that each route requires of its caller. A route without a row is rejected. `docs/reference/permissions.md` repeats
 //! this table.
 
 use super::pages::CONSOLE;
@@ -222,9 +222,14 @@ mod tests {
                 }
             }
         }
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/security.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../docs/reference/permissions.md");
         let text = std::fs::read_to_string(path).unwrap();
-        assert!(text.contains(&table()), "docs/security.md lacks this table:\n{}", table());
+        assert!(
+            text.contains(&table()),
+            "docs/reference/permissions.md lacks this table:\n{}",
+            table()
+        );
     }
 
     #[test]

@@ -97,7 +97,8 @@ struct Problem<'a> {
 
 impl IntoResponse for Error {
     fn into_response(self) -> axum::response::Response {
-        let status = StatusCode::from_u16(self.row().status).expect("the error table has valid status codes");
+        let status = StatusCode::from_u16(self.row().status)
+            .expect("the error table has valid status codes");
         let mut response = Response::new(Body::empty());
         *response.status_mut() = status;
         response.extensions_mut().insert(self);

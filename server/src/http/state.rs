@@ -171,8 +171,7 @@ impl HttpState {
         if self.broker.access().policy() != LoginPolicy::Open {
             return Ok(());
         }
-        let message =
-            "this node is unsecured and allows every request: users and ACLs take effect only with --secure";
+        let message = "this node is unsecured and allows every request: users and ACLs take effect only with --secure";
         Err(Error::new(ErrorKind::PolicyViolation, message))
     }
 

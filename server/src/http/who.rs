@@ -230,7 +230,8 @@ impl FromRequestParts<HttpState> for Who {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &HttpState) -> Result<Self, Error> {
-        let missing = || Error::new(ErrorKind::Internal, "the request did not pass through authentication");
+        let missing =
+            || Error::new(ErrorKind::Internal, "the request did not pass through authentication");
         parts.extensions.get::<Self>().cloned().ok_or_else(missing)
     }
 }
@@ -273,7 +274,8 @@ pub(super) async fn identify(
 }
 
 fn unreadable() -> Error {
-    let message = "Authorization: expected Basic with a name and a password, or Bearer with a token";
+    let message =
+        "Authorization: expected Basic with a name and a password, or Bearer with a token";
     Error::new(ErrorKind::Unauthenticated, message)
 }
 

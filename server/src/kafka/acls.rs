@@ -272,7 +272,9 @@ pub(super) async fn alter_users(
                 Some((iterations, salt, salted)) => {
                     let most = i32::try_from(ITERATIONS_MAX).unwrap_or(i32::MAX);
                     if !(ITERATIONS_MIN..=most).contains(&iterations) {
-                        let why = format!("{iterations} iterations; {ITERATIONS_MIN} to {most} are allowed");
+                        let why = format!(
+                            "{iterations} iterations; {ITERATIONS_MIN} to {most} are allowed"
+                        );
                         return Err(unacceptable(&why));
                     }
                     let iterations = iterations.unsigned_abs();

@@ -152,7 +152,8 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, R
     }
     let me = lookup::node_id(client.id()).to_string();
     if !name.is_empty() && name != me {
-        let message = format!("this is broker {me}; request the settings of broker {name} from that broker");
+        let message =
+            format!("this is broker {me}; request the settings of broker {name} from that broker");
         return Err((ErrorCode::INVALID_REQUEST, message));
     }
     let cluster = client.broker().cluster();

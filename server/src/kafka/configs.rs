@@ -112,7 +112,9 @@ fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Ref
 fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refused> {
     if kind != TOPIC {
         let message = match kind {
-            BROKER => "only the settings of topics can be changed; configure a broker with its flags",
+            BROKER => {
+                "only the settings of topics can be changed; configure a broker with its flags"
+            }
             GROUP => "only the settings of topics can be changed; those of a group are read-only",
             _ => "only the settings of topics can be changed",
         };

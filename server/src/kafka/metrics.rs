@@ -84,7 +84,11 @@ impl KafkaMetrics {
                 Unit::Seconds,
                 self.requests,
             );
-            to.register("kafka_errors", "Errors in responses, by API and Kafka error name", self.errors);
+            to.register(
+                "kafka_errors",
+                "Errors in responses, by API and Kafka error name",
+                self.errors,
+            );
             to.register("kafka_received_bytes", "Bytes of requests, by API", self.received);
             to.register("kafka_sent_bytes", "Bytes of responses, by API", self.sent);
             to.register("kafka_connections", "Open connections", self.connections);

@@ -140,7 +140,8 @@ async fn change_one(
             CLIENT_ID => owner.client_id = name,
             IP => owner.ip = name,
             other => {
-                let message = format!("unknown quota entity type {other:?}; the types are {KINDS:?}");
+                let message =
+                    format!("unknown quota entity type {other:?}; the types are {KINDS:?}");
                 return Err((ErrorCode::INVALID_REQUEST, message));
             }
         }

@@ -314,8 +314,10 @@ async fn grow(
         .map_err(|code| (code, format!("no topic {:?}", topic.name)))?;
     let have = named.topic.partition_count();
     let count = u32::try_from(topic.count).ok().filter(|count| *count > have).ok_or_else(|| {
-        let message =
-            format!("{} partitions: topic {} has {have}, and the count can only increase", topic.count, named.name);
+        let message = format!(
+            "{} partitions: topic {} has {have}, and the count can only increase",
+            topic.count, named.name
+        );
         (ErrorCode::INVALID_PARTITIONS, message)
     })?;
     let assignment = match &topic.assignments {

@@ -227,7 +227,8 @@ impl AccessTable {
         let stays = user.as_ref().is_some_and(|user| user.is_admin);
         let others = self.users.iter().any(|(other, user)| *other != name && user.is_admin);
         if was_admin && !stays && !others {
-            let message = format!("user {name} is the last administrator: create another one first");
+            let message =
+                format!("user {name} is the last administrator: create another one first");
             return Err(Error::new(ErrorKind::PolicyViolation, message));
         }
         if let Some(user) = user {

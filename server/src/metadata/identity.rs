@@ -87,8 +87,8 @@ pub fn arrivals(state: &State) -> io::Result<BTreeMap<GroupId, Arrival>> {
     let row = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let group =
             key.get(ARRIVAL.len()..).and_then(|id| Some(u64::from_be_bytes(id.try_into().ok()?)));
-        let group =
-            group.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid arrival key"))?;
+        let group = group
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid arrival key"))?;
         Ok((GroupId::new(group), storage::codec::decode(row)?))
     };
     state.scan(Table::Node, ARRIVAL)?.iter().map(row).collect()

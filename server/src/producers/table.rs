@@ -91,14 +91,19 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Fenced { epoch } => write!(f, "this producer has already written with epoch {epoch}"),
+            Self::Fenced { epoch } => {
+                write!(f, "this producer has already written with epoch {epoch}")
+            }
             Self::Gap { due } => write!(f, "expected sequence {due} from this producer"),
             Self::Stale { due } => write!(
                 f,
                 "the batch matches none of this producer's last {REMEMBERED} batches; expected sequence {due}"
             ),
             Self::OtherRequest { records } => {
-                write!(f, "the Idempotency-Key was already used for {records} records in this partition")
+                write!(
+                    f,
+                    "the Idempotency-Key was already used for {records} records in this partition"
+                )
             }
         }
     }

@@ -132,7 +132,9 @@ impl QuotaOwner {
         let names = [&self.user, &self.client_id];
         if let Some(ip) = &mut self.ip {
             if names.iter().any(|name| name.is_some()) {
-                return refuse("a quota applies to an ip, or to a user and client_id, not both".into());
+                return refuse(
+                    "a quota applies to an ip, or to a user and client_id, not both".into(),
+                );
             }
             match ip.parse::<IpAddr>() {
                 Ok(address) => *ip = address.to_canonical().to_string(),

@@ -62,5 +62,7 @@ pub(super) fn with_key(
         }
     })?;
     let certified = CertifiedKey::from_der(chain, key, provider);
-    certified.map(Arc::new).map_err(|error| format!("{file} does not match its certificate: {error}"))
+    certified
+        .map(Arc::new)
+        .map_err(|error| format!("{file} does not match its certificate: {error}"))
 }

@@ -335,7 +335,7 @@ fn server(
 /// Returns the cryptography provider used for all TLS connections.
 #[expect(
     deprecated,
-    reason = "the alternative provider takes twice as long to build; see docs/architecture.md"
+    reason = "the alternative provider takes twice as long to build; see docs/internals/decisions.md"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
@@ -399,7 +399,8 @@ fn read(folder: &Path) -> io::Result<Files> {
                 Ok(Vec::new())
             }
             read => read.map_err(|error| {
-                let why = format!("{}: {error}; create it with ottla security init", path.display());
+                let why =
+                    format!("{}: {error}; create it with ottla security init", path.display());
                 io::Error::new(io::ErrorKind::InvalidInput, why)
             }),
         }

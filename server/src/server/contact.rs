@@ -25,9 +25,13 @@ pub(super) async fn watch(broker: Broker, mut unkept: Option<Unkept>) {
             broker.cluster().require_proof();
             match secret.keep() {
                 Ok(()) => {
-                    tracing::info!("every peer has proved the cluster secret; proof is now required");
+                    tracing::info!(
+                        "every peer has proved the cluster secret; proof is now required"
+                    );
                 }
-                Err(error) => tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot save the cluster secret; the next start will not require proof")
+                }
             }
         }
         let unreachable = broker.cluster().unreachable();

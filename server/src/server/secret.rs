@@ -126,13 +126,19 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let refuse = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
     let bytes = fs::metadata(path).map_err(|error| named(path, &error))?.len();
     if bytes > BYTES_MAX {
-        let why = format!("{}: the secret has {bytes} bytes; at most {BYTES_MAX} are allowed", path.display());
+        let why = format!(
+            "{}: the secret has {bytes} bytes; at most {BYTES_MAX} are allowed",
+            path.display()
+        );
         return Err(refuse(why));
     }
     let text = fs::read(path).map_err(|error| named(path, &error))?.trim_ascii().to_vec();
     if text.len() < BYTES_MIN {
         let have = text.len();
-        let why = format!("{}: the secret has {have} bytes; at least {BYTES_MIN} are required", path.display());
+        let why = format!(
+            "{}: the secret has {have} bytes; at least {BYTES_MIN} are required",
+            path.display()
+        );
         return Err(refuse(why));
     }
     Ok(text)

@@ -102,7 +102,9 @@ pub(super) async fn keep_fresh(tls: Arc<Tls>, reload: Arc<Notify>) {
             Err(error) => {
                 let why = error.to_string();
                 if told.as_ref() != Some(&why) {
-                    tracing::warn!("cannot reload the certificate; keeping the previous one: {why}");
+                    tracing::warn!(
+                        "cannot reload the certificate; keeping the previous one: {why}"
+                    );
                 }
                 told = Some(why);
             }

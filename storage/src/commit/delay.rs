@@ -129,7 +129,11 @@ mod tests {
     fn there_is_no_delay_without_two_samples_in_a_row() {
         assert_eq!(delays([Some(0), None, Some(0), Some(0)]), [1000, 0, 0, 1000]);
         let standing = CpuTime { idle: 0, total: 0 };
-        assert_eq!(standing.idle_percent_since(standing), None, "the counters stand still in some sandboxes");
+        assert_eq!(
+            standing.idle_percent_since(standing),
+            None,
+            "the counters stand still in some sandboxes"
+        );
     }
 
     #[test]

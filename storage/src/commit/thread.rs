@@ -42,7 +42,10 @@ fn guarded(backing: &Arc<Backing>) {
     backing.queue.abandon();
 }
 
-#[expect(clippy::disallowed_methods, reason = "operations must not wake the thread during the delay")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "operations must not wake the thread during the delay"
+)]
 fn run(backing: &Arc<Backing>) {
     let mut committer = Committer::new(Arc::clone(backing));
     let mut delay = CommitDelay::new(Instant::now());

@@ -343,9 +343,10 @@ impl Engine for SledEngine {
                 place: place(segment),
                 why: format!("begins at offset {found}, not {base_offset}"),
             }),
-            None => {
-                Err(RecoverError::Corrupt { place: place(segment), why: "the segment is missing".into() })
-            }
+            None => Err(RecoverError::Corrupt {
+                place: place(segment),
+                why: "the segment is missing".into(),
+            }),
         }
     }
 

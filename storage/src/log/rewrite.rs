@@ -141,7 +141,10 @@ fn frame(entry: StoredEntry, edited: Option<Bytes>) -> io::Result<Frame> {
             let (span, max_timestamp) =
                 batch::summary(&edited).map_err(|error| invalid(error.to_string()))?;
             if span != header.record_count {
-                let why = format!("the replacement spans {span} offsets instead of {}", header.record_count);
+                let why = format!(
+                    "the replacement spans {span} offsets instead of {}",
+                    header.record_count
+                );
                 return Err(invalid(why));
             }
             header.max_timestamp = max_timestamp;

@@ -69,7 +69,9 @@ fn compare(batch: &RecordBatch, records: &[Record]) {
                 assert_eq!(set.records.len(), records.len(), "{codec}");
                 set.records.iter().zip(records).for_each(|(theirs, ours)| same(theirs, ours));
             }
-            Err(error) => assert!(is_stricter(records), "{codec}: kafka-protocol failed: {error:#}"),
+            Err(error) => {
+                assert!(is_stricter(records), "{codec}: kafka-protocol failed: {error:#}")
+            }
         }
     }
     if codec != Compression::Lz4 {

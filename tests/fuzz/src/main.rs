@@ -1,4 +1,4 @@
-//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/faults.md` has the
+//! Coverage-guided fuzzing of every decoder. `.ci/fuzz` builds and runs this program, and `docs/internals/fuzzing.md` has the
 //! results.
 //!
 //! ```text

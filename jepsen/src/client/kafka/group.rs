@@ -299,7 +299,10 @@ impl KafkaClient {
             // The partitions have different results, so the outcome of the commit as a whole is unknown.
             Some(row) => {
                 let error = words(ErrorCode(row.error_code));
-                Err(Failure::Info(format!("the commit failed for partition {}: {error}", row.partition_index)))
+                Err(Failure::Info(format!(
+                    "the commit failed for partition {}: {error}",
+                    row.partition_index
+                )))
             }
         }
     }

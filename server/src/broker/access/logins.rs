@@ -136,8 +136,8 @@ impl Logins {
     }
 
     fn fingerprint(&self, name: &str, password: &str) -> Fingerprint {
-        let mut mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(&self.key).expect("HMAC accepts keys of any length");
+        let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.key)
+            .expect("HMAC accepts keys of any length");
         // NUL is a safe separator, because no user name contains it.
         for part in [name.as_bytes(), b"\0", password.as_bytes()] {
             mac.update(part);

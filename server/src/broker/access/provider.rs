@@ -131,7 +131,10 @@ impl Provider {
         let place = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let description: Description = self.get(&place).await?;
         if description.issuer != *issuer {
-            return Err(format!("its discovery document names the issuer {:?}", description.issuer));
+            return Err(format!(
+                "its discovery document names the issuer {:?}",
+                description.issuer
+            ));
         }
         if !is_private(&description.jwks_uri) {
             return Err(format!("its jwks_uri {:?} is not https", description.jwks_uri));

@@ -110,7 +110,12 @@ impl Cluster {
         let (here, others) = futures::future::join(here, others).await;
         let unsettled = others.iter().filter(|answer| !matches!(answer, Ok(Ok(())))).count();
         if here.is_err() || unsettled > 0 {
-            tracing::debug!(revision, unsettled, here = here.is_ok(), "not every broker has applied the change");
+            tracing::debug!(
+                revision,
+                unsettled,
+                here = here.is_ok(),
+                "not every broker has applied the change"
+            );
         }
     }
 
@@ -135,7 +140,9 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<Changed, NotServed> {
         // Changes are serialized, so that each placement accounts for the previous ones.
-        let busy = |_elapsed| Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes");
+        let busy = |_elapsed| {
+            Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes")
+        };
         let turn = timeout_at(deadline, self.plans.turn.acquire()).await.map_err(busy)?;
         let _turn = turn.map_err(|_closed| NotServed::no_leader())?;
         loop {
@@ -202,7 +209,11 @@ impl Cluster {
         let outcome = stages::propose(&self.metadata, proposal, None, deadline).await;
         let appended = self.router.appended(&Target::metadata(Vec::new()), outcome)?;
         storage::codec::decode(&appended.answer).map_err(|error| {
-            Error::new(ErrorKind::Internal, format!("cannot decode the metadata group's response: {error}")).into()
+            Error::new(
+                ErrorKind::Internal,
+                format!("cannot decode the metadata group's response: {error}"),
+            )
+            .into()
         })
     }
 
@@ -293,7 +304,8 @@ impl Cluster {
             return Ok(Plan::Done { created: None, groups });
         }
         if let Some(node) = self.absent(image).first() {
-            let message = format!("group coordinators cannot be created until node {node} has registered");
+            let message =
+                format!("group coordinators cannot be created until node {node} has registered");
             let error = Error::new(ErrorKind::NotReady, message);
             return Err(error.with_retry_after(COORDINATORS_RETRY_AFTER));
         }
@@ -414,7 +426,9 @@ fn log_change(change: Planned<'_>, revision: u64) {
             let cause = request.cause().name();
             tracing::info!(cause, revision, "replica moves requested");
         }
-        Change::FinishMove { group, .. } => tracing::debug!(%group, revision, "replica move finished"),
+        Change::FinishMove { group, .. } => {
+            tracing::debug!(%group, revision, "replica move finished")
+        }
         Change::SetBrokerState { broker, state } => {
             tracing::info!(%broker, state = state.name(), revision, "a broker's state was set");
         }

@@ -197,7 +197,9 @@ impl Cluster {
         match self.metadata.approach(&wanted, deadline).await {
             Ok(Step::Done | Step::Settle | Step::CatchUp(_)) => {}
             Ok(step) => tracing::info!(?step, "changing the membership of the metadata group"),
-            Err(why) => tracing::debug!(why, "cannot change the membership of the metadata group yet"),
+            Err(why) => {
+                tracing::debug!(why, "cannot change the membership of the metadata group yet")
+            }
         }
     }
 
@@ -354,7 +356,8 @@ impl Cluster {
             .map(|(group, why)| format!("{} is damaged here: {why}", image.name_of(*group)));
         reasons.extend(damaged);
         // A full disk does not make the node unready, because it must serve the requests that free space.
-        reasons.extend(self.replicas.store().failure().map(|(_, why)| format!("disk failure: {why}")));
+        reasons
+            .extend(self.replicas.store().failure().map(|(_, why)| format!("disk failure: {why}")));
         if self.standing.leaving.is_cancelled() {
             reasons.push("shutting down".to_owned());
         }

@@ -360,7 +360,10 @@ impl Cluster {
         };
         let changed = self.change_and_settle(change, deadline).await?;
         changed.created.ok_or_else(|| {
-            Error::new(ErrorKind::Internal, "the controller's response does not contain the created topic")
+            Error::new(
+                ErrorKind::Internal,
+                "the controller's response does not contain the created topic",
+            )
         })
     }
 

@@ -484,7 +484,11 @@ mod tests {
             let since = image.apply(Command::MoveReplicas { placed_at, moves, cause }).unwrap();
             assert_eq!(plan(&image, &room, &request).unwrap(), [], "the request is idempotent");
             let lost = MoveRequest::Away { brokers: nodes(&[3]), to: None, cause };
-            assert_eq!(plan(&image, &room, &lost).unwrap(), [], "the damaged replica is not a spare");
+            assert_eq!(
+                plan(&image, &room, &lost).unwrap(),
+                [],
+                "the damaged replica is not a spare"
+            );
             image.apply(Command::FinishMove { group, since }).unwrap();
             assert_eq!(image.topic(&topic()).unwrap().replication_factor(), 3);
         }

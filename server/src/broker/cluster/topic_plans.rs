@@ -162,8 +162,9 @@ pub(super) fn plan_growth(
     check_partitions(name, wanted)?;
     let have = topic.partition_count();
     if wanted <= have {
-        let message =
-            format!("topic {name} has {have} partitions; the new count must be higher, but is {wanted}");
+        let message = format!(
+            "topic {name} has {have} partitions; the new count must be higher, but is {wanted}"
+        );
         return Err(Error::new(ErrorKind::InvalidSettings, message));
     }
     let (what, factor) = (format!("topic {name}"), topic.replication_factor());

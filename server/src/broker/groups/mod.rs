@@ -373,7 +373,10 @@ impl ConsumerGroups {
         }
         Box::pin(self.cluster.change_and_settle(Change::CreateCoordinators, deadline)).await?;
         known().ok_or_else(|| {
-            Error::new(ErrorKind::NotReady, "the coordinators were created, but this node's metadata does not show them yet")
+            Error::new(
+                ErrorKind::NotReady,
+                "the coordinators were created, but this node's metadata does not show them yet",
+            )
         })
     }
 }

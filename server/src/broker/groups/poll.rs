@@ -60,7 +60,11 @@ impl Read {
     /// If `next` is outside the readable range, because the group would then skip records.
     fn step(&self, next: u64) -> Option<Advance> {
         let (from, end) = (self.found.from, self.found.tail.high_watermark);
-        assert!((from..=end).contains(&next), "{}: offset {next} is outside {from}..{end}", self.at);
+        assert!(
+            (from..=end).contains(&next),
+            "{}: offset {next} is outside {from}..{end}",
+            self.at
+        );
         let moves = next > from || self.before != Some(from);
         moves.then(|| Advance { at: self.at.clone(), before: self.before, from, next })
     }

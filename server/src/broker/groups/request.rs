@@ -41,7 +41,8 @@ impl OffsetReset {
             .into_iter()
             .find(|reset| reset.as_str() == name)
             .ok_or_else(|| {
-                let message = format!("auto.offset.reset={name:?}: expected earliest, latest or none");
+                let message =
+                    format!("auto.offset.reset={name:?}: expected earliest, latest or none");
                 Error::new(ErrorKind::InvalidRequest, message)
             })
     }

@@ -418,7 +418,9 @@ impl Serving<'_> {
         match delivery {
             Delivery::Server => Ok((term, group)),
             Delivery::Client => {
-                let message = format!("member {member} joined with delivery=client, so it must fetch records itself");
+                let message = format!(
+                    "member {member} joined with delivery=client, so it must fetch records itself"
+                );
                 Err(Error::new(ErrorKind::InvalidRequest, message).into())
             }
         }

@@ -43,7 +43,9 @@ impl ConsumerGroups {
         let tail = self.replicas.tail_by(&at.topic, at.partition, Freshness::Leader, deadline);
         Box::pin(tail)
             .await
-            .inspect_err(|error| tracing::debug!(partition = %at, %error, "cannot get the high watermark"))
+            .inspect_err(
+                |error| tracing::debug!(partition = %at, %error, "cannot get the high watermark"),
+            )
             .ok()
             .map(|tail| tail.high_watermark)
     }

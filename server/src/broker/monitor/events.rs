@@ -153,7 +153,10 @@ impl Monitor {
                 format!("node {node} has lost contact with the metadata quorum"),
             ),
             (false, true) => {
-                events.add("quorum-back", format!("node {node} is in contact with the metadata quorum"));
+                events.add(
+                    "quorum-back",
+                    format!("node {node} is in contact with the metadata quorum"),
+                );
             }
             (true, true) | (false, false) => {}
         }

@@ -62,8 +62,11 @@ impl Bound {
         let count = u32::try_from(count.min(self.max)).unwrap_or(u32::MAX);
         Arc::clone(&self.free).try_acquire_many_owned(count).map_err(|_full| {
             let Self { max, what, .. } = self;
-            Error::new(ErrorKind::Busy, format!("this broker is at its limit of {max} {what} in flight"))
-                .with_retry_after(RETRY_AFTER)
+            Error::new(
+                ErrorKind::Busy,
+                format!("this broker is at its limit of {max} {what} in flight"),
+            )
+            .with_retry_after(RETRY_AFTER)
         })
     }
 }

@@ -201,7 +201,10 @@ impl<'a> Append<'a> {
         let has_own = trace.is_some() && headers.clone().any(|(name, _)| name == TRACE_PARENT);
         let trace = trace.as_deref().filter(|_| !has_own);
         let trace = trace.map(|trace| (TRACE_PARENT, Some(trace.as_bytes())));
-        #[expect(clippy::map_identity, reason = "it shortens the headers' lifetime to that of the trace")]
+        #[expect(
+            clippy::map_identity,
+            reason = "it shortens the headers' lifetime to that of the trace"
+        )]
         let headers = headers.clone().map(|(name, value)| (name, value)).chain(trace);
         let lane = lane_of(&mut self.lanes, partition);
         let timestamp = record.timestamp.unwrap_or(self.now_ms);

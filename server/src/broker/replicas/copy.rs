@@ -182,7 +182,9 @@ fn missing(
         let [first, next] =
             [batch.base_offset(), batch.next_offset()].map(|at| u64::try_from(at).unwrap_or(0));
         if first < before {
-            let message = format!("{name}: a batch starts at offset {first}, but the previous batch ends at {before}");
+            let message = format!(
+                "{name}: a batch starts at offset {first}, but the previous batch ends at {before}"
+            );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         before = next;
@@ -197,7 +199,8 @@ fn missing(
             return Err(error.with_range(ends.log_start, end));
         }
         if first - end > HOLES_MAX * u64::from(HOLE_MAX) {
-            let message = format!("{name} ends at offset {end}; the gap to offset {first} is too large");
+            let message =
+                format!("{name} ends at offset {end}; the gap to offset {first} is too large");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         while end < first {

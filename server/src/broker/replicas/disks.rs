@@ -146,11 +146,8 @@ impl Replicas {
         }
         let disks: Vec<String> =
             full.iter().filter_map(|node| Some(describe(*node, self.disk_of(*node)?))).collect();
-        let message = format!(
-            "{}: {}; trim or delete topics to free space",
-            target.name,
-            disks.join(", ")
-        );
+        let message =
+            format!("{}: {}; trim or delete topics to free space", target.name, disks.join(", "));
         Err(Error::new(ErrorKind::DiskFull, message).with_retry_after(RETRY_AFTER))
     }
 }

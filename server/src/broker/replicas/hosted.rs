@@ -147,7 +147,10 @@ impl Replicas {
         deadline: Instant,
     ) -> Result<(), Error> {
         let late = |_elapsed| {
-            Error::new(ErrorKind::ReadTimedOut, format!("timed out applying metadata revision {revision}"))
+            Error::new(
+                ErrorKind::ReadTimedOut,
+                format!("timed out applying metadata revision {revision}"),
+            )
         };
         let gone = || Error::new(ErrorKind::ShuttingDown, "this broker is shutting down");
         let mut images = self.router.images();

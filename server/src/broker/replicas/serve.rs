@@ -176,7 +176,10 @@ impl Serve<TrimLog> for Replicas {
     ) -> Result<LogEnds, NotServed> {
         let (partition, topic) = self.partition(target)?;
         if topic.settings.is_compacted_only() {
-            let message = format!("{} cannot be trimmed: cleanup.policy=compact removes records by key only", target.name);
+            let message = format!(
+                "{} cannot be trimmed: cleanup.policy=compact removes records by key only",
+                target.name
+            );
             return Err(Error::new(ErrorKind::PolicyViolation, message).into());
         }
         let refused = |refused| self.router.refused(target, refused);
@@ -232,7 +235,10 @@ impl Replicas {
         let image = self.router.image();
         let others = image.placed(target.group).is_some_and(|placed| placed.replicas.len() > 1);
         let (kind, so) = if others {
-            (ErrorKind::NotEnoughReplicas, " on this broker, and too few other replicas are in sync to take over")
+            (
+                ErrorKind::NotEnoughReplicas,
+                " on this broker, and too few other replicas are in sync to take over",
+            )
         } else {
             (ErrorKind::PartitionBroken, "")
         };

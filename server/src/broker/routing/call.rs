@@ -250,7 +250,8 @@ pub(in crate::broker) fn reread_reply<C: Call>(body: Bytes) -> io::Result<Vec<u8
 
 /// Returns the error for a request that cannot be decoded.
 pub(in crate::broker) fn unreadable(from: NodeId, why: &impl std::fmt::Display) -> NotServed {
-    Error::new(ErrorKind::InvalidRequest, format!("cannot decode a call from node {from}: {why}")).into()
+    Error::new(ErrorKind::InvalidRequest, format!("cannot decode a call from node {from}: {why}"))
+        .into()
 }
 
 #[cfg(test)]

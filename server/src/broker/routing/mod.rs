@@ -313,8 +313,9 @@ impl Router {
         };
         asks.turned_out(Stage::Forward);
         drop(place);
-        let (elsewhere, reply) = call::decode_reply(reply)
-            .map_err(|error| CallError::Unanswered { to, why: format!("cannot decode its response: {error}") })?;
+        let (elsewhere, reply) = call::decode_reply(reply).map_err(|error| {
+            CallError::Unanswered { to, why: format!("cannot decode its response: {error}") }
+        })?;
         stages::note_elsewhere((to, group), now.into_std(), &elsewhere);
         Ok(reply)
     }

@@ -34,7 +34,8 @@ impl Router {
                 Error::new(ErrorKind::EndMoved, message).with_range(start, end.get()).into()
             }
             NotAppended::Busy => {
-                let message = format!("{}: too many bytes are waiting to be committed", target.name);
+                let message =
+                    format!("{}: too many bytes are waiting to be committed", target.name);
                 Error::new(ErrorKind::Busy, message).with_retry_after(BUSY_RETRY_AFTER).into()
             }
             NotAppended::Broken(why) => self.broken_here(target, &why),

@@ -195,7 +195,11 @@ mod tests {
         };
         let mut search = Search::default();
         for error in [&full, &busy] {
-            assert_eq!(settled(&search, error, false), Some(error.kind), "there was only one attempt");
+            assert_eq!(
+                settled(&search, error, false),
+                Some(error.kind),
+                "there was only one attempt"
+            );
         }
         search.note(unanswered(), None, Repeat::DoesOnce);
         assert_eq!(settled(&search, &full, true), Some(ErrorKind::RecordTooLarge));

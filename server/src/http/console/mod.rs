@@ -131,7 +131,10 @@ impl Console {
     /// Rejects requests for the files of a disabled console, and modifying requests from a read-only console.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
         if self.access == ConsoleAccess::Off && request.uri().path().starts_with(CONSOLE) {
-            return Err(Error::new(ErrorKind::NotFound, "the console is disabled on this node (--console)"));
+            return Err(Error::new(
+                ErrorKind::NotFound,
+                "the console is disabled on this node (--console)",
+            ));
         }
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
         let only_reads = self.access != ConsoleAccess::On && request.headers().contains_key(MARK);
@@ -149,7 +152,8 @@ impl Page {
         let written = encoder.write_all(&plain).and_then(|()| encoder.finish());
         let gzip = written.expect("writing to a Vec cannot fail").into();
         let tag = BASE64.encode(Sha256::digest(&plain));
-        let tag = HeaderValue::try_from(format!("\"{tag}\"")).expect("quoted base64 is a valid header value");
+        let tag = HeaderValue::try_from(format!("\"{tag}\""))
+            .expect("quoted base64 is a valid header value");
         Self { media, plain, gzip, tag }
     }
 

@@ -109,7 +109,8 @@ fn slow_requests(to: &mut DescriptorEncoder<'_>, monitor: &Monitor) -> Result<()
     }
     let (sent, dropped) = monitor.traces();
     counter(to, "traces_sent", "Requests whose traces were sent", sent)?;
-    let help = "Requests whose traces were dropped because the trace collector is slow or unreachable";
+    let help =
+        "Requests whose traces were dropped because the trace collector is slow or unreachable";
     counter(to, "traces_dropped", help, dropped)
 }
 
@@ -170,8 +171,10 @@ fn storage(to: &mut DescriptorEncoder<'_>, counters: &storage::Counters) -> Resu
     let (total, help) =
         (ConstCounter::new(seconds(flushes.sum_ns)), "Time spent in flushes to disk");
     total.encode(to.encode_descriptor("storage_flush_time", help, unit, total.metric_type())?)?;
-    let (max, help) =
-        (ConstGauge::new(seconds(barrier_ns_max)), "Duration of the longest flush since the node started");
+    let (max, help) = (
+        ConstGauge::new(seconds(barrier_ns_max)),
+        "Duration of the longest flush since the node started",
+    );
     max.encode(to.encode_descriptor("storage_flush_time_max", help, unit, max.metric_type())?)?;
     gauge(to, "storage_queue_operations", "Writes queued for the commit thread", queue_depth)?;
     gauge(to, "storage_queue_bytes", "Payload bytes queued for the commit thread", queue_bytes)?;
@@ -197,8 +200,18 @@ fn disk(to: &mut DescriptorEncoder<'_>, figures: &Metrics) -> Result<(), fmt::Er
     gauge(to, "storage_disk_total_bytes", "Size of the disk that holds the data directory", total)?;
     gauge(to, "storage_disk_free_bytes", "Free bytes on the data disk", free)?;
     gauge(to, "storage_disk_reserve_bytes", "Bytes held in reserve on the data disk", reserve)?;
-    gauge(to, "storage_disk_full_below_bytes", "Free bytes below which the node rejects new records", least)?;
-    gauge(to, "storage_disk_state", "State of the data disk: 0 is ample free space, 1 is low, 2 is full", state)?;
+    gauge(
+        to,
+        "storage_disk_full_below_bytes",
+        "Free bytes below which the node rejects new records",
+        least,
+    )?;
+    gauge(
+        to,
+        "storage_disk_state",
+        "State of the data disk: 0 is ample free space, 1 is low, 2 is full",
+        state,
+    )?;
     gauge(to, "storage_damaged_logs", "Logs that are partly unreadable", wide(figures.damaged))
 }
 

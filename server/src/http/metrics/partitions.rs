@@ -16,7 +16,9 @@ const FIGURES: [Figure; 5] = [
     ("partition_high_watermark", "The offset after the last committed record", |it| {
         it.high_watermark
     }),
-    ("partition_leader_epoch", "The leader epoch (Raft term) of the partition", |it| it.leader_epoch),
+    ("partition_leader_epoch", "The leader epoch (Raft term) of the partition", |it| {
+        it.leader_epoch
+    }),
     ("partition_replicas", "Replicas of the partition", |it| it.replicas),
     ("partition_in_sync_replicas", "In-sync replicas of the partition", |it| it.in_sync),
 ];

@@ -32,7 +32,11 @@ impl Collector for ProcessMetrics {
         let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         for (name, help, value) in [
-            ("process_start_time_seconds", "Start time of this process, in seconds since the Unix epoch", self.started),
+            (
+                "process_start_time_seconds",
+                "Start time of this process, in seconds since the Unix epoch",
+                self.started,
+            ),
             ("process_open_fds", "Open file descriptors", count(open)),
             ("process_max_fds", "Maximum number of open file descriptors", count(descriptors())),
             ("process_resident_memory_bytes", "Resident memory of this process", resident),

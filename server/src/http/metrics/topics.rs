@@ -25,18 +25,24 @@ const FIGURES: [Figure; 7] = [
         MetricType::Counter,
         |topic| topic.produced_records,
     ),
-    ("topic_produced_bytes", "Bytes of the batches appended to partitions that this node leads", MetricType::Counter, |topic| {
-        topic.produced_bytes
-    }),
+    (
+        "topic_produced_bytes",
+        "Bytes of the batches appended to partitions that this node leads",
+        MetricType::Counter,
+        |topic| topic.produced_bytes,
+    ),
     (
         "topic_fetched_records",
         "Records in the batches that were read from this node",
         MetricType::Counter,
         |topic| topic.fetched_records,
     ),
-    ("topic_fetched_bytes", "Bytes of the batches that were read from this node", MetricType::Counter, |topic| {
-        topic.fetched_bytes
-    }),
+    (
+        "topic_fetched_bytes",
+        "Bytes of the batches that were read from this node",
+        MetricType::Counter,
+        |topic| topic.fetched_bytes,
+    ),
     ("topic_log_bytes", "Bytes of the topic's replicas on this node", MetricType::Gauge, |topic| {
         topic.log_bytes
     }),
@@ -95,7 +101,8 @@ impl Collector for TopicMetrics {
         let untold =
             topics.iter().any(|topic| topic.topic == OTHERS) || lags.len() > LAG_SERIES_MAX;
         let gauge = ConstGauge::new(i64::from(untold));
-        let help = "Whether some topics or groups have no series of their own because of the series limit";
+        let help =
+            "Whether some topics or groups have no series of their own because of the series limit";
         gauge.encode(to.encode_descriptor("series_left_out", help, None, MetricType::Gauge)?)
     }
 }

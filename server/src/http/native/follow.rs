@@ -138,7 +138,9 @@ fn go_on(fetches: &mut [Fetch], seen: &Seen<u32>) -> Result<(), Error> {
     for (partition, next) in &seen.0 {
         let fetch = fetches.iter_mut().find(|fetch| fetch.partition.0 == *partition);
         let fetch = fetch.ok_or_else(|| {
-            let message = format!("Last-Event-ID names partition {partition}, which this request does not read");
+            let message = format!(
+                "Last-Event-ID names partition {partition}, which this request does not read"
+            );
             Error::new(ErrorKind::InvalidRequest, message)
         })?;
         fetch.from = FetchFrom::Offset(*next);
@@ -268,7 +270,8 @@ impl Follow {
             .collect();
         // All fetches have the same timeout, so the first empty result means that a heartbeat is due.
         let first = reads.next().await;
-        first.unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "the stream has no partitions")))
+        first
+            .unwrap_or_else(|| Err(Error::new(ErrorKind::Internal, "the stream has no partitions")))
     }
 
     /// Returns the next chunk for a stream at the end of a single partition, shared with other streams at the same

@@ -256,13 +256,15 @@ fn offsets(sent: &AppendResult, acks: Acks, counts: &[u32]) -> BytesMut {
             Ok(Some(offset)) => write!(put, "{{\"partition\":{partition},\"offset\":{offset}"),
             Ok(None) => write!(put, "{{\"partition\":{partition},\"offset\":null"),
             Err(error) => {
-                serde_json::to_writer(put, &RecordError::of(partition, error)).expect("a record error serializes to JSON");
+                serde_json::to_writer(put, &RecordError::of(partition, error))
+                    .expect("a record error serializes to JSON");
                 continue;
             }
         };
         written.expect("writing to a buffer cannot fail");
         if let Some(count) = count {
-            write!((&mut to).writer(), ",\"records\":{count}").expect("writing to a buffer cannot fail");
+            write!((&mut to).writer(), ",\"records\":{count}")
+                .expect("writing to a buffer cannot fail");
         }
         if duplicate {
             to.put_slice(b",\"duplicate\":true");

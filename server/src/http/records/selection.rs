@@ -55,7 +55,8 @@ pub(in crate::http) fn few(count: usize) -> Result<(), Error> {
     if count <= SUBSCRIBED_MAX {
         return Ok(());
     }
-    let message = format!("{count} topics or partitions; a request may name at most {SUBSCRIBED_MAX}");
+    let message =
+        format!("{count} topics or partitions; a request may name at most {SUBSCRIBED_MAX}");
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
 

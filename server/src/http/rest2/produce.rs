@@ -119,5 +119,8 @@ async fn produce(
         }
     });
     let answer = Answer { offsets: offsets.collect(), key_schema_id: None, value_schema_id: None };
-    Ok(typed(answered_as.name(), serde_json::to_vec(&answer).expect("a response body serializes to JSON")))
+    Ok(typed(
+        answered_as.name(),
+        serde_json::to_vec(&answer).expect("a response body serializes to JSON"),
+    ))
 }

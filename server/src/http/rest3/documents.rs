@@ -68,8 +68,10 @@ impl Documents {
                 }
                 _ if self.depth > 0 || byte.is_ascii_whitespace() => {}
                 _ => {
-                    let message =
-                        format!("a record must be an object, which cannot begin with {:?}", char::from(byte));
+                    let message = format!(
+                        "a record must be an object, which cannot begin with {:?}",
+                        char::from(byte)
+                    );
                     return Err(Error::new(ErrorKind::MalformedJson, message));
                 }
             }

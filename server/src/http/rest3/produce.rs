@@ -117,8 +117,10 @@ pub(super) async fn batch(
     media::check_document(&head.headers)?;
     state.broker.cluster().topic(&topic)?;
     let received = body::receive(&state, &head, body).await?;
-    let ProduceBatchRequest { entries } = objects::from_slice(text(&received.bytes)?)
-        .map_err(|error| Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}")))?;
+    let ProduceBatchRequest { entries } =
+        objects::from_slice(text(&received.bytes)?).map_err(|error| {
+            Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
+        })?;
     let count = entries.len();
     let ids: Vec<String> = entries.iter().filter_map(|entry| entry.id.clone()).collect();
     if count == 0 || ids.iter().collect::<BTreeSet<_>>().len() < count {
@@ -234,7 +236,8 @@ impl Coming {
         }
         let mut to = BytesMut::new();
         for report in reports {
-            serde_json::to_writer((&mut to).writer(), &report.into_value()).expect("JSON values serialize");
+            serde_json::to_writer((&mut to).writer(), &report.into_value())
+                .expect("JSON values serialize");
             to.put_slice(b"\r\n");
         }
         Some((to.freeze(), self))
@@ -268,7 +271,10 @@ impl Coming {
                     return self.documents.finish();
                 }
                 Some(Ok(Some(chunk))) => chunk.map_err(|error| {
-                    Error::new(ErrorKind::InvalidRequest, format!("reading the body failed: {error}"))
+                    Error::new(
+                        ErrorKind::InvalidRequest,
+                        format!("reading the body failed: {error}"),
+                    )
                 })?,
             };
             let (held, most) =

@@ -58,9 +58,9 @@ pub(in crate::kafka) async fn heartbeat(
 }
 
 async fn beat(client: &Client, version: i16, request: Request) -> Result<Response, Refused> {
-    let group = client
-        .group(&request.group_id, Operation::Read)
-        .map_err(|error| (error, format!("invalid or unauthorized group {:?}", request.group_id)))?;
+    let group = client.group(&request.group_id, Operation::Read).map_err(|error| {
+        (error, format!("invalid or unauthorized group {:?}", request.group_id))
+    })?;
     check(&request)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
     if let Some(topic) = topics.find(|topic| !client.may_topic(topic, Operation::Describe)) {

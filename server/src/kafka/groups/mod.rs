@@ -49,7 +49,10 @@ async fn find(
     key: &str,
 ) -> Result<Address, (ErrorCode, Option<String>)> {
     if !(GROUP..=SHARE).contains(&kind) {
-        return Err((ErrorCode::INVALID_REQUEST, Some(format!("unknown coordinator key type {kind}"))));
+        return Err((
+            ErrorCode::INVALID_REQUEST,
+            Some(format!("unknown coordinator key type {kind}")),
+        ));
     }
     if kind != GROUP {
         let message =

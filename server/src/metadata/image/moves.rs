@@ -185,7 +185,9 @@ impl Image {
             for node in replicas {
                 self.check_known(*node)?;
                 if lost.contains(node) {
-                    return rejected(format!("broker {node} is lost and cannot be assigned replicas"));
+                    return rejected(format!(
+                        "broker {node} is lost and cannot be assigned replicas"
+                    ));
                 }
             }
         }

@@ -56,7 +56,8 @@ impl NameChange {
                     names.keys().filter(|path| path.starts_with(from)).cloned().collect();
                 for path in moved {
                     let node = names.remove(&path).expect("it was just listed");
-                    let inside = path.strip_prefix(from).expect("the path is under the renamed one");
+                    let inside =
+                        path.strip_prefix(from).expect("the path is under the renamed one");
                     // Joining an empty path would leave a trailing slash.
                     let goal =
                         if inside.as_os_str().is_empty() { to.clone() } else { to.join(inside) };

@@ -382,7 +382,10 @@ impl Engine for SegmentEngine {
         match self.slot(segment)? {
             Slot::Active(active) => active.write(frames),
             Slot::Sealed(sealed) => {
-                let text = format!("{}: the segment is sealed and accepts no writes", sealed.path.display());
+                let text = format!(
+                    "{}: the segment is sealed and accepts no writes",
+                    sealed.path.display()
+                );
                 Err(io::Error::new(io::ErrorKind::InvalidInput, text))
             }
         }

@@ -72,7 +72,9 @@ impl Seen {
     pub(super) fn decide(&self) -> Verdict {
         if let Some(claim) = self.claim.filter(|claim| *claim >= self.missing) {
             let (what, missing) = (self.stop.describe(), self.missing);
-            let why = format!("{what} where entry {missing} was durable (entries up to {claim} were durable)");
+            let why = format!(
+                "{what} where entry {missing} was durable (entries up to {claim} were durable)"
+            );
             return Verdict::Refuse { why };
         }
         match self.stop {

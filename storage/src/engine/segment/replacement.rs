@@ -58,7 +58,9 @@ impl<'a> Replacement<'a> {
 
     fn refuse(&self, found: Index) -> io::Error {
         let (segment, next) = (self.segment.first, self.next);
-        let text = format!("replacing segment {segment}: entry {found} does not match the next index {next}");
+        let text = format!(
+            "replacing segment {segment}: entry {found} does not match the next index {next}"
+        );
         io::Error::new(io::ErrorKind::InvalidInput, text)
     }
 }

@@ -88,7 +88,9 @@ impl CommitIn {
     fn read(self) -> Result<NewOffset, Error> {
         let Self { topic, partition, offset, metadata, leader_epoch } = self;
         if i64::try_from(offset).is_err() {
-            let message = format!("offset {offset} of {topic}-{partition} exceeds the largest possible offset");
+            let message = format!(
+                "offset {offset} of {topic}-{partition} exceeds the largest possible offset"
+            );
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         Ok(NewOffset { at: place_at(&topic, partition)?, offset, metadata, leader_epoch })

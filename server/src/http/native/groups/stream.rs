@@ -119,7 +119,8 @@ pub(super) async fn stream(
     Carrier(wire, budget, who): Carrier,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let framing = Framing::of(Media::accepted(&headers, OFFERED)?).expect("every offered type is a stream format");
+    let framing = Framing::of(Media::accepted(&headers, OFFERED)?)
+        .expect("every offered type is a stream format");
     let resumed = Seen::<Spot>::of(&headers, asks.last_event_id.as_deref())?.unwrap_or_default();
     let bytes_max = PollParams::bytes_max(asks.max_bytes, &state)?;
     let records_max = asks.max_records.unwrap_or(u64::MAX);

@@ -53,7 +53,9 @@ pub(super) async fn assign(
     let wants = subscription(None, None, Some(&partitions))?;
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
     if !now.topics.is_empty() || now.topic_pattern.is_some() {
-        let message = format!("instance {member} has a subscription, so it cannot also be assigned partitions");
+        let message = format!(
+            "instance {member} has a subscription, so it cannot also be assigned partitions"
+        );
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     if let Some(wants) = wants {

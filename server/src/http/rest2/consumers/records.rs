@@ -60,7 +60,8 @@ pub(super) async fn poll(
     let form = form(&view);
     let answered_as = accepted(&headers, form)?;
     if view.topics.is_empty() && view.topic_pattern.is_none() && view.manual.is_empty() {
-        let message = format!("instance {member} is neither subscribed to topics nor assigned partitions");
+        let message =
+            format!("instance {member} is neither subscribed to topics nor assigned partitions");
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let said = view.settings.get(REQUEST_TIMEOUT).and_then(|ms| ms.parse().ok());

@@ -61,7 +61,9 @@ pub(super) async fn subscribe(
     who.check_reads(&state, &wants)?;
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
     if !now.manual.is_empty() {
-        let message = format!("instance {member} has manually assigned partitions, so it cannot also subscribe");
+        let message = format!(
+            "instance {member} has manually assigned partitions, so it cannot also subscribe"
+        );
         return Err(Error::new(ErrorKind::IllegalState, message));
     }
     let deadline = state.deadline(None)?;

@@ -5,7 +5,7 @@ type Excuse struct {
 	Place, Kafka, Ottla, Why string
 }
 
-// meant are differences by intention; docs/kafka.md tells users of those that they notice.
+// meant are differences by intention; docs/reference/kafka-compatibility.md tells users of those that they notice.
 var meant = []Excuse{
 	{"api_versions/*: ApiKeys[*]", "there", "nothing",
 		"what is not served is not offered: transactions, tokens, share and streams groups"},

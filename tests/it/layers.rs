@@ -1,0 +1,167 @@
+//! Checks the dependency rules between crates and between the server's layers.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The layers of `server/src/`, lowest first. A module may use its own layer and lower ones.
+const LAYERS: &[(u32, &[&str])] = &[
+    (2, &["config", "error", "tasks", "process", "callers", "stages"]),
+    (3, &["partition", "retention", "producers", "compaction", "security"]),
+    (4, &["metadata", "coordinator"]),
+    (5, &["broker"]),
+    (6, &["http", "kafka"]),
+    (7, &["server"]),
+];
+
+struct Source {
+    path: PathBuf,
+    text: String,
+}
+
+impl Source {
+    /// Returns the numbered lines before the unit tests, without comments.
+    fn code(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.text
+            .lines()
+            .enumerate()
+            .take_while(|(_, line)| !line.starts_with("#[cfg(test)]"))
+            .filter(|(_, line)| !line.trim_start().starts_with("//"))
+            .map(|(number, line)| (number + 1, line))
+    }
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn sources(folders: &[&str]) -> Vec<Source> {
+    let mut found = Vec::new();
+    let mut folders: Vec<PathBuf> = folders.iter().map(|folder| root().join(folder)).collect();
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).into_iter().flatten() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let text = fs::read_to_string(&path).unwrap();
+                let path = path.strip_prefix(root()).unwrap().to_owned();
+                found.push(Source { path, text });
+            }
+        }
+    }
+    assert!(!found.is_empty(), "no sources found below {}", root().display());
+    found
+}
+
+fn layer_of(module: &str) -> Option<u32> {
+    LAYERS.iter().find(|(_, modules)| modules.contains(&module)).map(|(layer, _)| *layer)
+}
+
+fn assert_none(broken: &[String], rule: &str) {
+    assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
+}
+
+#[test]
+fn server_modules_do_not_import_higher_layers() {
+    let mut broken = Vec::new();
+    for source in sources(&["server/src"]) {
+        let inside = source.path.strip_prefix("server/src").unwrap();
+        let first = inside.components().next().unwrap().as_os_str().to_str().unwrap();
+        let module = first.strip_suffix(".rs").unwrap_or(first);
+        if module == "lib" {
+            continue;
+        }
+        let Some(layer) = layer_of(module) else {
+            broken.push(format!("{}: is in no layer; add it to LAYERS", source.path.display()));
+            continue;
+        };
+        for (line, text) in source.code() {
+            for used in text.split("crate::").skip(1) {
+                let used: String =
+                    used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+                if layer_of(&used).is_some_and(|other| other > layer) {
+                    broken.push(format!("{}:{line}: uses {used}", source.path.display()));
+                }
+            }
+        }
+    }
+    assert_none(&broken, "a module imports a higher layer");
+}
+
+#[test]
+fn crates_do_not_use_forbidden_dependencies() {
+    let mut broken = Vec::new();
+    let forbidden: &[(&str, &[&str])] = &[
+        ("protocol/src", &["openraft", "tokio", "axum", "reqwest", "storage::", "raft::"]),
+        ("storage/src", &["openraft", "tokio", "axum", "raft::"]),
+        ("raft/src", &["axum", "sled::", "server::"]),
+        ("client/src", &["openraft", "sled::", "axum", "storage::", "raft::", "server::"]),
+        ("server/src", &["openraft::", "sled::"]),
+        ("src", &["openraft::", "sled::"]),
+    ];
+    for (folder, words) in forbidden {
+        for source in sources(&[folder]) {
+            for (line, text) in source.code() {
+                for word in *words {
+                    if text.contains(&format!("use {word}")) || text.contains(&format!(" {word}::"))
+                    {
+                        broken.push(format!("{}:{line}: {word}", source.path.display()));
+                    }
+                }
+            }
+        }
+    }
+    assert_none(&broken, "a crate uses a forbidden dependency");
+}
+
+#[test]
+fn the_rest_proxy_dialects_do_not_import_the_native_one() {
+    let mut broken = Vec::new();
+    for source in
+        sources(&["server/src/http/rest2", "server/src/http/rest3", "server/src/http/records"])
+    {
+        for (line, text) in source.code() {
+            if text.contains("native::") || text.contains("http::native") {
+                broken.push(format!("{}:{line}", source.path.display()));
+            }
+        }
+    }
+    assert_none(&broken, "code shared between dialects belongs in server/src/http/records");
+}
+
+#[test]
+fn only_the_codec_uses_bincode() {
+    let broken: Vec<String> =
+        sources(&["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src"])
+            .iter()
+            .filter(|source| source.path != Path::new("storage/src/codec.rs"))
+            .flat_map(|source| source.code().map(move |(line, text)| (source, line, text)))
+            .filter(|(_, _, text)| text.contains("bincode::"))
+            .map(|(source, line, _)| format!("{}:{line}", source.path.display()))
+            .collect();
+    assert_none(&broken, "bincode outside storage/src/codec.rs");
+}
+
+#[test]
+fn the_client_does_not_depend_on_the_server() {
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "--package", "client", "--edges", "normal", "--prefix", "none", "--offline"])
+        .current_dir(root())
+        .output()
+        .unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let tree = String::from_utf8(tree.stdout).unwrap();
+    assert!(tree.contains("reqwest"), "unexpected dependency tree: {tree}");
+    let broken: Vec<String> = tree
+        .lines()
+        .filter(|line| {
+            let package = line.split(' ').next().unwrap_or_default();
+            let server =
+                ["axum", "ottla", "openraft", "raft", "server", "sled", "storage", "utoipa"];
+            server.contains(&package)
+        })
+        .map(str::to_owned)
+        .collect();
+    assert_none(&broken, "the client depends on a part of the server");
+}
