@@ -1,0 +1,248 @@
+//! Runs the shell examples of the manual against real clusters.
+
+use super::{pages, read};
+use crate::harness::demo::Demo;
+use crate::harness::{Cluster, eventually};
+use crate::moves::nodes;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+/// Returns the commands in the shell examples of a page, with continuation lines joined and comments removed.
+fn commands(page: &str) -> Vec<String> {
+    let mut commands = Vec::new();
+    for (number, part) in page.split("```").enumerate() {
+        let Some(script) = part.strip_prefix("sh\n").filter(|_| number % 2 == 1) else { continue };
+        let script = script.replace("\\\n", " ");
+        let lines = script.lines().map(|line| line.split("  #").next().unwrap().trim());
+        commands.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
+    }
+    commands
+}
+
+#[test]
+fn every_documented_command_parses() {
+    let mut wrong = Vec::new();
+    let mut count = 0;
+    for (path, page) in pages() {
+        for line in commands(&page) {
+            // A pipeline has several commands, and `>` is followed by a file name.
+            for command in line.split(" | ").filter_map(|part| part.trim().strip_prefix("ottla ")) {
+                let command = command.split(" > ").next().unwrap();
+                let words = command.split_whitespace();
+                let Output { status, stderr, .. } = Command::new(env!("CARGO_BIN_EXE_ottla"))
+                    .args(words)
+                    .arg("--help")
+                    .stdin(Stdio::null())
+                    .output()
+                    .unwrap();
+                count += 1;
+                if !status.success() {
+                    let why = String::from_utf8_lossy(&stderr).into_owned();
+                    wrong.push(format!("{path}: ottla {command}: {why}"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(count > 20, "only {count} commands were found");
+}
+
+/// Groups of pages whose commands run as one script, in this order, each with a text that the output must contain.
+const SCRIPTS: &[(&[&str], &str)] = &[
+    (&["README.md"], r#"\"count\":2"#),
+    (&["docs/start/tutorial.md"], "milk"),
+    (&["docs/develop/http.md"], "retry: 1000"),
+    (&["docs/develop/http-consumers.md"], r#""lag":"#),
+    (&["docs/develop/rest-proxy.md"], "base_uri"),
+    (&["docs/concepts/consumer-groups.md"], "offset-retention-ms"),
+    (&["docs/develop/command-line.md"], "COMMITTED"),
+    (&["docs/operate/console.md"], r#""end":"all""#),
+    (&["docs/operate/monitoring.md"], "trace-every"),
+    (
+        &["docs/operate/deploy.md", "docs/operate/configuration.md", "docs/operate/upgrades.md"],
+        "feature level",
+    ),
+    (&["docs/operate/backup.md"], "restored"),
+    (&["docs/operate/mirror.md"], "promoted"),
+];
+
+/// A shell function that prints the first line of an endless command and then stops it.
+const FIRST_LINE: &str =
+    r#"first_line() { exec 3< <(exec "$@"); read -r line <&3; kill $!; echo "$line"; }"#;
+
+/// Adapts a documented command to the test. Returns `None` for the commands that build the binary, start the demo and
+/// select the cluster, because the test does that itself.
+fn adapt(command: &str) -> Option<String> {
+    if ["cargo ", "ottla demo", "export OTTLA"].iter().any(|done| command.starts_with(done)) {
+        return None;
+    }
+    Some(match command {
+        "ottla top" => "ottla top --once".to_owned(),
+        _ if command.starts_with("curl -N") => format!("{{ {command} || true; }} | head -n 1"),
+        _ if command.contains("--follow") || command.contains("--watch") => {
+            format!("first_line {command}")
+        }
+        // The example hosts do not exist, so only the settings are checked.
+        _ if command.starts_with("ottla server") => format!("{command} --check"),
+        _ if command.starts_with("ottla mirror --from") => format!("{command} --once"),
+        _ if command.starts_with("ottla bench") => shortened(command),
+        // Without the flag, the consumer would never exit.
+        _ if command.contains("ottla consume") && !command.contains("--no-follow") => {
+            format!("{command} --no-follow")
+        }
+        _ => command.to_owned(),
+    })
+}
+
+/// Shortens a benchmark command to a few seconds.
+fn shortened(command: &str) -> String {
+    let mut words: Vec<&str> = command.split(' ').collect();
+    for at in 1..words.len() {
+        words[at] = match words[at - 1] {
+            "--duration" => "1s",
+            "--records" => "10000",
+            "--times" => "1",
+            "--size" => "16MiB",
+            _ => words[at],
+        };
+    }
+    let has_end = words.contains(&"--duration") || ["work", "failover"].contains(&words[2]);
+    words.join(" ") + if has_end { "" } else { " --duration 1s" }
+}
+
+/// Returns the adapted commands of the pages.
+fn script(pages: &[&str]) -> Vec<String> {
+    pages.iter().flat_map(|page| commands(&read(page))).filter_map(|it| adapt(&it)).collect()
+}
+
+/// Runs commands in a shell and returns their output. The `OTTLA` variable can select another binary.
+fn run_script(
+    commands: &[String],
+    before: &str,
+    replacements: &[(&str, &str)],
+    environment: &[(&str, &str)],
+) -> String {
+    let mut script = format!("{FIRST_LINE}\n{before}\n{}", commands.join("\n"));
+    for (documented, actual) in replacements {
+        script = script.replace(documented, actual);
+    }
+    let binary = std::env::var("OTTLA").unwrap_or_else(|_| env!("CARGO_BIN_EXE_ottla").to_owned());
+    let binary = Path::new(&binary).parent().unwrap();
+    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let Output { status, stdout, stderr } = Command::new("bash")
+        .args(["-eu", "-c", &script])
+        .current_dir(folder.path())
+        .env("PATH", path)
+        .envs(environment.iter().copied())
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let (output, errors) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{script}\n{output}{errors}");
+    output.into_owned()
+}
+
+#[test]
+fn the_examples_work() {
+    let (demo, folder) = (Demo::start(), tempfile::tempdir().unwrap());
+    let [other, mirror] =
+        [(); 2].map(|()| Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]));
+    let http = |at: usize| demo.nodes[at]["http"].as_str().unwrap();
+    let backups = folder.path().join("backups").display().to_string();
+    let data = format!("{}/", demo.data.path().display());
+    let replacements = [
+        ("localhost:8080", http(0)),
+        ("localhost:9080", http(1)),
+        ("localhost:10080", http(2)),
+        ("other.example:8080", &other.servers),
+        ("--from a.example:8080", &format!("--from {}", http(0))),
+        ("--server b.example:8080", &format!("--server {}", mirror.servers)),
+        ("/mnt/backups", &backups),
+        ("ottla-demo/", &data),
+    ];
+    for (pages, shown) in SCRIPTS {
+        let before =
+            "ottla topic create users --if-not-exists; ottla topic create copy --if-not-exists";
+        let output = run_script(&script(pages), before, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+        assert!(output.contains(shown), "{pages:?}: {shown}: {output}");
+    }
+}
+
+#[test]
+fn the_security_examples_work() {
+    let demo = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1", "--secure"]);
+    let file = |name: &str| demo.data.path().join("security").join(name).display().to_string();
+    let environment = [
+        ("OTTLA_SERVER", &*format!("https://{}", demo.servers)),
+        ("OTTLA_CA", &file("ca.crt")),
+        ("OTTLA_CREDENTIALS", &file("admin.password")),
+    ];
+    let before = "echo a-new-password > new";
+    let pages = ["docs/operate/security.md", "docs/operate/authentication.md", "docs/operate/authorization.md", "docs/operate/quotas.md"];
+    let output = run_script(&script(&pages), before, &[], &environment);
+    assert!(output.contains("alice:") && output.contains("allowed"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scaling_and_recovery_examples_work() {
+    let mut cluster = Cluster::start(nodes(5)).await;
+    cluster.create_topic("orders", 2, serde_json::json!({})).await;
+    // Broker 6 registers and then stays down.
+    cluster.join();
+    cluster.until_healthy().await;
+    cluster.kill(5);
+    let view = eventually("broker 6 is reported down", async || {
+        cluster.get(0, "/v1/cluster").await.filter(|view| view["brokers"][5]["alive"] == false)
+    })
+    .await;
+    let (server, data) = (cluster.nodes[0].http.clone(), cluster.nodes[0].data.clone());
+    let replacements = [
+        ("6f9619ff-8b86-4d11-b42d-00c04fc964ff", view["cluster_id"].as_str().unwrap()),
+        ("/var/lib/ottla", data.to_str().unwrap()),
+        ("--lost 2,3", "--lost 4,5"),
+        ("systemctl", "true"),
+    ];
+    let plan = r#"echo '{"partitions": [{"topic": "orders", "partition": 1, "replicas": [5]}]}' > plan.json"#;
+    let run = |commands: &[String]| run_script(commands, plan, &replacements, &[("OTTLA_SERVER", &server)]);
+    let mut moves = script(&["docs/operate/scaling.md", "docs/operate/recovery.md"]);
+    let mut taken = |words| moves.extract_if(.., |it| it.contains(words)).collect::<Vec<_>>();
+    let (metadata, partitions) = (taken("recover metadata"), taken("recover"));
+
+    assert!(run(&moves).contains("the preferred leader of orders-0"));
+    for at in [3, 4, 0] {
+        cluster.kill(at);
+    }
+    run(&metadata);
+    cluster.start_node(0);
+    eventually("the metadata has a leader", async || cluster.get(0, "/v1/topics").await).await;
+    assert!(run(&partitions).contains("orders-1"));
+}
+
+#[test]
+#[ignore = "needs kcat; run by .ci/nightly"]
+fn the_kafka_examples_work() {
+    let demo = Demo::start();
+    let replacements = [("127.0.0.1:9092", demo.nodes[0]["kafka"].as_str().unwrap())];
+    let output = run_script(&script(&["docs/develop/kafka.md"]), "", &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+    assert_eq!(output.matches("hello").count(), 2, "{output}");
+}
+
+#[test]
+#[ignore = "slow, and needs a release build; run by .ci/nightly"]
+fn the_benchmark_examples_work() {
+    let demo = Demo::start();
+    let output = run_script(&script(&["docs/reference/benchmarks.md"]), "", &[("a.example:8080", &demo.servers)], &[]);
+    assert!(output.contains("idle connections use"), "{output}");
+}
+
+#[test]
+fn every_page_with_commands_has_a_test() {
+    for (path, page) in pages() {
+        let runs_ottla =
+            commands(&page).iter().any(|it| it.starts_with("ottla ") || it.starts_with("curl "));
+        let is_tested = include_str!("commands.rs").contains(&format!("{path:?}"));
+        assert!(is_tested || !runs_ottla, "no test runs the commands of {path}");
+    }
+}
+

@@ -1,0 +1,119 @@
+//! The HTTP API reference, generated from the `OpenAPI` document.
+
+use super::{check, code, escape, table};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+const INTRODUCTION: &str = "# HTTP API\n\n\
+    Every node serves these routes, and describes them at `/openapi.json`. Any route can fail with one of the\n\
+    [error codes](error-codes.md), and [Permissions](permissions.md) lists what each requires. For an introduction, see\n\
+    [Producing and reading over HTTP](../develop/http.md).";
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten().collect::<BTreeMap<_, _>>().into_iter()
+}
+
+/// Describes the type of a schema in a few words, with links to named schemas.
+fn type_of(schema: &Value) -> String {
+    let join = |parts: Vec<String>, separator: &str| {
+        let parts: Vec<String> = parts.into_iter().filter(|it| it != "null").collect();
+        parts.join(separator)
+    };
+    if let Some((_, name)) = text(&schema["$ref"]).rsplit_once('/') {
+        return format!("[{name}](#{})", name.to_lowercase());
+    }
+    for (keyword, separator) in [("oneOf", " or "), ("anyOf", " or "), ("allOf", " and ")] {
+        if schema[keyword].is_array() {
+            return join(items(&schema[keyword]).map(type_of).collect(), separator);
+        }
+    }
+    if schema["enum"].is_array() {
+        return join(items(&schema["enum"]).map(|it| code(text(it))).collect(), " or ");
+    }
+    if schema["items"].is_object() {
+        return format!("array of {}", type_of(&schema["items"]));
+    }
+    if schema["additionalProperties"].is_object() {
+        return format!("map of {}", type_of(&schema["additionalProperties"]));
+    }
+    match &schema["type"] {
+        Value::String(name) => name.clone(),
+        Value::Null => "any".to_owned(),
+        names => join(items(names).map(|it| text(it).to_owned()).collect(), " or "),
+    }
+}
+
+/// Describes the body of a request or a response.
+fn body(message: &Value) -> String {
+    let schemas = entries(&message["content"]).map(|(_, it)| &it["schema"]);
+    let types: BTreeSet<String> = schemas.filter(|it| !it.is_null()).map(type_of).collect();
+    types.into_iter().collect::<Vec<_>>().join(" or ")
+}
+
+fn operation(title: &str, operation: &Value) -> Vec<String> {
+    let about = [&operation["summary"], &operation["description"]].map(|it| escape(text(it)));
+    let parameters = items(&operation["parameters"]).map(|it| {
+        let description = text(&it["description"]).to_owned();
+        [code(text(&it["name"])), text(&it["in"]).to_owned(), type_of(&it["schema"]), description]
+    });
+    let request = Some(body(&operation["requestBody"])).filter(|it| !it.is_empty());
+    let responses = entries(&operation["responses"]).filter(|(status, _)| *status != "default");
+    let responses =
+        responses.map(|(status, it)| [status.clone(), body(it), text(&it["description"]).into()]);
+    let mut sections = vec![format!("### `{title}`")];
+    sections.extend(about);
+    sections.push(table(["parameter", "in", "type", "description"], parameters));
+    sections.extend(request.map(|body| format!("Request body: {body}")));
+    sections.push(table(["status", "body", "description"], responses));
+    sections
+}
+
+fn schema(name: &str, schema: &Value) -> Vec<String> {
+    let parts = items(&schema["allOf"]).chain([schema]);
+    let fields = parts.flat_map(|part| {
+        entries(&part["properties"]).map(move |(name, field)| {
+            let is_required = items(&part["required"]).any(|it| it == name.as_str());
+            // The description of an optional reference is on its non-null alternative.
+            let described = items(&field["oneOf"]).chain([field]).map(|it| &it["description"]);
+            let description = described.filter_map(Value::as_str).last().unwrap_or_default();
+            let required = if is_required { "yes" } else { "" };
+            [code(name), type_of(field), required.to_owned(), description.to_owned()]
+        })
+    });
+    let kind = Some(type_of(schema)).filter(|kind| kind != "object");
+    vec![
+        format!("### {name}"),
+        escape(text(&schema["description"])),
+        kind.map(|kind| format!("Type: {kind}")).unwrap_or_default(),
+        table(["field", "type", "required", "description"], fields),
+    ]
+}
+
+#[test]
+fn the_http_api_reference_is_current() {
+    let document = serde_json::to_value(ottla::http::description()).unwrap();
+    let mut by_tag: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (path, item) in entries(&document["paths"]) {
+        for (method, described) in entries(item).filter(|(_, it)| it["responses"].is_object()) {
+            let title = format!("{} {path}", method.to_uppercase());
+            let tag = described["tags"][0].as_str().unwrap_or("other");
+            by_tag.entry(tag).or_default().extend(operation(&title, described));
+        }
+    }
+    let mut sections = vec![INTRODUCTION.to_owned()];
+    for (tag, operations) in by_tag {
+        sections.push(format!("## Routes: {tag}"));
+        sections.extend(operations);
+    }
+    sections.push("## Schemas".to_owned());
+    sections.extend(entries(&document["components"]["schemas"]).flat_map(|it| schema(it.0, it.1)));
+    check("http-api.md", &sections);
+}

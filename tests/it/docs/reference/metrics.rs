@@ -1,0 +1,97 @@
+//! The metrics reference, generated from the scrapes of running nodes.
+
+use super::{check, code, table};
+use crate::harness::demo::Demo;
+use crate::harness::eventually;
+use regex_lite::Regex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+const INTRODUCTION: &str = "# Metrics\n\n\
+    Each node serves its metrics in the OpenMetrics text format. A histogram has `_bucket`, `_sum` and `_count` series. Some\n\
+    metrics appear only on the controller, on a node with a certificate, or after the first event that they count. See\n\
+    [Monitoring](../operate/monitoring.md) for the alerts and the dashboard.";
+
+/// The labels of the metrics that may have no series in this test, by name prefix.
+const LABELS_WITHOUT_SERIES: [(&str, &str); 2] =
+    [("ottla_mirror_", "topic"), ("ottla_slow_requests", "stage")];
+
+/// Formats the metrics in the scraped text as a table.
+fn metrics_table(scraped: &str) -> String {
+    let label = Regex::new(r#"[{,](\w+)=""#).unwrap();
+    let mut metrics: BTreeMap<&str, (&str, &str, BTreeSet<&str>)> = BTreeMap::new();
+    let mut current = "";
+    for line in scraped.lines() {
+        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", "HELP", name, help] => metrics.entry(name).or_default().0 = help,
+            ["#", "TYPE", name, kind] => (metrics.entry(name).or_default().1, current) = (kind, name),
+            ["#", ..] => {}
+            _ => {
+                let labels = label.captures_iter(line).map(|it| it.get(1).unwrap().as_str());
+                metrics.entry(current).or_default().2.extend(labels.filter(|it| *it != "le"));
+            }
+        }
+    }
+    let rows = metrics.into_iter().map(|(name, (help, kind, mut labels))| {
+        let known = LABELS_WITHOUT_SERIES.iter().filter(|(prefix, _)| name.starts_with(prefix));
+        labels.extend(known.map(|(_, label)| label));
+        let labels: Vec<String> = labels.into_iter().map(code).collect();
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        let help = help.trim_end_matches('.').to_owned();
+        [code(&format!("{name}{suffix}")), kind.to_owned(), labels.join(", "), help]
+    });
+    table(["metric", "type", "labels", "description"], rows)
+}
+
+fn curl(arguments: &[&str]) -> String {
+    let output = Command::new("curl").arg("-fsS").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Sends a successful and a failing Kafka request, so that all Kafka metrics have series while the connection is open.
+fn use_kafka(demo: &Demo) -> TcpStream {
+    let api_versions_v3: &[u8] = b"\0\x12\0\x03\0\0\0\x01\xff\xff\0\x05test\x021\0";
+    let metadata_v1_of_an_invalid_topic: &[u8] = b"\0\x03\0\x01\0\0\0\x02\xff\xff\0\0\0\x01\0\x01?";
+    let mut connection = TcpStream::connect(demo.nodes[0]["kafka"].as_str().unwrap()).unwrap();
+    for request in [api_versions_v3, metadata_v1_of_an_invalid_topic] {
+        connection.write_all(&u32::try_from(request.len()).unwrap().to_be_bytes()).unwrap();
+        connection.write_all(request).unwrap();
+        let mut length = [0; 4];
+        connection.read_exact(&mut length).unwrap();
+        connection.read_exact(&mut vec![0; u32::from_be_bytes(length).try_into().unwrap()]).unwrap();
+    }
+    connection
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_reference_is_current() {
+    let plain = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1"]);
+    let secure = Demo::start_with(tempfile::tempdir().unwrap(), &["-n", "1", "--secure"]);
+    plain.said(&["topic", "create", "t"]);
+    assert!(plain.produce(&["t"], "one\n").status.success());
+    plain.said(&["consume", "t", "-g", "g", "-o", "earliest", "--no-follow"]);
+    let _connection = use_kafka(&plain);
+
+    let node = eventually("the periodic metrics appear", async || {
+        let text = curl(&[&format!("{}/metrics", plain.servers)]);
+        let periodic = ["\nottla_cluster_healthy ", "\nottla_group_lag_records{"];
+        periodic.iter().all(|it| text.contains(it)).then_some(text)
+    })
+    .await;
+    let files = secure.data.path().join("security");
+    let login = std::fs::read_to_string(files.join("admin.password")).unwrap();
+    let (ca, url) = (files.join("ca.crt"), format!("https://{}/metrics", secure.servers));
+    let with_tls = curl(&["--cacert", ca.to_str().unwrap(), "-u", login.trim(), &url]);
+    let partitions = curl(&[&format!("{}/metrics/partitions", plain.servers)]);
+    let sections = [
+        INTRODUCTION.to_owned(),
+        "## `GET /metrics`".to_owned(),
+        metrics_table(&(node + &with_tls)),
+        "## `GET /metrics/partitions`".to_owned(),
+        metrics_table(&partitions),
+    ];
+    check("metrics.md", &sections);
+}
