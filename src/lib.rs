@@ -29,83 +29,34 @@
 //! ```
 //!
 //! All commands except `server`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
-//! through its HTTP API ([`client`]), print through [`output`], and return an [`exit::Exit`] or a [`failure::Failure`].
+//! through its HTTP API ([`client`]), print through [`output`], and return an [`cli::exit::Exit`] or a [`cli::failure::Failure`].
 //!
 //! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs written for the first
 //! release compiling.
 
-mod acks;
-mod backup;
 mod bench;
-#[path = "broker.rs"]
-mod broker_command;
-mod bundle;
-mod clock;
-mod cluster;
+pub mod cli;
+mod commands;
 mod compat;
-mod completions;
-#[path = "config.rs"]
-mod config_command;
-mod connection;
-mod consume;
-mod context;
-mod copy;
-mod declaration;
-mod demo;
-mod doctor;
-mod escapes;
-mod events;
-pub mod exit;
-pub mod failure;
-mod generate;
-mod group;
-mod inspect;
-mod kernel;
-mod log;
-mod mirror;
-mod moves;
-mod offline;
-pub mod output;
-#[path = "partition.rs"]
-mod partition_command;
-mod position;
-mod produce;
-mod program;
-mod quota;
-mod record;
-mod recover;
-mod security;
-#[path = "server.rs"]
-mod server_command;
-mod size;
-mod span;
-mod stop;
-mod systemd;
-mod table;
-mod token;
-mod top;
-pub mod topic;
-mod tour;
-mod user;
-mod version;
-mod words;
 
 pub use ::server::{compaction, error, http, producers, retention, tasks};
+pub use cli::{exit, failure, output};
 pub use client;
-pub use compat::{broker, cli, config, coordinator, metadata, partition, server};
+pub use commands::topic;
+pub use compat::{broker, config, coordinator, metadata, partition, server};
 pub use protocol;
 pub use protocol::{partitioner, path};
 
 use clap::{Args, Parser, Subcommand};
+use cli::exit::Exit;
+use cli::failure::Failure;
+use cli::output::{Colour, Format, Notes, Output};
+use cli::stop::or_interrupt;
 use client::Client;
-use connection::Connection;
-use exit::Exit;
-use failure::Failure;
-use output::{Colour, Format, Notes, Output};
+use commands::connection::Connection;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
-use stop::or_interrupt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -129,7 +80,7 @@ struct Global {
     connection: Connection,
     /// Request timeout, including retries, such as 500ms, 30s or 2m
     #[arg(long, global = true, display_order = 900, env = "OTTLA_TIMEOUT", default_value = "30s")]
-    #[arg(value_name = "TIME", value_parser = span::parse)]
+    #[arg(value_name = "TIME", value_parser = cli::duration::parse)]
     timeout: Duration,
     /// Output format; with json, each result is one JSON value and an error is one JSON object on standard error
     #[arg(
@@ -168,75 +119,75 @@ enum Command {
     /// Run a short demonstration: start three local nodes, write a book, kill a node half-way, and verify the data
     Tour,
     /// Run a local cluster until Ctrl-C
-    Demo(demo::DemoArgs),
+    Demo(commands::demo::DemoArgs),
     /// Run one broker
-    Server(Box<server_command::ServerArgs>),
+    Server(Box<commands::server::ServerArgs>),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
-    Topic(topic::TopicCommand),
+    Topic(commands::topic::TopicCommand),
     /// Append lines from standard input or a file to a topic
-    Produce(produce::ProduceArgs),
+    Produce(commands::produce::ProduceArgs),
     /// Print the records of a topic and follow new ones
-    Consume(consume::ConsumeArgs),
+    Consume(commands::consume::ConsumeArgs),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
-    Group(group::GroupCommand),
+    Group(commands::group::GroupCommand),
     /// Check the health of the cluster, show its brokers, and run cluster-wide operations
     #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
+    Cluster(commands::cluster::ClusterCommand),
     /// Show and change cluster-wide broker settings without a restart
     #[command(subcommand)]
-    Config(config_command::ConfigCommand),
+    Config(commands::config::ConfigCommand),
     /// Show live broker and topic traffic and consumer group lag
-    Top(top::TopArgs),
+    Top(commands::top::TopArgs),
     /// Show recent events: changes to leaders, brokers, topics, replica moves and disks
-    Events(events::EventsArgs),
+    Events(commands::events::EventsArgs),
     /// List, drain, decommission and remove brokers
     #[command(subcommand)]
-    Broker(broker_command::BrokerCommand),
+    Broker(commands::broker::BrokerCommand),
     /// Move the replicas of partitions to other brokers
     #[command(subcommand)]
-    Partition(partition_command::PartitionCommand),
+    Partition(commands::partition::PartitionCommand),
     /// Back up a cluster to a directory or a bucket, and restore it
     #[command(subcommand)]
-    Backup(backup::BackupCommand),
+    Backup(commands::backup::BackupCommand),
     /// Continuously copy topics from another cluster, preserving offsets
-    Mirror(mirror::MirrorArgs),
+    Mirror(commands::mirror::MirrorArgs),
     /// Recover from a permanent loss of quorum
     #[command(subcommand)]
-    Recover(recover::RecoverCommand),
+    Recover(commands::recover::RecoverCommand),
     /// Create TLS certificates and the first administrator for a secured cluster
     #[command(subcommand)]
-    Security(security::SecurityCommand),
+    Security(commands::security::SecurityCommand),
     /// List, create, alter and delete the users of a secured cluster
     #[command(subcommand)]
-    User(user::UserCommand),
+    User(commands::user::UserCommand),
     /// List, create and delete access tokens for applications
     #[command(subcommand)]
-    Token(token::TokenCommand),
+    Token(commands::token::TokenCommand),
     /// Manage and check access control lists (ACLs)
     #[command(subcommand)]
-    Acl(user::AclCommand),
+    Acl(commands::user::AclCommand),
     /// Manage rate limits for users, client ids and IP addresses
     #[command(subcommand)]
-    Quota(quota::QuotaCommand),
+    Quota(commands::quota::QuotaCommand),
     /// Manage saved cluster connections and select the current one
     #[command(subcommand)]
-    Context(context::ContextCommand),
+    Context(commands::context::ContextCommand),
     /// Check this machine and a cluster for problems, and suggest fixes
-    Doctor(doctor::DoctorArgs),
+    Doctor(commands::doctor::DoctorArgs),
     /// Show the node that owns a data directory and the voters of each log, and verify that the data is readable
-    Inspect(inspect::InspectArgs),
+    Inspect(commands::inspect::InspectArgs),
     /// Examine the logs in a node's data directory
     #[command(subcommand)]
-    Log(log::LogCommand),
+    Log(commands::log::LogCommand),
     /// Measure the throughput, latency, failover time and resource usage of a cluster
     Bench(bench::BenchArgs),
     /// Generate alerting rules, a dashboard, deployment files, a config file or man pages
     #[command(subcommand)]
-    Generate(generate::GenerateCommand),
+    Generate(commands::generate::GenerateCommand),
     /// Print a shell completion script
-    Completions(completions::CompletionsArgs),
+    Completions(commands::completions::CompletionsArgs),
     /// Print the version
     Version,
 }
@@ -264,14 +215,14 @@ impl Cli {
     /// Parses the arguments of this process. For a help request or a usage error, prints the text and returns the exit
     /// code as the error.
     pub fn read() -> Result<Self, ExitCode> {
-        words::read()
+        cli::args::read()
     }
 
     /// Runs the parsed command and returns its exit code.
     pub async fn run(self) -> ExitCode {
         let Self { global, command } = self;
         if let Command::Server(args) = command {
-            return server_command::run(*args).await;
+            return commands::server::run(*args).await;
         }
         warn_on_stderr();
         let mut output = global.output();
@@ -287,49 +238,63 @@ async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     match command {
-        Command::Tour => Box::pin(tour::run(output)).await,
-        Command::Demo(args) => demo::run(args, client, output).await,
+        Command::Tour => Box::pin(commands::tour::run(output)).await,
+        Command::Demo(args) => commands::demo::run(args, client, output).await,
         Command::Server(_) | Command::Context(_) => {
             unreachable!("these commands need no client and were handled earlier")
         }
-        Command::Topic(command) => or_interrupt(topic::run(command, client, output)).await,
-        Command::Produce(args) => produce::run(args, client, output).await,
-        Command::Consume(args) => consume::run(args, client, servers, output).await,
-        Command::Group(command) => or_interrupt(group::run(command, client, output)).await,
-        Command::Cluster(command) => or_interrupt(cluster::run(command, client, output)).await,
-        Command::Config(command) => {
-            or_interrupt(config_command::run(command, client, output)).await
+        Command::Topic(command) => {
+            or_interrupt(commands::topic::run(command, client, output)).await
         }
-        Command::Top(args) => or_interrupt(top::run(args, client, output)).await,
-        Command::Events(args) => or_interrupt(events::run(args, client, output)).await,
+        Command::Produce(args) => commands::produce::run(args, client, output).await,
+        Command::Consume(args) => commands::consume::run(args, client, servers, output).await,
+        Command::Group(command) => {
+            or_interrupt(commands::group::run(command, client, output)).await
+        }
+        Command::Cluster(command) => {
+            or_interrupt(commands::cluster::run(command, client, output)).await
+        }
+        Command::Config(command) => {
+            or_interrupt(commands::config::run(command, client, output)).await
+        }
+        Command::Top(args) => or_interrupt(commands::top::run(args, client, output)).await,
+        Command::Events(args) => or_interrupt(commands::events::run(args, client, output)).await,
         Command::Broker(command) => {
-            or_interrupt(broker_command::run(command, client, output)).await
+            or_interrupt(commands::broker::run(command, client, output)).await
         }
         Command::Partition(command) => {
-            or_interrupt(partition_command::run(command, client, output)).await
+            or_interrupt(commands::partition::run(command, client, output)).await
         }
-        Command::Backup(command) => Box::pin(backup::run(command, client, output)).await,
-        Command::Mirror(args) => Box::pin(mirror::run(args, client, output)).await,
-        Command::Recover(command) => or_interrupt(recover::run(command, client, output)).await,
-        Command::Security(command) => security::run(command, output),
-        Command::User(command) => or_interrupt(user::users(command, client, output)).await,
-        Command::Token(command) => or_interrupt(token::run(command, client, output)).await,
-        Command::Acl(command) => or_interrupt(user::rules(command, client, output)).await,
-        Command::Quota(command) => or_interrupt(quota::run(command, client, output)).await,
-        Command::Doctor(args) => or_interrupt(doctor::run(&args, client, output)).await,
-        Command::Inspect(args) => inspect::run(&args, output),
-        Command::Log(command) => log::run(command, output),
-        Command::Bench(args) => bench::run(args, client, output).await,
-        Command::Generate(command) => generate::run(&command, output),
-        Command::Completions(args) => completions::run(&args, output),
-        Command::Version => version::run(output),
+        Command::Backup(command) => Box::pin(commands::backup::run(command, client, output)).await,
+        Command::Mirror(args) => Box::pin(commands::mirror::run(args, client, output)).await,
+        Command::Recover(command) => {
+            or_interrupt(commands::recover::run(command, client, output)).await
+        }
+        Command::Security(command) => commands::security::run(command, output),
+        Command::User(command) => {
+            or_interrupt(commands::user::users(command, client, output)).await
+        }
+        Command::Token(command) => {
+            or_interrupt(commands::token::run(command, client, output)).await
+        }
+        Command::Acl(command) => or_interrupt(commands::user::rules(command, client, output)).await,
+        Command::Quota(command) => {
+            or_interrupt(commands::quota::run(command, client, output)).await
+        }
+        Command::Doctor(args) => or_interrupt(commands::doctor::run(&args, client, output)).await,
+        Command::Inspect(args) => commands::inspect::run(&args, output),
+        Command::Log(command) => commands::log::run(command, output),
+        Command::Bench(args) => bench::scenarios::run(args, client, output).await,
+        Command::Generate(command) => commands::generate::run(&command, output),
+        Command::Completions(args) => commands::completions::run(&args, output),
+        Command::Version => commands::version::run(output),
     }
 }
 
 impl Global {
     async fn run(&self, command: Command, output: &mut Output) -> Result<Exit, Failure> {
         if let Command::Context(command) = command {
-            return context::run(command, &self.connection.given(), output);
+            return commands::context::run(command, &self.connection.given(), output);
         }
         let connection = self.connection.resolved()?;
         let client = connection.client(self.timeout)?;
@@ -360,7 +325,7 @@ fn warn_on_stderr() {
         .with_writer(std::io::stderr)
         .with_ansi(coloured_stderr())
         .with_target(false)
-        .fmt_fields(output::log::escaped_fields())
+        .fmt_fields(cli::output::log::escaped_fields())
         .without_time();
     // Silence the certificate verifier: an untrusted certificate already fails the command with a message and a hint.
     let filter = Targets::new()

@@ -1,4 +1,4 @@
-//! Entry points for the fuzzer (`tests/fuzz`): decoders for messages and stored values whose types are private.
+//! Entry points for the fuzzer (`fuzz`): decoders for messages and stored values whose types are private.
 
 use crate::adapter::codec::{Marker, decode_append, decode_reply, encode_append, encode_reply};
 use crate::adapter::config::{Membership, Types, Vote};

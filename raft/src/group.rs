@@ -4,16 +4,16 @@ use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::blocking;
 use crate::adapter::replica::Replica;
 use crate::announcer::Announcer;
+use crate::counters::Tally;
 use crate::heartbeat::{Heartbeat, beat, wake};
 use crate::loss::Loss;
 use crate::merge::Merger;
-use crate::pace::CatchUpPaces;
 use crate::proposal::{
     Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
     propose_sequence,
 };
 use crate::quiescence::Quiescence;
-use crate::tally::Tally;
+use crate::throttle::CatchUpPaces;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Timing, Watermark};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};

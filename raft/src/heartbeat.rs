@@ -14,12 +14,12 @@
 //! `election_max`, so one heartbeat may be lost or late without causing an election. Safety does not depend on any of
 //! this.
 
+use crate::counters::Tally;
 use crate::election_queue::{ElectionQueue, Leaderless};
+use crate::election_timeout::Patience;
+use crate::failover::Silences;
 use crate::group::Inner;
-use crate::patience::Patience;
 use crate::quiescence::Claims;
-use crate::succession::Silences;
-use crate::tally::Tally;
 use crate::transport::Transport;
 use crate::{Group, Role, Timing};
 use futures::future::FutureExt;

@@ -15,7 +15,10 @@
 
 mod adapter;
 mod announcer;
+mod counters;
 mod election_queue;
+mod election_timeout;
+mod failover;
 mod followers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
@@ -29,20 +32,18 @@ mod merge;
 mod node;
 mod offline;
 mod outcome;
-mod pace;
-mod patience;
 mod proposal;
 mod purge;
 mod quiescence;
 mod role;
-mod succession;
 mod supervisor;
-mod tally;
+mod throttle;
 mod timing;
 pub mod transport;
 mod watermark;
 
 pub use adapter::ticket::{ProposalObserver, Timeline};
+pub use counters::GroupCounters;
 pub use followers::{FollowerObserver, StoredBy};
 pub use group::{Group, GroupHealth, GroupSpec, ReplicaProgress};
 pub use machine::{Machine, NoCommands};
@@ -56,7 +57,6 @@ pub use role::Role;
 pub use storage::{
     EntryKind, Fault, FlushPolicy, GroupId, Header, Index, Offset, Position, Roll, Term,
 };
-pub use tally::GroupCounters;
 pub use timing::Timing;
 pub use transport::{CallError, ClusterSecret, Lane, NodeId};
 pub use watermark::Watermark;

@@ -8,17 +8,17 @@ use crate::adapter::network::Network;
 use crate::adapter::replica::Replica;
 use crate::adapter::service::{refuse, serve};
 use crate::announcer::{self, Announcer};
+use crate::counters::{GroupCounters, Tally};
+use crate::failover;
 use crate::group::Inner as GroupInner;
 use crate::heartbeat::{self, Heartbeat};
 use crate::loss::Loss;
 use crate::merge::Merger;
 use crate::offline::{found, take_over};
-use crate::pace::CatchUpPaces;
 use crate::proposal::ProposalBudget;
 use crate::quiescence::{self, Quiescence};
-use crate::succession;
 use crate::supervisor::{START_AFTER, supervise};
-use crate::tally::{GroupCounters, Tally};
+use crate::throttle::CatchUpPaces;
 use crate::transport::{
     Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
     Transport, TransportOptions,
@@ -237,7 +237,7 @@ impl Node {
             node.inner.closing.clone(),
         ));
         let registry = Arc::clone(&node.inner.registry);
-        node.inner.tasks.spawn(succession::watch(
+        node.inner.tasks.spawn(failover::watch(
             node.inner.transport.peer_events(),
             move || registry.groups(),
             node.inner.tasks.clone(),

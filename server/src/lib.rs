@@ -1,6 +1,6 @@
 //! A node of Ottla, a replicated, partitioned event log. Each partition is one Raft group. [`Server`] starts one.
 //!
-//! The modules by layer, highest first. A module never imports from a higher layer (checked by `tests/it/tidy.rs`):
+//! The modules by layer, highest first. A module never imports from a higher layer (checked by `tests/it/repo/layers.rs`):
 //!
 //! ```text
 //!   7  server                 starts and stops the node, and owns every task
@@ -56,7 +56,7 @@ mod http;
 #[allow(dead_code, unused_imports, unreachable_pub, reason = "fuzzing only calls decoders")]
 mod kafka;
 
-/// Entry points for the fuzzer (`tests/fuzz`).
+/// Entry points for the fuzzer (`fuzz`).
 #[cfg(fuzzing)]
 pub mod fuzzing {
     pub use crate::broker::fuzzing as broker;

@@ -16,63 +16,32 @@
 //! Memory is bounded. Each producer holds one request, and each consumer holds one page per partition with a fetch in
 //! flight. Latencies are stored in histograms, and acknowledged records in a running sum.
 
-mod auditor;
-mod baseline;
-mod batch;
-mod churn;
-mod compare;
-mod connection;
-mod connections;
-mod consumer;
-mod cost;
-mod counts;
-mod decommission;
-mod failover;
-mod fetcher;
-mod flow;
 mod html;
-mod idle;
-mod kafka;
-mod ledger;
-mod login;
-mod meter;
+mod load;
+mod measure;
 mod nodes;
 mod options;
-mod plan;
-mod plot;
-mod producer;
-mod rate;
-mod readback;
-mod record;
-mod recorder;
 mod report;
-mod request;
-mod run;
-mod schedule;
-mod series;
-mod steady;
-mod subscriber;
-mod suite;
-mod target;
-mod work;
-mod workers;
+mod scenarios;
+mod verify;
+mod wire;
 
-use super::exit::Exit;
-use super::failure::Failure;
-use super::output::Output;
-use super::stop::Stop;
+use super::cli::exit::Exit;
+use super::cli::failure::Failure;
+use super::cli::output::Output;
+use super::cli::stop::Stop;
 use clap::{Args, Subcommand};
 use client::Client;
-use compare::{Comparable, Earlier, Results};
 use nodes::{Nodes, NodesArgs, NodesWanted};
 use options::{
     ChurnArgs, ConnectionsArgs, DecommissionArgs, EndToEndArgs, FailoverArgs, IdleArgs,
     ProduceArgs, ScanArgs, SuiteArgs, WorkArgs,
 };
-use plan::Plan;
 use report::Report;
-use run::{Job, Kind, Place};
-use series::{Run, SeriesReport};
+use report::compare::{Comparable, Earlier, Results};
+use report::series::{Run, SeriesReport};
+use scenarios::plan::Plan;
+use scenarios::run::{Job, Kind, Place};
 use std::path::PathBuf;
 
 /// The arguments of `ottla bench`.
@@ -153,7 +122,9 @@ pub(super) async fn run(
     let earlier = compare.map(|path| Earlier::read(&path, command.name())).transpose()?;
     let (results, stop) = (&mut Results { output, earlier }, &mut Stop::listen()?);
     match command {
-        BenchCommand::Suite(args) => measure(suite::plan(&args)?, client, results, stop).await,
+        BenchCommand::Suite(args) => {
+            measure(scenarios::suite::plan(&args)?, client, results, stop).await
+        }
         BenchCommand::Produce(args) => measure(Plan::produce(&args)?, client, results, stop).await,
         BenchCommand::E2e(args) => measure(Plan::end_to_end(&args)?, client, results, stop).await,
         BenchCommand::Consume(args) => {
@@ -164,28 +135,28 @@ pub(super) async fn run(
         }
         BenchCommand::Work(args) => {
             let wanted = NodesWanted::open(args.engine);
-            on_nodes(wanted, client, results, stop, work::run).await.map(drop)
+            on_nodes(wanted, client, results, stop, scenarios::work::run).await.map(drop)
         }
         BenchCommand::Failover(args) => failover(&args, client, results, stop).await,
         BenchCommand::Decommission(args) => decommission(&args, client, results, stop).await,
         BenchCommand::Idle(args) => {
             let wanted = NodesWanted::open(args.engine.clone());
             let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                idle::run(&args, nodes, client, output).await
+                scenarios::idle::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Churn(args) => {
             let wanted = NodesWanted::open(args.engine.clone());
             let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                churn::run(&args, nodes, client, output).await
+                scenarios::churn::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Connections(args) => {
             let wanted = NodesWanted { access: args.closed.access(), ..NodesWanted::open(None) };
             let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-                connections::run(&args, nodes, client, output).await
+                scenarios::connections::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
@@ -264,18 +235,18 @@ async fn on_a_topic(
     let client = place.client;
     // Check connectivity first: if the cluster is unreachable, there is no topic to clean up.
     stop.unless(async { Ok(client.discover().await?) }).await?;
-    let topic = target::name();
+    let topic = wire::target::name();
     if place.nodes.is_none() {
         place.output.note(format!("writing to topic {topic}, which will be deleted afterwards"));
     }
-    let report = match stop.after(target::make(client, &topic, &job.load)).await {
-        Ok(()) => stop.unless(run::run(job, topic.clone(), place)).await,
+    let report = match stop.after(wire::target::make(client, &topic, &job.load)).await {
+        Ok(()) => stop.unless(scenarios::run::run(job, topic.clone(), place)).await,
         Err(failure) => Err(failure),
     };
     // Temporary nodes are removed together with their data.
     let removed = match place.nodes {
         Some(_) => Ok(()),
-        None => target::remove(client, &topic, stop).await,
+        None => wire::target::remove(client, &topic, stop).await,
     };
     match (report, removed) {
         (Ok(report), removed) => Ok((report, removed)),
@@ -298,7 +269,8 @@ async fn failover(
     html::check(args.html.as_deref())?;
     let (wanted, output) = (NodesWanted::open(args.engine.clone()), &*results.output);
     let (mut nodes, client) = start(wanted, client, output, stop).await?;
-    let report = Box::pin(stop.unless(failover::run(args, &mut nodes, &client, output))).await;
+    let report =
+        Box::pin(stop.unless(scenarios::failover::run(args, &mut nodes, &client, output))).await;
     end(Some(nodes), output).await;
     let report = report?;
     if let Some(path) = &args.html {
@@ -315,9 +287,9 @@ async fn decommission(
     stop: &mut Stop,
 ) -> Result<(), Failure> {
     let engine = args.engine.clone();
-    let wanted = NodesWanted { count: decommission::NODES, ..NodesWanted::open(engine) };
+    let wanted = NodesWanted { count: scenarios::decommission::NODES, ..NodesWanted::open(engine) };
     let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
-        decommission::run(args, nodes, client, output).await
+        scenarios::decommission::run(args, nodes, client, output).await
     };
     on_nodes(wanted, client, results, stop, measure).await?.comparison.check()
 }

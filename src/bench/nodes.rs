@@ -1,8 +1,8 @@
 //! Selects the cluster for a benchmark: an existing cluster, or three nodes started in a temporary directory.
 
-pub(super) use crate::demo::{Access, Nodes, NodesWanted};
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+pub(super) use crate::commands::demo::{Access, Nodes, NodesWanted};
 use clap::Args;
 
 /// The minimum free space to leave on the disk that the temporary nodes share with other programs.

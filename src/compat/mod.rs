@@ -8,11 +8,6 @@ pub mod broker;
 pub mod config;
 pub mod server;
 
-/// The command line.
-pub mod cli {
-    pub use crate::{Cli, exit, failure, output};
-}
-
 /// The replicated state of consumer groups.
 pub mod coordinator {
     pub use protocol::{Assignor, TopicPartition};

@@ -1,4 +1,4 @@
-//! Entry points for the fuzzer (`tests/fuzz`): an engine without threads, and decoders for rows whose types are
+//! Entry points for the fuzzer (`fuzz`): an engine without threads, and decoders for rows whose types are
 //! private.
 
 use crate::disk::Disk;

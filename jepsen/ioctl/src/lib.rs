@@ -1,5 +1,5 @@
 //! Safe wrappers for two ioctls that no crate offers safely: shutting down a file system to simulate a power cut, and
-//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `raft/entropy`.
+//! creating a TUN device. All `unsafe` code in this workspace is in this file and in `sim/entropy`.
 
 use std::fs::{File, OpenOptions};
 use std::io;

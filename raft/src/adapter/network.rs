@@ -10,7 +10,7 @@ use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::{Entry, Types, Vote, position};
 use crate::adapter::replica::Replica;
 use crate::followers::{Acknowledged, Setback, StoredBy};
-use crate::pace::CatchUpPaces;
+use crate::throttle::CatchUpPaces;
 use crate::transport::{CallError, Lane, Transport};
 use crate::{Member, Timing};
 use bytes::Bytes;

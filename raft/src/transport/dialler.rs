@@ -7,7 +7,7 @@
 use super::backoff::{Backoff, GOOD_AFTER};
 use super::calls::Calls;
 use super::frame::Class;
-use super::greeting::{self, Verdict};
+use super::handshake::{self, Verdict};
 use super::lane::Lane;
 use super::local::Local;
 use super::network::{Dialling, Socket};
@@ -129,13 +129,13 @@ async fn dial(
         let hello = local.hello(peer.node, peer.disk());
         let mut socket = connect(local, peer.node, address).await?;
         let secret = tls::to_prove(&socket, &local.secret);
-        let mut verdict = greeting::greet(&mut socket, lane, &hello, &secret).await?;
+        let mut verdict = handshake::greet(&mut socket, lane, &hello, &secret).await?;
         if verdict == Verdict::Accepted {
             peer.has_proved();
         }
         if verdict == Verdict::Older && local.takes_unproven() && lane.stand_in().is_none() {
             socket = connect_by(&local.dialling, None, peer.node, address).await?;
-            verdict = greeting::greet_unproven(&mut socket, lane, &hello).await?;
+            verdict = handshake::greet_unproven(&mut socket, lane, &hello).await?;
         }
         match verdict {
             Verdict::Accepted => Ok(socket),

@@ -1,6 +1,6 @@
 //! The interface through which the upper layer handles peer requests.
 
-use super::greeting::Hello;
+use super::handshake::Hello;
 use super::lane::Lane;
 use super::node_id::NodeId;
 use bytes::Bytes;

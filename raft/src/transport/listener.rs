@@ -1,8 +1,8 @@
 //! Accepts peer connections, performs the handshake, and starts serving them.
 
-use super::crowd::{Current, Greetings, Place};
-use super::greeting::{self, Greeting, Hello, Refusal, Refused};
+use super::connection_limits::{Current, Greetings, Place};
 use super::handler::Handler;
+use super::handshake::{self, Greeting, Hello, Refusal, Refused};
 use super::lane::Lane;
 use super::local::Local;
 use super::network::{Endpoint, Socket};
@@ -108,7 +108,7 @@ impl Listener {
         socket.tune()?;
         let (mut socket, certified) = tls::accept(socket, self.local.tls.as_ref()).await?;
         let secret = &tls::to_prove(&socket, &self.local.secret);
-        let greeting = greeting::receive(&mut socket, secret, self.local.takes_unproven()).await?;
+        let greeting = handshake::receive(&mut socket, secret, self.local.takes_unproven()).await?;
         let judged = speaks_for_itself(&greeting.hello, certified)
             .and_then(|()| self.judge(&greeting, from.ip()));
         let judged = match judged {
@@ -116,7 +116,7 @@ impl Listener {
             refused @ Err(_) => refused,
         };
         let told = judged.as_ref().err().map(|refused| refused.told);
-        greeting::answer(&mut socket, &greeting, secret, told).await?;
+        handshake::answer(&mut socket, &greeting, secret, told).await?;
         Ok(judged.map(|()| (socket, greeting)).map_err(|refused| refused.why))
     }
 

@@ -2,7 +2,7 @@
 
 use super::TransportOptions;
 use super::counters::Traffic;
-use super::greeting::Hello;
+use super::handshake::Hello;
 use super::lane::{Lane, PerLane};
 use super::limits::Limits;
 use super::network::Dialling;

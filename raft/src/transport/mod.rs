@@ -30,14 +30,14 @@
 mod backoff;
 mod call_error;
 mod calls;
+mod connection_limits;
 mod counters;
-mod crowd;
 mod dialler;
 mod frame;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-mod greeting;
 mod handler;
+mod handshake;
 mod lane;
 mod limits;
 mod listener;
@@ -58,8 +58,8 @@ mod wire;
 pub use call_error::CallError;
 pub use counters::Counters;
 pub use frame::MESSAGE_BYTES_MAX;
-pub use greeting::Hello;
 pub use handler::{Answer, Breach, Handler, Request};
+pub use handshake::Hello;
 pub use lane::{Lane, PerLane};
 pub use limits::*;
 pub use local::PeerEvent;

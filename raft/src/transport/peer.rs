@@ -1,7 +1,7 @@
 //! The local state for each peer: its addresses, pending calls and liveness.
 
 use super::calls::Calls;
-use super::greeting::Hello;
+use super::handshake::Hello;
 use super::lane::{Lane, PerLane};
 use super::local::{Local, PeerEvent};
 use super::node_id::NodeId;

@@ -3,7 +3,7 @@
 
 use super::dialler::connect_by;
 use super::frame::{Class, Decoder, Message, Packer};
-use super::greeting::{self, Hello, Verdict};
+use super::handshake::{self, Hello, Verdict};
 use super::lane::Lane;
 use super::limits::HANDSHAKE_TIMEOUT;
 use super::network::{Dialling, Network, Socket};
@@ -71,7 +71,7 @@ impl Probe {
         let greeting = async {
             let mut socket = connecting.await?;
             let secret = to_prove(&socket, secret);
-            Ok(match greeting::greet(&mut socket, lane, hello, &secret).await? {
+            Ok(match handshake::greet(&mut socket, lane, hello, &secret).await? {
                 Verdict::Accepted => Ok(Self { socket, decoder: Decoder::default(), next: 0 }),
                 Verdict::Refused(why) => Err(why),
                 Verdict::Older => Err("the peer runs an older version".to_owned()),

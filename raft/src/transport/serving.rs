@@ -15,8 +15,8 @@
 //! timeout, so that the dialler can distinguish a slow handler from a hung process.
 
 use super::frame::{Class, MESSAGE_BYTES_MAX, Message, Packer, body_bytes};
-use super::greeting::Greeting;
 use super::handler::{Handler, Request};
+use super::handshake::Greeting;
 use super::lane::Lane;
 use super::local::Local;
 use super::network::Socket;

@@ -12,7 +12,7 @@
 mod budget;
 mod busy;
 mod inflations;
-mod strangers;
+mod unauthenticated;
 
 pub(crate) use budget::{Answer, Budget, Place, Places, Purse, Share, counted};
 pub(crate) use busy::timed;
@@ -23,9 +23,9 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
-use strangers::Strangers;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+use unauthenticated::Strangers;
 
 /// The minimum interval between log messages about misbehaving clients.
 const TELL_EVERY: Duration = Duration::from_secs(10);

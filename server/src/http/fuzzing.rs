@@ -1,7 +1,7 @@
-//! Entry points for the fuzzer (`tests/fuzz`): parsing of produce bodies and scanning of request headers.
+//! Entry points for the fuzzer (`fuzz`): parsing of produce bodies and scanning of request headers.
 
-use super::lines::{Lines, Told};
-use super::record::{Form, Incoming, Reader};
+use super::codec::record::{Form, Incoming, Reader};
+use super::connection::lines::{Lines, Told};
 use crate::http::Limits;
 use std::sync::Arc;
 

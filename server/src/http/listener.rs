@@ -1,13 +1,13 @@
 //! The HTTP listener. It accepts connections up to a limit, detects HTTP/1.1 or HTTP/2 from their first bytes, and
 //! closes them gracefully at shutdown.
 
-use super::connected::Connected;
-use super::guard::{BadHead, Lanes};
+use super::connection::attributes::Connected;
+use super::connection::delivery::{Watched, Wire};
+use super::connection::lines::Told;
+use super::connection::socket::{Patience, Socket};
 use super::limits::Limits;
-use super::lines::Told;
-use super::socket::{Patience, Socket};
+use super::middleware::guard::{BadHead, Lanes};
 use super::state::HttpState;
-use super::wire::{Watched, Wire};
 use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;
 use crate::security::tls::until_invalid;

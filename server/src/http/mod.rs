@@ -31,49 +31,33 @@
 
 #![expect(unused_qualifications, reason = "utoipa's macros qualify the names they are given")]
 
-mod access;
+mod auth;
 pub mod bare;
-mod body;
 mod boxed;
-mod charged;
-mod connected;
+mod codec;
+mod connection;
 mod console;
-mod document;
-mod event_source;
+mod cors;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod guard;
 mod health;
-mod idempotence;
-mod inflate;
-mod left;
+mod host;
 mod limits;
-mod lines;
 mod listener;
-mod measure;
-mod media;
 mod metrics;
+mod middleware;
 mod native;
-mod need;
-pub mod objects;
-mod offset;
 mod openapi;
 mod options;
 mod origin;
-mod pages;
-mod permit;
-mod record;
+mod permissions;
 mod records;
 mod response;
 mod rest2;
 mod rest3;
-mod shared_chunks;
-mod socket;
 mod state;
-mod stream_pace;
-mod who;
-mod wire;
+mod streaming;
 
 use crate::broker::Broker;
 use axum::Router;
@@ -85,8 +69,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
-pub use access::Access;
+pub use codec::strict_json as objects;
 pub use console::Console;
+pub use host::Access;
 pub use limits::Limits;
 pub use options::{HttpOptions, OtherMetrics};
 
@@ -105,9 +90,9 @@ pub async fn serve(
     let state = HttpState::new(broker, options, shutdown, described.into());
     let router = table
         .merge(console::routes())
-        .method_not_allowed_fallback(guard::no_such_method)
-        .fallback(guard::no_such_route)
-        .layer(from_fn_with_state(state.clone(), guard::guard))
+        .method_not_allowed_fallback(middleware::guard::no_such_method)
+        .fallback(middleware::guard::no_such_route)
+        .layer(from_fn_with_state(state.clone(), middleware::guard::guard))
         .with_state(state.clone());
     let served = listener::listen(listener.into(), state.clone(), router).await;
     state.tasks.close(TASKS_PATIENCE).await;

@@ -1,7 +1,7 @@
 //! The options of the HTTP server.
 
-use super::access::Access;
 use super::console::Console;
+use super::host::Access;
 use super::limits::Limits;
 use crate::security::Tls;
 use prometheus_client::registry::Registry;

@@ -10,8 +10,8 @@
 //! Any client can send these headers, so they affect only the handling of that client's own request. A value that is
 //! not a valid host, scheme, port or plain path is ignored.
 
-use super::access;
-use super::connected::Connected;
+use super::connection::attributes::Connected;
+use super::host;
 use crate::error::Error;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -83,7 +83,7 @@ fn forwarded(headers: &HeaderMap) -> (Option<String>, Option<&'static str>) {
 }
 
 fn host(text: &str) -> Option<String> {
-    let authority: Authority = access::read(text.as_bytes()).ok()?;
+    let authority: Authority = host::read(text.as_bytes()).ok()?;
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
     authority.as_str().bytes().all(plain).then(|| authority.to_string())
 }

@@ -2,7 +2,7 @@
 //! body is the REST Proxy v2 error format with additional fields, or `application/problem+json` if the client asks for
 //! that.
 
-use super::media;
+use super::codec::media;
 use crate::error::{Due, Error, ErrorKind, Row, WriteOutcome};
 use axum::body::Body;
 use axum::http::{

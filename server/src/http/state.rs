@@ -1,12 +1,12 @@
 //! The state that all handlers share: the broker, the limits, and the counters that enforce them.
 
-use super::access::Access;
 use super::console::Console;
+use super::host::Access;
 use super::limits::Limits;
 use super::metrics::HttpMetrics;
 use super::options::HttpOptions;
-use super::shared_chunks::SharedChunks;
-use super::stream_pace::StreamPace;
+use super::streaming::pace::StreamPace;
+use super::streaming::shared_chunks::SharedChunks;
 use crate::broker::{Broker, LogEnds, LoginPolicy};
 use crate::callers::Inflations;
 use crate::callers::{Budget, Place, Places, Purse};

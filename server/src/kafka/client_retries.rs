@@ -4,8 +4,8 @@
 //! again, and the application sees no failure. The table lists only codes that describe a temporary condition. It was compiled
 //! from the response handlers of the Java client, librdkafka and franz-go; `jepsen clients` checks it with the real clients.
 
+use super::api::versions::SERVED;
 use super::errors;
-use super::versions::SERVED;
 use crate::broker::{ClassicError, NotServed};
 use crate::error::{Error, ErrorKind};
 use protocol::kafka::{ErrorCode, find_api};

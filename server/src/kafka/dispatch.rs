@@ -1,14 +1,14 @@
 //! Dispatch of a request to its handler, by the API key and version in its header.
 
-use super::closed::Closed;
-use super::frames::Frame;
-use super::measure::Measured;
-use super::output::Pieces;
-use super::state::Client;
-use super::{
+use super::api::{
     acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
     reassignments, sasl, topics, versions,
 };
+use super::close_reason::Closed;
+use super::connection::output::Pieces;
+use super::frames::Frame;
+use super::measure::Measured;
+use super::state::Client;
 use crate::callers::{Share, timed};
 use bytes::Bytes;
 use futures::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! Request framing: a four-byte length prefix followed by the request. Memory is reserved as bytes arrive, not for the
 //! announced length.
 
-use super::closed::Closed;
+use super::close_reason::Closed;
 use crate::callers::{Budget, Share};
 use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Exposes the SASL message parsers to the fuzzer.
 
-use super::sasl;
+use super::api::sasl;
 
 /// Parses a SASL `PLAIN` message into user name and password.
 pub fn read_plain(message: &[u8]) -> Option<(&str, &str)> {

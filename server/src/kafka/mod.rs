@@ -17,42 +17,26 @@
 //! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their requests are not
 //! forwarded. A response instead identifies the new leader and its address (KIP-951). Any node serves admin requests.
 
-mod acls;
+mod api;
 mod audit;
+mod authorization;
 #[cfg(test)]
 mod client_retries;
-mod closed;
-mod cluster;
-mod config_resources;
-mod configs;
+mod close_reason;
 mod connection;
 mod dispatch;
 mod errors;
-mod fetch;
 mod frames;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod groups;
-mod listener;
 mod login;
 mod lookup;
 mod measure;
 mod memory;
-mod metadata;
 mod metrics;
-mod offsets;
 mod operations;
-mod output;
 mod pending_retries;
-mod produce;
-mod quotas;
-mod reassignments;
-mod record_errors;
-mod rights;
-mod sasl;
 mod state;
-mod topics;
-mod versions;
 
 use crate::broker::Broker;
 use crate::security::Tls;
@@ -87,6 +71,6 @@ pub async fn serve(
     let state = KafkaState::new(broker, options, metrics, stopping);
     let each = listeners
         .into_iter()
-        .map(|(name, listener)| listener::listen(listener, name.into(), state.clone()));
+        .map(|(name, listener)| connection::listener::listen(listener, name.into(), state.clone()));
     futures::future::join_all(each).await;
 }

@@ -19,18 +19,19 @@
 pub mod certificate;
 pub mod filter;
 pub mod folder;
+pub mod jwt;
 mod mapping;
 pub mod quota;
 pub mod rights;
 pub mod rule;
 pub mod scram;
 mod server_certificates;
-pub mod signed;
 pub mod terminal;
 pub mod tls;
 mod token;
 mod user;
 
+pub use jwt as signed;
 pub use mapping::NameMapping;
 pub use rights::Rights;
 pub use rule::{Operation, Permission, ResourceKind, Rule};

@@ -4,7 +4,7 @@ use crate::broker::{Founding, LoginPolicy, is_private};
 use crate::config::Config;
 use crate::security::Tls;
 use crate::security::folder::FirstAdmin;
-use crate::security::signed::Expected;
+use crate::security::jwt::Expected;
 use crate::security::tls::Required;
 use crate::tasks::blocking;
 use raft::NodeId;

@@ -1,7 +1,7 @@
 //! Test helpers that drive consumer group members against in-process brokers.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses only part of this module")]
 
-use super::http_cluster::{DEADLINE, eventually};
+use super::http::cluster::{DEADLINE, eventually};
 use protocol::batch::{Compression, Record, RecordBatch};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use raft::Acks;

@@ -1,9 +1,9 @@
 //! Backups and mirrors of clusters with access control.
 
 use super::site::{Ran, Running, directory};
-use crate::access_control::node::{Node, PASSWORD};
 use crate::harness::eventually;
-use crate::secured::client;
+use crate::security::access_control::node::{Node, PASSWORD};
+use crate::security::secured::client;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};

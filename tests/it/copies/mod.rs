@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+pub mod basics;
 mod failover;
 mod mirrors;
 mod model;

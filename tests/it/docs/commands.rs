@@ -1,9 +1,9 @@
 //! Runs the shell examples of the manual against real clusters.
 
 use super::{pages, read};
+use crate::cluster::moves::nodes;
 use crate::harness::demo::Demo;
 use crate::harness::{Cluster, eventually};
-use crate::moves::nodes;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -164,7 +164,8 @@ fn the_examples_work() {
     for (pages, shown) in SCRIPTS {
         let before =
             "ottla topic create users --if-not-exists; ottla topic create copy --if-not-exists";
-        let output = run_script(&script(pages), before, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+        let output =
+            run_script(&script(pages), before, &replacements, &[("OTTLA_SERVER", &demo.servers)]);
         assert!(output.contains(shown), "{pages:?}: {shown}: {output}");
     }
 }
@@ -179,7 +180,12 @@ fn the_security_examples_work() {
         ("OTTLA_CREDENTIALS", &file("admin.password")),
     ];
     let before = "echo a-new-password > new";
-    let pages = ["docs/operate/security.md", "docs/operate/authentication.md", "docs/operate/authorization.md", "docs/operate/quotas.md"];
+    let pages = [
+        "docs/operate/security.md",
+        "docs/operate/authentication.md",
+        "docs/operate/authorization.md",
+        "docs/operate/quotas.md",
+    ];
     let output = run_script(&script(&pages), before, &[], &environment);
     assert!(output.contains("alice:") && output.contains("allowed"), "{output}");
 }
@@ -204,7 +210,9 @@ async fn the_scaling_and_recovery_examples_work() {
         ("systemctl", "true"),
     ];
     let plan = r#"echo '{"partitions": [{"topic": "orders", "partition": 1, "replicas": [5]}]}' > plan.json"#;
-    let run = |commands: &[String]| run_script(commands, plan, &replacements, &[("OTTLA_SERVER", &server)]);
+    let run = |commands: &[String]| {
+        run_script(commands, plan, &replacements, &[("OTTLA_SERVER", &server)])
+    };
     let mut moves = script(&["docs/operate/scaling.md", "docs/operate/recovery.md"]);
     let mut taken = |words| moves.extract_if(.., |it| it.contains(words)).collect::<Vec<_>>();
     let (metadata, partitions) = (taken("recover metadata"), taken("recover"));
@@ -224,7 +232,12 @@ async fn the_scaling_and_recovery_examples_work() {
 fn the_kafka_examples_work() {
     let demo = Demo::start();
     let replacements = [("127.0.0.1:9092", demo.nodes[0]["kafka"].as_str().unwrap())];
-    let output = run_script(&script(&["docs/develop/kafka.md"]), "", &replacements, &[("OTTLA_SERVER", &demo.servers)]);
+    let output = run_script(
+        &script(&["docs/develop/kafka.md"]),
+        "",
+        &replacements,
+        &[("OTTLA_SERVER", &demo.servers)],
+    );
     assert_eq!(output.matches("hello").count(), 2, "{output}");
 }
 
@@ -232,7 +245,12 @@ fn the_kafka_examples_work() {
 #[ignore = "slow, and needs a release build; run by .ci/nightly"]
 fn the_benchmark_examples_work() {
     let demo = Demo::start();
-    let output = run_script(&script(&["docs/reference/benchmarks.md"]), "", &[("a.example:8080", &demo.servers)], &[]);
+    let output = run_script(
+        &script(&["docs/reference/benchmarks.md"]),
+        "",
+        &[("a.example:8080", &demo.servers)],
+        &[],
+    );
     assert!(output.contains("idle connections use"), "{output}");
 }
 
@@ -245,4 +263,3 @@ fn every_page_with_commands_has_a_test() {
         assert!(is_tested || !runs_ottla, "no test runs the commands of {path}");
     }
 }
-

@@ -2,7 +2,7 @@
 //! refreshed every hour, and immediately when a token names an unknown key. While the provider is unreachable, the last
 //! fetched keys stay valid.
 
-use crate::security::signed::{self, Expected, Invalid, KeySet, Signed};
+use crate::security::jwt::{self, Expected, Invalid, KeySet, Signed};
 use crate::security::tls::client_for;
 use crate::tasks::blocking;
 use jiff::Timestamp;
@@ -80,7 +80,7 @@ impl Provider {
     pub(super) async fn check(&self, token: &str) -> Result<Signed, TokenError> {
         let check = || {
             let now = Timestamp::now().as_second();
-            signed::check(token, &self.keys.read(), &self.expected, now)
+            jwt::check(token, &self.keys.read(), &self.expected, now)
         };
         let mut checked = check();
         if checked == Err(Invalid::UnknownKey) {

@@ -1,7 +1,7 @@
 //! Plans replica moves that even out the load across brokers. The plan is a pure function of the current placement and
 //! the log sizes.
 
-use super::room::PlacementCapacity;
+use super::placement_capacity::PlacementCapacity;
 use crate::metadata::placement::Candidate;
 use crate::metadata::{Image, NewPlacement};
 use raft::{GroupId, NodeId};

@@ -6,7 +6,7 @@
 
 use super::Cluster;
 use super::calls::{Change, GetEnds, ReplicaEnd};
-use super::room::PlacementCapacity;
+use super::placement_capacity::PlacementCapacity;
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};

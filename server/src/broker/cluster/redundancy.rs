@@ -5,8 +5,8 @@
 
 use super::Cluster;
 use super::calls::Change;
+use super::placement_capacity::PlacementCapacity;
 use super::relocation::MoveRequest;
-use super::room::PlacementCapacity;
 use crate::metadata::placement::successor;
 use crate::metadata::{Image, MoveCause, NewPlacement, Placement};
 

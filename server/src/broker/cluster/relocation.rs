@@ -1,8 +1,8 @@
 //! Chooses the target brokers for replica moves. It runs on the controller, or on any broker for a dry run, and is a
 //! pure function of the metadata and of which brokers respond.
 
+use super::placement_capacity::PlacementCapacity;
 use super::request::{REPLICATION_FACTORS, count};
-use super::room::PlacementCapacity;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::placement::{Candidate, successor};
 use crate::metadata::{BrokerState, Image, MoveCause, NewPlacement, Placement};

@@ -1,9 +1,9 @@
 //! Turns requests that create, grow or configure topics into metadata commands. These are pure functions of the image.
 
 use super::assignment::ReplicaAssignment;
+use super::placement_capacity::PlacementCapacity;
 use super::plan::Plan;
 use super::request::{Created, NewTopic, REPLICATION_FACTORS, count};
-use super::room::PlacementCapacity;
 use super::summary;
 use crate::config::{Config, ConfigError, TopicSettings, check_live};
 use crate::error::{Error, ErrorKind};

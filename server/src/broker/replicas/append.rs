@@ -19,7 +19,7 @@
 //! compression a record of any size is tried, in a batch of its own.
 
 use super::normalize::without_key;
-use super::turns::Turn;
+use super::sticky_partitioner::Turn;
 use super::{AppendBatch, Durability, Idempotence, Produced, Replicas};
 use crate::broker::routing::Target;
 use crate::error::{Error, ErrorKind};

@@ -19,24 +19,24 @@ mod append;
 mod calls;
 mod copy;
 mod disks;
-mod here;
 mod history;
 mod hosted;
 mod idempotence;
+mod leader_local;
 mod normalize;
 mod request;
 mod serve;
+mod sticky_partitioner;
 mod traffic;
-mod turns;
 
 pub(super) use admission::Admission;
 pub use append::{Append, AppendResult, AppendTerms, NewRecord, RecordResult};
 pub(super) use calls::{AppendBatch, FetchBatches, GetTail, NoteDisk, TrimLog};
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe;
-pub use here::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
 pub(super) use history::GetHistory;
 pub use idempotence::Idempotence;
+pub use leader_local::{AppendedHere, PartitionHere, ProduceHere, ReadHere, ReadLimits};
 pub use request::{Durability, Fetch, Fetched, Produce, Produced};
 pub(super) use traffic::TopicTraffic;
 
@@ -55,10 +55,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use sticky_partitioner::Turns;
 use storage::{MemoryPart, Store};
 use tokio::time::Instant;
 use traffic::Traffic;
-use turns::Turns;
 use uuid::Uuid;
 
 /// How long a read may take to find a leader, in addition to its requested wait.

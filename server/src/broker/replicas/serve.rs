@@ -1,6 +1,6 @@
 //! The handlers of partition calls on the leader, which serves them from its own log.
 
-use super::here::AppendedHere;
+use super::leader_local::AppendedHere;
 use super::normalize::{checked, normalized};
 use super::{AppendBatch, Durability, FetchBatches, Fetched, GetTail, Produced, Replicas, TrimLog};
 use crate::broker::routing::{NotServed, Serve, Target, outcome_unknown, stopped};

@@ -8,8 +8,8 @@
 //! | `read-only` | the console | none |
 //! | `off` | an empty object, as for REST Proxy v2 clients | |
 
-use super::media;
-use super::pages::{CONSOLE, has_effects};
+use super::codec::media;
+use super::cors::{CONSOLE, has_effects};
 use super::response::typed;
 use crate::config::{Config, ConsoleAccess, ConsoleColour};
 use crate::error::{Error, ErrorKind};

@@ -2,8 +2,8 @@
 
 use super::framing::Framing;
 use crate::error::{Error, ErrorKind};
+use crate::http::codec::media::Media;
 use crate::http::extract::QueryParams;
-use crate::http::media::Media;
 use crate::http::state::{Answers, HttpState};
 use axum::Json;
 use axum::extract::State;

@@ -3,10 +3,10 @@
 use super::topic::TimeParams;
 use crate::coordinator::GroupName;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
 use crate::http::extract::QueryParams;
+use crate::http::extract::document::Document;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::metadata::Image;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;

@@ -2,7 +2,7 @@
 
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::extract::document::Document;
 use crate::http::extract::{Named, QueryParams};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;

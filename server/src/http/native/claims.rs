@@ -3,11 +3,11 @@
 use super::topic::TimeParams;
 use crate::broker::Created;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtTopic, Named, QueryParams};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;

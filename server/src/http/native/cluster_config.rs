@@ -3,9 +3,9 @@
 use super::config::Settings;
 use super::topic::{TimeParams, plain};
 use crate::error::Error;
-use crate::http::document::Document;
+use crate::http::codec::strict_json::Scalar;
 use crate::http::extract::QueryParams;
-use crate::http::objects::Scalar;
+use crate::http::extract::document::Document;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use axum::Json;

@@ -2,9 +2,9 @@
 
 use super::trim::Ends;
 use crate::error::Error;
-use crate::http::body;
+use crate::http::codec::media::Media;
+use crate::http::extract::body;
 use crate::http::extract::{AtPartition, QueryParams};
-use crate::http::media::Media;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::{Request, State};

@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use super::users::{check_roles, check_token_name};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::extract::document::Document;
 use crate::http::extract::{Named, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;

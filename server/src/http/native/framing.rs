@@ -14,7 +14,7 @@
 //! resumes with the next record.
 
 use crate::error::Error;
-use crate::http::media::Media;
+use crate::http::codec::media::Media;
 use crate::http::response::{ErrorBody, typed};
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, header};

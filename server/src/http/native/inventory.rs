@@ -2,9 +2,9 @@
 
 use crate::broker::LoginPolicy;
 use crate::error::Error;
+use crate::http::auth::Who;
 use crate::http::extract::AtPartition;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;

@@ -3,8 +3,8 @@
 use super::topic::TimeParams;
 use crate::broker::{MoveRequest, PartitionMove};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
 use crate::http::extract::QueryParams;
+use crate::http::extract::document::Document;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::MoveCause;

@@ -15,11 +15,11 @@
 use super::redirect;
 use crate::broker::{AppendResult, AppendTerms, RecordResult};
 use crate::error::{Error, ErrorKind};
-use crate::http::body;
+use crate::http::codec::idempotence;
+use crate::http::codec::media::Media;
+use crate::http::codec::record::shape::{Offsets, Records, V2Records};
+use crate::http::extract::body;
 use crate::http::extract::{AtPartition, AtTopic, QueryParams};
-use crate::http::idempotence;
-use crate::http::media::Media;
-use crate::http::record::shape::{Offsets, Records, V2Records};
 use crate::http::records::read_records;
 use crate::http::response::{RecordError, json};
 use crate::http::state::HttpState;

@@ -2,8 +2,8 @@
 
 use super::topic::TimeParams;
 use crate::error::Error;
-use crate::http::document::Document;
 use crate::http::extract::QueryParams;
+use crate::http::extract::document::Document;
 use crate::http::state::HttpState;
 use crate::security::quota::{Quota, QuotaOwner};
 use axum::Json;

@@ -2,7 +2,7 @@
 
 use crate::broker::Freshness;
 use crate::error::Error;
-use crate::http::connected::Connected;
+use crate::http::connection::attributes::Connected;
 use crate::http::state::HttpState;
 use axum::body::Body;
 use axum::http::request::Parts;

@@ -2,12 +2,12 @@
 
 use crate::broker::{Created, MoveRequest, NewTopic};
 use crate::error::Error;
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::codec::strict_json::Scalar;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtTopic, QueryParams};
-use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;

@@ -1,8 +1,8 @@
 //! `GET /v1/topics`.
 
 use crate::error::Error;
+use crate::http::auth::Who;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;

@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use crate::broker::LogEnds;
 use crate::error::Error;
-use crate::http::document::Document;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtPartition, QueryParams};
 use crate::http::state::HttpState;
 use axum::Json;

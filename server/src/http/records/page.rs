@@ -4,7 +4,7 @@
 use crate::broker::Fetched;
 use crate::callers::Answer;
 use crate::error::{Error, ErrorKind};
-use crate::http::inflate::{self, Unreadable};
+use crate::http::codec::decompress::{self, Unreadable};
 use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
 
@@ -64,7 +64,8 @@ pub(in crate::http) fn fill(
             Error::new(ErrorKind::PartitionBroken, message)
         };
         let budget = to.share().budget().clone();
-        let (records, _share) = match inflate::records(batch, bounds.inflated_bytes_max, &budget) {
+        let (records, _share) = match decompress::records(batch, bounds.inflated_bytes_max, &budget)
+        {
             Ok(read) => read,
             Err(Unreadable::Busy(_)) if end.records > 0 => return Ok(end),
             Err(Unreadable::Busy(busy)) => return Err(busy),

@@ -4,11 +4,11 @@ use crate::broker::Append;
 use crate::callers;
 use crate::callers::Budget;
 use crate::error::{Error, ErrorKind};
-use crate::http::body::Received;
-use crate::http::document::text;
-use crate::http::inflate::{self, Unreadable};
-use crate::http::media::Media;
-use crate::http::record::{BASE64, Form, Headers, Incoming, Reader};
+use crate::http::codec::decompress::{self, Unreadable};
+use crate::http::codec::media::Media;
+use crate::http::codec::record::{BASE64, Form, Headers, Incoming, Reader};
+use crate::http::extract::body::Received;
+use crate::http::extract::document::text;
 use crate::http::state::HttpState;
 use axum::http::{HeaderMap, HeaderName};
 use base64::Engine;
@@ -120,7 +120,7 @@ fn batches(
         if batch.compression() == Compression::None {
             return Ok(batch);
         }
-        let read = inflate::records(&batch, inflated_bytes_max, budget);
+        let read = decompress::records(&batch, inflated_bytes_max, budget);
         let (records, _share) = read.map_err(|unreadable| match unreadable {
             Unreadable::Busy(busy) => busy,
             Unreadable::Batch(error) => refused(&error),

@@ -12,7 +12,7 @@ mod root;
 mod topics;
 
 use super::boxed::routes;
-use super::media::Media;
+use super::codec::media::Media;
 use super::response::typed;
 use super::state::HttpState;
 use crate::error::Error;

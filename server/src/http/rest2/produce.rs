@@ -6,10 +6,10 @@
 use super::media;
 use crate::broker::{AppendTerms, Idempotence};
 use crate::error::Error;
-use crate::http::body;
+use crate::http::codec::media::Media;
+use crate::http::codec::record::shape::{V2Offsets, V2Records};
+use crate::http::extract::body;
 use crate::http::extract::{AtPartition, AtTopic};
-use crate::http::media::Media;
-use crate::http::record::shape::{V2Offsets, V2Records};
 use crate::http::records::read_records;
 use crate::http::response::typed;
 use crate::http::state::HttpState;

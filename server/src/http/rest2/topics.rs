@@ -3,9 +3,9 @@
 use super::answer;
 use super::partitions::Partition;
 use crate::error::Error;
+use crate::http::auth::Who;
 use crate::http::extract::AtTopic;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::ResourceKind;
 use axum::extract::State;
 use axum::http::HeaderMap;

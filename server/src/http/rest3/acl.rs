@@ -2,8 +2,8 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
 use crate::http::extract::QueryParams;
+use crate::http::extract::document::Document;
 use crate::http::state::HttpState;
 use crate::security::filter::{ANY, LITERAL, MATCH, PREFIXED, RuleFilter};
 use crate::security::{Operation, Permission, ResourceKind, Rule};

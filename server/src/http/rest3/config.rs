@@ -2,9 +2,9 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::codec::strict_json::Scalar;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtTopic, Named};
-use crate::http::objects::Scalar;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::settings::IgnoredSetting;

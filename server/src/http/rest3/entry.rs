@@ -12,8 +12,8 @@
 
 use crate::broker::Append;
 use crate::error::{Error, ErrorKind};
-use crate::http::objects;
-use crate::http::record::{BASE64, HEADERS_MAX, Headers, Incoming, json_bytes};
+use crate::http::codec::record::{BASE64, HEADERS_MAX, Headers, Incoming, json_bytes};
+use crate::http::codec::strict_json;
 use base64::Engine;
 use protocol::timestamp;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use super::documents::Documents;
 use super::entry::Entry;
-use crate::http::objects;
+use crate::http::codec::strict_json;
 
 /// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed, and the error that
 /// stopped parsing, if any.
@@ -16,7 +16,7 @@ pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
                 Ok(None) => break,
                 Err(error) => return (count, Some(error.message)),
             };
-            if let Err(error) = objects::from_slice::<Entry>(&document) {
+            if let Err(error) = strict_json::from_slice::<Entry>(&document) {
                 return (count, Some(error.to_string()));
             }
             count += 1;

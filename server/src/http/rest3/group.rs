@@ -3,9 +3,9 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
+use crate::http::auth::Who;
 use crate::http::extract::{AtGroup, Named};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;

@@ -4,9 +4,9 @@
 use super::group::path;
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
+use crate::http::auth::Who;
 use crate::http::extract::{AtGroup, Named};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use axum::Json;
 use axum::extract::State;
 use protocol::api::{GroupView, LagView, MemberView};

@@ -18,11 +18,11 @@ use super::link::Links;
 use crate::broker::{AppendTerms, Idempotence};
 use crate::callers::{Place, Share};
 use crate::error::{Error, ErrorKind};
-use crate::http::body;
-use crate::http::document::text;
+use crate::http::codec::media;
+use crate::http::codec::strict_json;
 use crate::http::extract::AtTopic;
-use crate::http::media;
-use crate::http::objects;
+use crate::http::extract::body;
+use crate::http::extract::document::text;
 use crate::http::response::typed;
 use crate::http::state::HttpState;
 use crate::stages::{self, Stage};
@@ -118,7 +118,7 @@ pub(super) async fn batch(
     state.broker.cluster().topic(&topic)?;
     let received = body::receive(&state, &head, body).await?;
     let ProduceBatchRequest { entries } =
-        objects::from_slice(text(&received.bytes)?).map_err(|error| {
+        strict_json::from_slice(text(&received.bytes)?).map_err(|error| {
             Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
         })?;
     let count = entries.len();
@@ -247,7 +247,7 @@ impl Coming {
     async fn read(&mut self, to: &mut Vec<Result<Entry, Error>>) -> Result<(), Error> {
         loop {
             while let Some(document) = self.documents.cut()? {
-                to.push(objects::from_slice(&document).map_err(|error| {
+                to.push(strict_json::from_slice(&document).map_err(|error| {
                     Error::new(ErrorKind::MalformedJson, format!("invalid record: {error}"))
                 }));
                 if to.len() >= TOGETHER_MAX {

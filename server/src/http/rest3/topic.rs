@@ -3,12 +3,12 @@
 use super::link::Links;
 use crate::broker::{self, Created, NewTopic};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::codec::strict_json::Scalar;
 use crate::http::extract::AtTopic;
-use crate::http::objects::Scalar;
+use crate::http::extract::document::Document;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;

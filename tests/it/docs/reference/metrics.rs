@@ -26,7 +26,9 @@ fn metrics_table(scraped: &str) -> String {
     for line in scraped.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", name, help] => metrics.entry(name).or_default().0 = help,
-            ["#", "TYPE", name, kind] => (metrics.entry(name).or_default().1, current) = (kind, name),
+            ["#", "TYPE", name, kind] => {
+                (metrics.entry(name).or_default().1, current) = (kind, name)
+            }
             ["#", ..] => {}
             _ => {
                 let labels = label.captures_iter(line).map(|it| it.get(1).unwrap().as_str());
@@ -61,7 +63,9 @@ fn use_kafka(demo: &Demo) -> TcpStream {
         connection.write_all(request).unwrap();
         let mut length = [0; 4];
         connection.read_exact(&mut length).unwrap();
-        connection.read_exact(&mut vec![0; u32::from_be_bytes(length).try_into().unwrap()]).unwrap();
+        connection
+            .read_exact(&mut vec![0; u32::from_be_bytes(length).try_into().unwrap()])
+            .unwrap();
     }
     connection
 }

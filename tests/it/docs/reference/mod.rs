@@ -57,7 +57,8 @@ fn topic_settings_are_current() {
     let introduction = "# Topic settings\n\n\
         Set them with `ottla topic create`, `ottla topic alter`, the HTTP API or a Kafka admin client. See\n\
         [Topics and partitions](../concepts/topics.md).";
-    let rows = TABLE.iter().map(|it| [code(it.name), code(it.default), it.documentation.to_owned()]);
+    let rows =
+        TABLE.iter().map(|it| [code(it.name), code(it.default), it.documentation.to_owned()]);
     let table = table(["setting", "default", "description"], rows);
     check("topic-settings.md", &[introduction.to_owned(), table]);
 }

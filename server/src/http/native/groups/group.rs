@@ -1,10 +1,10 @@
 //! `GET /v1/groups`, `GET` and `DELETE /v1/groups/{group}`, `GET /v1/groups/{group}/lag`.
 
 use crate::error::Error;
+use crate::http::auth::Who;
 use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::ResourceKind;
 use axum::Json;
 use axum::extract::State;

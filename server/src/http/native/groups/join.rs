@@ -5,12 +5,12 @@ use crate::coordinator::{
     Delivery, GroupName, InstanceId, MemberAssignment, MemberId, Partitions, Subscription,
 };
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};

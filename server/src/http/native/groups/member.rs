@@ -3,12 +3,12 @@
 use super::join::Share;
 use crate::broker::Heartbeat;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtMember, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -4,12 +4,12 @@
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtGroup, AtMember, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{place_at, query_places};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;

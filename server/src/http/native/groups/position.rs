@@ -2,12 +2,12 @@
 
 use crate::broker::{FetchFrom, SeekTo};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::codec::offset;
 use crate::http::extract::AtMember;
-use crate::http::offset;
+use crate::http::extract::document::Document;
 use crate::http::records::{few, place_at};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
 use axum::extract::State;

@@ -8,14 +8,14 @@ use crate::broker::{
 use crate::callers::{Answer, Budget, Place};
 use crate::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use crate::error::{Error, ErrorKind};
+use crate::http::auth::Who;
+use crate::http::codec::record::native_of;
+use crate::http::connection::delivery::Wire;
 use crate::http::native::framing::{Ending, Framing};
 use crate::http::native::seen::{Seen, Spot};
 use crate::http::native::stream_retry::StreamRetry;
-use crate::http::record::native_of;
 use crate::http::records::{Bounds, End, fill};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
-use crate::http::wire::Wire;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;

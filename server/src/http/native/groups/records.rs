@@ -5,13 +5,13 @@
 
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
+use crate::http::auth::Who;
+use crate::http::codec::media::Media;
+use crate::http::codec::record::shape::{TopicRecord, V2Fetched};
 use crate::http::extract::{AtMember, QueryParams};
-use crate::http::media::Media;
-use crate::http::record::shape::{TopicRecord, V2Fetched};
 use crate::http::records::{Bounds, GroupPage, PageLimits, PartitionPosition, next_of};
 use crate::http::response::typed;
 use crate::http::state::{Answers, HttpState};
-use crate::http::who::Who;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;

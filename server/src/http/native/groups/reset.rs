@@ -3,12 +3,12 @@
 use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::extract::{AtGroup, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{few, places};
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use crate::security::Operation;
 use axum::Json;
 use axum::extract::State;

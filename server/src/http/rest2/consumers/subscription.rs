@@ -3,10 +3,10 @@
 use super::{AtInstance, answer, as_v2};
 use crate::coordinator::Subscription;
 use crate::error::{Error, ErrorKind};
-use crate::http::document::Document;
+use crate::http::auth::Who;
+use crate::http::extract::document::Document;
 use crate::http::records::subscription;
 use crate::http::state::HttpState;
-use crate::http::who::Who;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;

@@ -1,0 +1,389 @@
+//! The connection handshake. It identifies the dialler, the target node and the lane, and both sides prove that they
+//! know the cluster secret.
+//!
+//! ```text
+//! dialler   "OTTL" │ version u16
+//! acceptor  2 u8 │ version u16 │ random 32
+//! dialler   lane u8 │ len u16 │ Hello (storage::codec) │ random 32 │ proof 32
+//! acceptor  verdict u8 │ proof 32                       not sent if the dialler's proof is invalid
+//! ```
+//!
+//! The dialler sends the newest version that it supports, and the acceptor replies with the version that both support.
+//! Integers are little endian. Each proof covers both nonces, the lane and the `Hello`, and the acceptor's proof also
+//! covers the verdict. A proof therefore cannot be replayed on another connection, and an unauthenticated party cannot
+//! forge a rejection. A rejected dialler receives only a coarse reason; the acceptor logs the details.
+//!
+//! Version 1 had no proofs: the lane, length and `Hello` directly followed the version, and the response was `accepted u8 │ len u16 │ why`. It is used only during a cluster upgrade.
+
+use super::lane::Lane;
+use super::node_id::NodeId;
+use super::secret::{ClusterSecret, PROOF_BYTES, Proof};
+use serde::{Deserialize, Serialize};
+use std::io;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use uuid::Uuid;
+
+const MAGIC: [u8; 4] = *b"OTTL";
+/// The protocol version of the handshake and the frames.
+const VERSION: u16 = 2;
+/// The version without proofs.
+const UNPROVEN_VERSION: u16 = 1;
+/// The tag that precedes the acceptor's nonce. A version 1 acceptor sends 0 or 1 here.
+const CHALLENGE: u8 = 2;
+/// The largest encoded [`Hello`].
+const HELLO_BYTES_MAX: usize = 1024;
+/// The longest address in a [`Hello`]: a host name has at most 253 bytes.
+pub(super) const ADDRESS_BYTES_MAX: usize = 300;
+/// The maximum length of a version 1 rejection reason.
+const REFUSAL_BYTES_MAX: usize = 4096;
+/// The labels that distinguish a dialler's proof from an acceptor's.
+const DIALLER: &[u8] = b"ottla dialler";
+const ACCEPTOR: &[u8] = b"ottla acceptor";
+
+/// The identity that a peer presents when it connects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// The node that opens the connection.
+    pub from: NodeId,
+    /// The node that the dialler wants to reach.
+    pub to: NodeId,
+    /// The disk id that the dialler expects the target to have, or nil if unknown. A node that lost its disk has lost
+    /// its votes and its log, so it must not be mistaken for its former self.
+    pub to_disk: Uuid,
+    /// The dialler's cluster id, or nil if it has not joined a cluster yet.
+    pub cluster: Uuid,
+    /// The dialler's disk id, generated once per data directory.
+    pub disk: Uuid,
+    /// The address at which the dialler accepts connections.
+    pub address: String,
+    /// The dialler's process id, generated at each start. Nil for a version 1 node.
+    pub run: Uuid,
+    /// Whether the dialler proved that it knows the cluster secret. Only a version 1 node can connect without doing so.
+    #[serde(skip)]
+    pub proved: bool,
+}
+
+/// The coarse rejection reason that is sent to a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The reason is recorded only in the acceptor's log.
+    Unwanted,
+    /// The acceptor is not the node that the dialler wants to reach.
+    OtherNode,
+    /// The acceptor belongs to a different cluster.
+    OtherCluster,
+    /// The dialler connected to itself.
+    Itself,
+    /// Another process is running with the dialler's node id.
+    RunsTwice,
+}
+
+impl Refusal {
+    const ALL: [Self; 5] =
+        [Self::Unwanted, Self::OtherNode, Self::OtherCluster, Self::Itself, Self::RunsTwice];
+
+    fn code(self) -> u8 {
+        match self {
+            Self::Unwanted => 0,
+            Self::OtherNode => 2,
+            Self::OtherCluster => 3,
+            Self::Itself => 4,
+            Self::RunsTwice => 5,
+        }
+    }
+
+    /// Returns the error message for the rejected dialler.
+    fn sentence(self, hello: &Hello) -> String {
+        let Hello { from, to, .. } = hello;
+        match self {
+            Self::Unwanted => format!(
+                "the peer does not accept node {from} with this disk; see its log for the reason. \
+                 A wiped or new disk needs a node id that was never used"
+            ),
+            Self::OtherNode => format!("the node at this address is not node {to}"),
+            Self::OtherCluster => "the peer belongs to another cluster".to_owned(),
+            Self::Itself => "the address belongs to this node".to_owned(),
+            Self::RunsTwice => format!(
+                "another process runs as node {from} with a copy of this data directory; only one of them may run"
+            ),
+        }
+    }
+}
+
+/// A rejection: the coarse reason for the peer, and the detailed reason for the local log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refused {
+    pub(super) told: Refusal,
+    pub(super) why: String,
+}
+
+impl Hello {
+    /// Checks that the handshake is addressed to this node, disk and cluster, before the upper layer is consulted.
+    ///
+    /// | dialler              | acceptor  | result                                               |
+    /// |----------------------|-----------|------------------------------------------------------|
+    /// | expects another node |           | rejected, unless it accepts any node at this address |
+    /// | cluster A            | cluster B | rejected                                             |
+    /// | expects another disk |           | rejected: the acceptor's disk was wiped              |
+    /// | has the same node id |           | rejected: a duplicate id, or a connection to itself  |
+    /// | cluster A or nil     | A or nil  | the upper layer decides                              |
+    pub(super) fn fits(&self, node: NodeId, disk: Uuid, cluster: Uuid) -> Result<(), Refused> {
+        let Self { from, to, to_disk, .. } = self;
+        let refuse = |told, why| Err(Refused { told, why });
+        if *to != node && *to != NodeId::WHOEVER {
+            let why = format!("node {from} expected node {to}, but this is node {node}");
+            return refuse(Refusal::OtherNode, why);
+        }
+        if !self.cluster.is_nil() && !cluster.is_nil() && self.cluster != cluster {
+            let other = self.cluster;
+            let why =
+                format!("node {from} belongs to cluster {other}, node {node} to cluster {cluster}");
+            return refuse(Refusal::OtherCluster, why);
+        }
+        if self.means_another_disk(disk) {
+            let why = format!(
+                "node {from} knows node {node} with disk {to_disk}, but its disk is now {disk}"
+            );
+            return refuse(Refusal::Unwanted, why);
+        }
+        if *from == node && self.disk == disk {
+            return refuse(Refusal::Itself, "this node connected to itself".to_owned());
+        }
+        if *from == node {
+            let why = format!("the peer claims to be node {from}, which is this node's id");
+            return refuse(Refusal::Unwanted, why);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the dialler expects a disk id other than `disk`.
+    pub(super) fn means_another_disk(&self, disk: Uuid) -> bool {
+        !self.to_disk.is_nil() && self.to_disk != disk
+    }
+
+    /// Returns the fields of a version 1 handshake, which has no address.
+    fn unproven(&self) -> (NodeId, NodeId, Uuid, Uuid, Uuid) {
+        (self.from, self.to, self.to_disk, self.cluster, self.disk)
+    }
+}
+
+/// The handshake transcript that both proofs cover.
+#[derive(Debug)]
+struct Exchange {
+    asked: Proof,
+    answered: Proof,
+    lane: u8,
+    hello: Vec<u8>,
+}
+
+impl Exchange {
+    fn parts<'a>(&'a self, side: &'a [u8], verdict: &'a [u8]) -> [&'a [u8]; 6] {
+        [side, verdict, &self.asked, &self.answered, std::slice::from_ref(&self.lane), &self.hello]
+    }
+}
+
+/// A completely received handshake. The peer is authenticated unless it uses version 1.
+#[derive(Debug)]
+pub(super) struct Greeting {
+    pub(super) lane: Lane,
+    pub(super) hello: Hello,
+    exchange: Option<Exchange>,
+}
+
+/// The acceptor's response to a handshake.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The connection is established.
+    Accepted,
+    /// The peer rejected the connection for the given coarse reason.
+    Refused(String),
+    /// The peer supports only the version without proofs.
+    Older,
+}
+
+/// Performs the dialler's side of the handshake.
+pub(super) async fn greet(
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    lane: Lane,
+    hello: &Hello,
+    secret: &ClusterSecret,
+) -> io::Result<Verdict> {
+    say(socket, &[MAGIC.as_slice(), &VERSION.to_le_bytes()].concat()).await?;
+    match socket.read_u8().await? {
+        CHALLENGE => {}
+        0 | 1 => {
+            read_sized(socket, REFUSAL_BYTES_MAX).await?;
+            return Ok(Verdict::Older);
+        }
+        _ => {
+            let why = "the address is not a peer port: unexpected handshake response";
+            return Err(invalid(why.to_owned()));
+        }
+    }
+    let version = socket.read_u16_le().await?;
+    if version != VERSION {
+        return Err(invalid(format!(
+            "the peer chose protocol version {version}, expected {VERSION}"
+        )));
+    }
+    let mut asked = [0; PROOF_BYTES];
+    socket.read_exact(&mut asked).await?;
+
+    let said = storage::codec::encode(hello);
+    let exchange = Exchange { asked, answered: rand::random(), lane: lane.code(), hello: said };
+    let mut bytes = vec![exchange.lane];
+    bytes.extend(len_u16(&exchange.hello));
+    bytes.extend(&exchange.hello);
+    bytes.extend(exchange.answered);
+    bytes.extend(secret.prove(&exchange.parts(DIALLER, &[])));
+    say(socket, &bytes).await?;
+
+    let verdict = socket.read_u8().await.map_err(|error| not_proved(&error))?;
+    let mut proof = [0; PROOF_BYTES];
+    socket.read_exact(&mut proof).await?;
+    if !secret.proves(&exchange.parts(ACCEPTOR, &[verdict]), &proof) {
+        return Err(invalid("the peer does not have this cluster's secret".to_owned()));
+    }
+    if verdict == 1 {
+        return Ok(Verdict::Accepted);
+    }
+    let refusal = Refusal::ALL.into_iter().find(|refusal| refusal.code() == verdict);
+    let refusal = refusal.unwrap_or(Refusal::Unwanted);
+    let sentence = refusal.sentence(hello);
+    // A list of nodes may include this node itself, so this is not treated as a rejection.
+    if refusal == Refusal::Itself {
+        Err(io::Error::other(sentence))
+    } else {
+        Ok(Verdict::Refused(sentence))
+    }
+}
+
+/// Returns the error for a peer that closed the connection instead of responding, which means that it rejected the
+/// proof.
+fn not_proved(error: &io::Error) -> io::Error {
+    let why = format!(
+        "the peer aborted the handshake ({error}), most likely because it has a different cluster \
+         secret; give all nodes the same --cluster-secret-file"
+    );
+    io::Error::new(io::ErrorKind::PermissionDenied, why)
+}
+
+/// Performs the dialler's side of a version 1 handshake.
+pub(super) async fn greet_unproven(
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    lane: Lane,
+    hello: &Hello,
+) -> io::Result<Verdict> {
+    let hello = storage::codec::encode(&hello.unproven());
+    let mut bytes = MAGIC.to_vec();
+    bytes.extend(UNPROVEN_VERSION.to_le_bytes());
+    bytes.push(lane.code());
+    bytes.extend(len_u16(&hello));
+    bytes.extend(hello);
+    say(socket, &bytes).await?;
+    let accepted = socket.read_u8().await?;
+    let why = read_sized(socket, REFUSAL_BYTES_MAX).await?;
+    match accepted {
+        1 => Ok(Verdict::Accepted),
+        _ => Ok(Verdict::Refused(String::from_utf8_lossy(&why).into_owned())),
+    }
+}
+
+/// Performs the acceptor's side of the handshake, up to the verdict. The dialler's data is not parsed until its proof
+/// has been verified. On error, the connection is closed without a response.
+pub(super) async fn receive(
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    secret: &ClusterSecret,
+    takes_unproven: bool,
+) -> io::Result<Greeting> {
+    let mut magic = [0; MAGIC.len()];
+    socket.read_exact(&mut magic).await?;
+    if magic != MAGIC {
+        return Err(invalid(format!("handshake begins with {magic:02x?}, expected {MAGIC:02x?}")));
+    }
+    let version = socket.read_u16_le().await?;
+    if version <= UNPROVEN_VERSION {
+        if !takes_unproven {
+            let why =
+                "the peer runs an older version that cannot authenticate with the cluster secret";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+        }
+        let lane = lane_of(socket.read_u8().await?)?;
+        let hello = read_sized(socket, HELLO_BYTES_MAX).await?;
+        let (from, to, to_disk, cluster, disk) = storage::codec::decode(&hello)?;
+        let address = String::new();
+        let run = Uuid::nil();
+        let hello = Hello { from, to, to_disk, cluster, disk, address, run, proved: false };
+        return Ok(Greeting { lane, hello, exchange: None });
+    }
+
+    let asked: Proof = rand::random();
+    let mut challenge = vec![CHALLENGE];
+    challenge.extend(VERSION.to_le_bytes());
+    challenge.extend(asked);
+    say(socket, &challenge).await?;
+    let lane = socket.read_u8().await?;
+    let hello = read_sized(socket, HELLO_BYTES_MAX).await?;
+    let (mut answered, mut proof) = ([0; PROOF_BYTES], [0; PROOF_BYTES]);
+    socket.read_exact(&mut answered).await?;
+    socket.read_exact(&mut proof).await?;
+    let exchange = Exchange { asked, answered, lane, hello };
+    if !secret.proves(&exchange.parts(DIALLER, &[]), &proof) {
+        let why = "the peer does not have the cluster's secret";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    }
+    let hello: Hello = storage::codec::decode(&exchange.hello)?;
+    if hello.address.len() > ADDRESS_BYTES_MAX {
+        return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
+    }
+    let hello = Hello { proved: true, ..hello };
+    Ok(Greeting { lane: lane_of(lane)?, hello, exchange: Some(exchange) })
+}
+
+/// Sends the acceptor's verdict.
+pub(super) async fn answer(
+    socket: &mut (impl AsyncWrite + Unpin),
+    greeting: &Greeting,
+    secret: &ClusterSecret,
+    refusal: Option<Refusal>,
+) -> io::Result<()> {
+    let verdict = refusal.map_or(1, Refusal::code);
+    if let Some(exchange) = &greeting.exchange {
+        let proof = secret.prove(&exchange.parts(ACCEPTOR, &[verdict]));
+        return say(socket, &[&[verdict][..], &proof].concat()).await;
+    }
+    let (accepted, why) = if refusal.is_none() { (1, "") } else { (0, "refused") };
+    say(socket, &[&[accepted][..], &len_u16(why.as_bytes()), why.as_bytes()].concat()).await
+}
+
+/// Writes and flushes `bytes`. Without the flush, TLS may leave some of them buffered.
+async fn say(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    socket.write_all(bytes).await?;
+    socket.flush().await
+}
+
+fn lane_of(code: u8) -> io::Result<Lane> {
+    Lane::from_code(code).ok_or_else(|| invalid(format!("unknown lane {code}")))
+}
+
+fn len_u16(bytes: &[u8]) -> [u8; 2] {
+    u16::try_from(bytes.len()).expect("handshake messages are small").to_le_bytes()
+}
+
+async fn read_sized(socket: &mut (impl AsyncRead + Unpin), max: usize) -> io::Result<Vec<u8>> {
+    let len = usize::from(socket.read_u16_le().await?);
+    if len > max {
+        return Err(invalid(format!("handshake message is {len} bytes, the limit is {max}")));
+    }
+    let mut bytes = vec![0; len];
+    socket.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+fn invalid(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+#[cfg(test)]
+#[path = "handshake_tests.rs"]
+mod tests;

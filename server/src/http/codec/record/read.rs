@@ -1,0 +1,573 @@
+//! Parsing of JSON into records. Each record is passed to a callback while the document is still being parsed. A record
+//! needs no allocation unless it has escapes, base64 or headers.
+
+use super::headers::Encoding;
+use super::{BASE64, Form, Headers};
+use crate::broker::{Append, NewRecord};
+use crate::error::{Error, ErrorKind};
+use crate::http::codec::strict_json::{self, Objects};
+use base64::Engine;
+use protocol::{canonical, timestamp};
+use serde::Deserialize;
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+use std::fmt;
+
+/// A record parsed from a request.
+#[derive(Debug)]
+pub(in crate::http) struct Incoming<'a> {
+    /// The partition that the record specifies, if any.
+    pub(in crate::http) partition: Option<u32>,
+    /// The timestamp that the record specifies, in milliseconds.
+    pub(in crate::http) timestamp: Option<i64>,
+    /// The key of the record.
+    pub(in crate::http) key: Option<&'a [u8]>,
+    /// The value of the record.
+    pub(in crate::http) value: Option<&'a [u8]>,
+    /// The headers of the record.
+    pub(in crate::http) headers: &'a Headers<'a>,
+}
+
+impl Incoming<'_> {
+    /// Adds the record to a request's append.
+    pub(in crate::http) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
+        let Self { partition, timestamp, key, value, headers } = *self;
+        append.push(NewRecord { partition, timestamp, key, value }, &headers.iter())
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Raw<'a> {
+    #[serde(borrow, default)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    partition: Option<u32>,
+    #[serde(borrow, default)]
+    timestamp: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    headers: Headers<'a>,
+    #[serde(default)]
+    key_encoding: Option<Encoding>,
+    #[serde(default)]
+    value_encoding: Option<Encoding>,
+    /// Ignored, like `offset`, so that a fetched record can be produced again unchanged.
+    #[serde(default, rename = "topic")]
+    _topic: Option<IgnoredAny>,
+    #[serde(default, rename = "offset")]
+    _offset: Option<IgnoredAny>,
+}
+
+/// How a JSON key or value is converted to bytes.
+#[derive(Clone, Copy)]
+enum Meaning {
+    /// A string is stored as UTF-8, and other JSON as its source text.
+    Text,
+    /// A string is stored as UTF-8, and other JSON is rejected.
+    TextOnly,
+    /// A string is decoded from base64.
+    Base64,
+    /// Any JSON is stored as its source text, including the quotes of a string.
+    Json,
+}
+
+/// A parser that reads records in one format and passes each to a callback.
+pub(in crate::http) struct Reader<F> {
+    form: Form,
+    depth_max: usize,
+    take: F,
+    count: usize,
+    key: Vec<u8>,
+    value: Vec<u8>,
+    /// The error that rejected a record. It is kept here because a JSON parser error cannot carry it.
+    refused: Option<Error>,
+}
+
+impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
+    /// Creates a reader of `form` that passes each record to `take`.
+    pub(in crate::http) const fn new(form: Form, depth_max: usize, take: F) -> Self {
+        Self { form, depth_max, take, count: 0, key: Vec::new(), value: Vec::new(), refused: None }
+    }
+
+    /// Parses a `{"records": […]}` document and returns the number of records.
+    pub(in crate::http) fn document(mut self, body: &[u8]) -> Result<usize, Error> {
+        let mut json = serde_json::Deserializer::from_slice(body);
+        let document = Document { reader: &mut self };
+        let read = document.deserialize(Objects(&mut json)).and_then(|()| json.end());
+        match (self.refused, read) {
+            (Some(refused), _) => Err(refused),
+            (None, Err(error)) => Err(Error::new(ErrorKind::MalformedJson, error.to_string())),
+            (None, Ok(())) => Ok(self.count),
+        }
+    }
+
+    /// Parses one record per line and returns the number of records. Empty lines are ignored.
+    pub(in crate::http) fn lines(mut self, body: &[u8]) -> Result<usize, Error> {
+        for (number, line) in body.split(|byte| *byte == b'\n').enumerate() {
+            if line.trim_ascii().is_empty() {
+                continue;
+            }
+            let raw: Raw<'_> = strict_json::from_slice(line).map_err(|error| {
+                // The parser sees each line as a separate document, so replace its line number with the real one.
+                let text = error.to_string();
+                let why = text.rsplit_once(" at line ").map_or(text.as_str(), |(why, _)| why);
+                let (line, column) = (number + 1, error.column());
+                let message = format!("line {line} of the body, column {column}: {why}");
+                Error::new(ErrorKind::MalformedJson, message)
+            })?;
+            self.record(&raw)?;
+        }
+        Ok(self.count)
+    }
+
+    fn record(&mut self, raw: &Raw<'_>) -> Result<(), Error> {
+        let number = self.count;
+        self.count += 1;
+        let meaning = |encoding: Option<Encoding>| match (encoding, self.form) {
+            (Some(Encoding::Utf8), _) | (None, Form::Native) => Meaning::Text,
+            (Some(Encoding::Base64), _) | (None, Form::V2Binary) => Meaning::Base64,
+            (None, Form::V2Json) => Meaning::Json,
+            (None, Form::V2Text) => Meaning::TextOnly,
+        };
+        let (key_means, value_means) = (meaning(raw.key_encoding), meaning(raw.value_encoding));
+        let refuse = |error: Error| Error {
+            message: format!("record {number}: {}", error.message),
+            ..error
+        };
+        let timestamp = raw.timestamp.map(|raw| time(raw.get())).transpose().map_err(refuse)?;
+        let key = bytes(raw.key, key_means, self.depth_max, &mut self.key)
+            .map_err(|error| refuse(error.of("key")))?;
+        let value = bytes(raw.value, value_means, self.depth_max, &mut self.value)
+            .map_err(|error| refuse(error.of("value")))?;
+        let incoming =
+            Incoming { partition: raw.partition, timestamp, key, value, headers: &raw.headers };
+        (self.take)(incoming).map_err(refuse)
+    }
+}
+
+/// The reason why a key or value is rejected.
+enum Unfit {
+    NotBase64(String),
+    NotText(String),
+    TooDeep(usize),
+}
+
+impl Unfit {
+    fn of(self, what: &str) -> Error {
+        match self {
+            Self::NotBase64(why) => {
+                Error::new(ErrorKind::NotConvertible, format!("{what} is not base64: {why}"))
+            }
+            Self::NotText(why) => {
+                Error::new(ErrorKind::NotConvertible, format!("{what} is not text: {why}"))
+            }
+            Self::TooDeep(most) => Error::new(
+                ErrorKind::MalformedJson,
+                format!("{what} is nested deeper than {most} levels"),
+            ),
+        }
+    }
+}
+
+/// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing to `scratch`.
+fn bytes<'a>(
+    raw: Option<&'a RawValue>,
+    meaning: Meaning,
+    depth_max: usize,
+    scratch: &'a mut Vec<u8>,
+) -> Result<Option<&'a [u8]>, Unfit> {
+    let Some(raw) = raw else { return Ok(None) };
+    let text = raw.get();
+    let string = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    match (meaning, string) {
+        (Meaning::Text | Meaning::TextOnly, Some(inner)) => {
+            if !inner.contains('\\') {
+                return Ok(Some(inner.as_bytes()));
+            }
+            let unescaped: String =
+                serde_json::from_str(text).map_err(|error| Unfit::NotText(error.to_string()))?;
+            *scratch = unescaped.into_bytes();
+            Ok(Some(scratch))
+        }
+        (Meaning::Base64, Some(inner)) => {
+            scratch.clear();
+            let decoded = if inner.contains('\\') {
+                let unescaped: String = serde_json::from_str(text)
+                    .map_err(|error| Unfit::NotText(error.to_string()))?;
+                BASE64.decode_vec(&unescaped, scratch)
+            } else {
+                BASE64.decode_vec(inner, scratch)
+            };
+            decoded.map_err(|error| Unfit::NotBase64(error.to_string()))?;
+            Ok(Some(scratch))
+        }
+        (Meaning::Base64, None) => Err(Unfit::NotBase64("it is not a string".to_owned())),
+        (Meaning::TextOnly, None) => Err(Unfit::NotText("it is not a string".to_owned())),
+        (Meaning::Json, _) | (Meaning::Text, None) => own_text(text, depth_max, scratch).map(Some),
+    }
+}
+
+/// Returns the canonical bytes in which a JSON value is stored.
+fn own_text<'a>(
+    json: &'a str,
+    depth_max: usize,
+    scratch: &'a mut Vec<u8>,
+) -> Result<&'a [u8], Unfit> {
+    let canonical::Look { depth, is_loose } = canonical::look(json);
+    if depth > depth_max {
+        return Err(Unfit::TooDeep(depth_max));
+    }
+    if !is_loose {
+        return Ok(json.as_bytes());
+    }
+    scratch.clear();
+    canonical::write(json, scratch).map_err(|error| Unfit::NotText(error.to_string()))?;
+    Ok(scratch)
+}
+
+/// Returns the canonical bytes of a JSON value from REST Proxy v3, so that all APIs store JSON identically.
+pub(in crate::http) fn json_bytes(json: &RawValue, depth_max: usize) -> Result<Vec<u8>, Error> {
+    let mut scratch = Vec::new();
+    let bytes = own_text(json.get(), depth_max, &mut scratch).map_err(|unfit| unfit.of("data"))?;
+    Ok(bytes.to_vec())
+}
+
+/// Parses a timestamp given as milliseconds or as text.
+fn time(json: &str) -> Result<i64, Error> {
+    // Unescape the string, because some JSON libraries escape the plus sign of a time zone offset.
+    let text = serde_json::from_str(json).unwrap_or_else(|_number| json.to_owned());
+    timestamp::parse(&text)
+        .map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("timestamp {json}: {why}")))
+}
+
+/// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
+struct Document<'r, F> {
+    reader: &'r mut Reader<F>,
+}
+
+impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for Document<'_, F> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for Document<'_, F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with a field `records`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        use serde::de::Error as _;
+        let mut found = false;
+        while let Some(field) = map.next_key::<String>()? {
+            if field == "records" {
+                if std::mem::replace(&mut found, true) {
+                    return Err(A::Error::duplicate_field("records"));
+                }
+                map.next_value_seed(List { reader: &mut *self.reader })?;
+            } else if is_passed_over(self.reader.form, &field) {
+                map.next_value::<IgnoredAny>()?;
+            } else {
+                return Err(A::Error::unknown_field(&field, &["records"]));
+            }
+        }
+        if found { Ok(()) } else { Err(A::Error::missing_field("records")) }
+    }
+}
+
+/// Returns whether a top-level field other than `records` is ignored.
+fn is_passed_over(form: Form, field: &str) -> bool {
+    const OF_PAGES: [&str; 6] = [
+        "next_offset",
+        "high_watermark",
+        "log_start_offset",
+        "partitions",
+        "generation",
+        "delivery",
+    ];
+    const OF_SCHEMAS: [&str; 4] =
+        ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
+    if form == Form::Native { OF_PAGES.contains(&field) } else { OF_SCHEMAS.contains(&field) }
+}
+
+struct List<'r, F> {
+    reader: &'r mut Reader<F>,
+}
+
+impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for List<'_, F> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_seq(self)
+    }
+}
+
+impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for List<'_, F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of records")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+        while let Some(raw) = seq.next_element::<Raw<'de>>()? {
+            if let Err(error) = self.reader.record(&raw) {
+                self.reader.refused = Some(error);
+                return Err(serde::de::Error::custom("a record was rejected"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    type Seen = (Option<Vec<u8>>, Option<Vec<u8>>);
+
+    fn read(form: Form, body: &str) -> Result<Vec<Seen>, Error> {
+        let mut seen = Vec::new();
+        Reader::new(form, 8, |record: Incoming<'_>| {
+            seen.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+            Ok(())
+        })
+        .document(body.as_bytes())?;
+        Ok(seen)
+    }
+
+    fn one(form: Form, value: &str) -> Result<Option<Vec<u8>>, Error> {
+        read(form, &format!(r#"{{"records":[{{"value":{value}}}]}}"#)).map(|mut seen| {
+            assert_eq!(seen.len(), 1);
+            seen.remove(0).1
+        })
+    }
+
+    #[test]
+    fn each_form_reads_each_value() {
+        let rows: &[(Form, &str, Option<&[u8]>)] = &[
+            (Form::Native, "null", None),
+            (Form::Native, r#""text""#, Some(b"text")),
+            (Form::Native, r#""""#, Some(b"")),
+            (Form::Native, r#""a\"b\n\u00e9""#, Some("a\"b\né".as_bytes())),
+            (Form::Native, r#"{"a": [1, 2]}"#, Some(br#"{"a":[1,2]}"#)),
+            (Form::Native, "17", Some(b"17")),
+            (Form::V2Json, r#""text""#, Some(br#""text""#)),
+            (Form::V2Json, r#""\u00e9""#, Some("\"é\"".as_bytes())),
+            (Form::V2Json, r#""é""#, Some("\"é\"".as_bytes())),
+            (Form::V2Json, r#"{"a":1}"#, Some(br#"{"a":1}"#)),
+            (Form::V2Json, r#"{"a": 1}"#, Some(br#"{"a":1}"#)),
+            (Form::V2Json, "null", None),
+            (Form::V2Binary, r#""Zm9v""#, Some(b"foo")),
+            (Form::V2Binary, r#""Zm9vYg==""#, Some(b"foob")),
+            (Form::V2Binary, r#""Zm9vYg""#, Some(b"foob")),
+            (Form::V2Binary, r#""Zm9\u0076""#, Some(b"foo")),
+            (Form::V2Binary, "null", None),
+            (Form::V2Text, r#""\u00e9""#, Some("é".as_bytes())),
+            (Form::V2Text, "null", None),
+        ];
+        for (form, value, expected) in rows {
+            assert_eq!(one(*form, value).unwrap().as_deref(), *expected, "{form:?} {value}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_refused_by_record_and_place() {
+        let rows = [
+            (Form::Native, "", ErrorKind::MalformedJson, "EOF"),
+            (Form::Native, "[]", ErrorKind::MalformedJson, "an object with a field `records`"),
+            (Form::Native, "{}", ErrorKind::MalformedJson, "missing field `records`"),
+            (Form::Native, r#"{"records":[]} x"#, ErrorKind::MalformedJson, "trailing characters"),
+            (Form::Native, r#"{"records":[["k","v"]]}"#, ErrorKind::MalformedJson, "sequence"),
+            (Form::V2Json, r#"{"records":[[null,1]]}"#, ErrorKind::MalformedJson, "sequence"),
+            (Form::Native, r#"{"records":{"value":1}}"#, ErrorKind::MalformedJson, "an array of"),
+            (
+                Form::Native,
+                r#"{"records":[{"headers":[["a","b"]]}]}"#,
+                ErrorKind::MalformedJson,
+                "sequence",
+            ),
+            (Form::Native, r#"{"record":[]}"#, ErrorKind::MalformedJson, "unknown field `record`"),
+            (Form::Native, r#"{"records":[{"vlaue":1}]}"#, ErrorKind::MalformedJson, "`vlaue`"),
+            (
+                Form::Native,
+                "{\"records\":[\n{\"value\":}]}",
+                ErrorKind::MalformedJson,
+                "line 2 column 10",
+            ),
+            (
+                Form::Native,
+                r#"{"records":[{"value":1},{"value":"\ud800"}]}"#,
+                ErrorKind::NotConvertible,
+                "record 1: value",
+            ),
+            (
+                Form::Native,
+                r#"{"records":[{"value":[[[[[[[[[0]]]]]]]]]}]}"#,
+                ErrorKind::MalformedJson,
+                "deeper than 8",
+            ),
+            (
+                Form::Native,
+                r#"{"records":[{"value":"?","value_encoding":"base64"}]}"#,
+                ErrorKind::NotConvertible,
+                "record 0: value is not base64",
+            ),
+            (
+                Form::Native,
+                r#"{"records":[{"timestamp":"noon"}]}"#,
+                ErrorKind::InvalidRequest,
+                "timestamp \"noon\"",
+            ),
+            (
+                Form::V2Binary,
+                r#"{"records":[{"key":1}]}"#,
+                ErrorKind::NotConvertible,
+                "record 0: key is not base64",
+            ),
+        ];
+        for (form, body, kind, part) in rows {
+            refused(form, body, kind, part);
+        }
+    }
+
+    fn refused(form: Form, body: &str, kind: ErrorKind, part: &str) {
+        let error = read(form, body).unwrap_err();
+        assert_eq!(error.kind, kind, "{body}: {error}");
+        assert!(error.message.contains(part), "{body}: {error}");
+    }
+
+    #[test]
+    fn what_is_no_text_and_no_header_is_refused() {
+        let rows = [
+            (
+                Form::V2Text,
+                r#"{"records":[{"value":{}}]}"#,
+                ErrorKind::NotConvertible,
+                "record 0: value is not text",
+            ),
+            (
+                Form::V2Json,
+                r#"{"records":[{"value":["\ud800"]}]}"#,
+                ErrorKind::NotConvertible,
+                "record 0: value is not text",
+            ),
+            (
+                Form::V2Json,
+                r#"{"records":[{"headers":[{"key":"a","value":"?"}]}]}"#,
+                ErrorKind::MalformedJson,
+                "header \"a\" is not base64",
+            ),
+            (
+                Form::Native,
+                r#"{"records":[{"headers":[{"key":"a","name":"a"}]}]}"#,
+                ErrorKind::MalformedJson,
+                "either `name` or `key`",
+            ),
+        ];
+        for (form, body, kind, part) in rows {
+            refused(form, body, kind, part);
+        }
+    }
+
+    #[test]
+    fn schemas_are_passed_over_in_v2_only() {
+        let body = r#"{"key_schema_id":null,"value_schema":"x","records":[{"value":1}]}"#;
+        assert_eq!(read(Form::V2Json, body).unwrap().len(), 1);
+        assert_eq!(read(Form::Native, body).unwrap_err().kind, ErrorKind::MalformedJson);
+    }
+
+    #[test]
+    fn headers_keep_order_and_duplicates() {
+        let body = r#"{"records":[{"headers":[{"name":"a","value":"1"},{"name":"a"},
+            {"name":"b","value":"Zm9v","encoding":"base64"}]},{"headers":{"x":"y","z":null}},
+            {"headers":[{"key":"c","value":"Zm9v"},{"key":"d","value":null}]}]}"#;
+        let mut seen: Vec<Vec<(String, Option<Vec<u8>>)>> = Vec::new();
+        let count = Reader::new(Form::Native, 8, |record: Incoming<'_>| {
+            let owned =
+                |(name, value): (&str, Option<&[u8]>)| (name.to_owned(), value.map(<[u8]>::to_vec));
+            seen.push(record.headers.iter().map(owned).collect());
+            Ok(())
+        })
+        .document(body.as_bytes());
+        assert_eq!(count, Ok(3));
+        let some = |bytes: &[u8]| Some(bytes.to_vec());
+        assert_eq!(
+            seen,
+            [
+                vec![
+                    ("a".to_owned(), some(b"1")),
+                    ("a".to_owned(), None),
+                    ("b".to_owned(), some(b"foo"))
+                ],
+                vec![("x".to_owned(), some(b"y")), ("z".to_owned(), None)],
+                vec![("c".to_owned(), some(b"foo")), ("d".to_owned(), None)],
+            ]
+        );
+    }
+
+    #[test]
+    fn lines_are_records_and_name_themselves() {
+        let mut values = Vec::new();
+        let mut take = |record: Incoming<'_>| {
+            values.push(record.value.map(<[u8]>::to_vec));
+            Ok(())
+        };
+        let body = b"{\"value\":\"a\"}\r\n\n  \n{\"value\":\"b\",\"partition\":3}";
+        assert_eq!(Reader::new(Form::Native, 8, &mut take).lines(body), Ok(2));
+        let error = Reader::new(Form::Native, 8, &mut take).lines(b"{}\n{\"value\"}").unwrap_err();
+        assert_eq!(error.kind, ErrorKind::MalformedJson);
+        assert!(error.message.starts_with("line 2 of the body, column 9: "), "{error}");
+        for body in [&b"[{\"value\":\"a\"}]"[..], b"[null,\"a\"]", b"\"a\"", b"1", b"null"] {
+            let error = Reader::new(Form::Native, 8, &mut take).lines(body).unwrap_err();
+            assert_eq!(error.kind, ErrorKind::MalformedJson, "{body:?}");
+        }
+        assert_eq!(values, [Some(b"a".to_vec()), Some(b"b".to_vec()), None]);
+    }
+
+    #[test]
+    fn a_time_is_a_number_or_text_in_any_spelling() {
+        let body = r#"{"records":[{"timestamp":1790000000000},{"timestamp":1790000000000.5},
+            {"timestamp":"1790000000000"},{"timestamp":"2026-09-21T16:13:20\u002B02:00"},
+            {"timestamp":"9999-12-31T23:59:59Z"},{"timestamp":null},{}]}"#;
+        let mut seen = Vec::new();
+        let take = |record: Incoming<'_>| {
+            seen.push(record.timestamp);
+            Ok(())
+        };
+        assert_eq!(Reader::new(Form::Native, 8, take).document(body.as_bytes()), Ok(7));
+        let ms = Some(1_790_000_000_000);
+        assert_eq!(seen, [ms, ms, ms, ms, Some(253_402_300_799_000), None, None]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_body_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
+            for form in [Form::Native, Form::V2Json, Form::V2Binary, Form::V2Text] {
+                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).document(&body);
+                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).lines(&body);
+            }
+        }
+
+        #[test]
+        fn no_near_miss_panics(body in r#"\{"records":\[\{("(key|value|headers|timestamp|partition)":["\\\[\]{}:,0-9a-z]{0,12},?){0,4}\}?\]?\}?"#) {
+            for form in [Form::Native, Form::V2Json, Form::V2Binary, Form::V2Text] {
+                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).document(body.as_bytes());
+            }
+        }
+
+        #[test]
+        fn text_comes_out_as_it_went_in(text in ".{0,60}") {
+            let json = serde_json::to_string(&text).unwrap();
+            prop_assert_eq!(one(Form::Native, &json).unwrap(), Some(text.into_bytes()));
+            prop_assert_eq!(one(Form::V2Json, &json).unwrap(), Some(json.into_bytes()));
+        }
+    }
+}

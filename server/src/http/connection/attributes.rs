@@ -1,0 +1,15 @@
+//! The facts about a connection that the listener attaches to each of its requests.
+
+use crate::broker::Identity;
+use std::net::IpAddr;
+
+/// The connection of a request.
+#[derive(Debug, Clone)]
+pub(in crate::http) struct Connected {
+    /// The client's address.
+    pub(in crate::http) ip: IpAddr,
+    /// The identity in the client certificate, if there is one.
+    pub(in crate::http) certified: Option<Identity>,
+    /// Whether the connection uses TLS.
+    pub(in crate::http) is_tls: bool,
+}

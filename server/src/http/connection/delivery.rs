@@ -1,0 +1,304 @@
+//! Delivery tracking for a connection: which responses have been written, and whether the peer is still connected.
+//!
+//! ```text
+//!   response ──► tracked body ──► handed over ──flush──► written ──next request──► received
+//!                    │                 │                    │
+//!                    └── dropped ──────┴──── failure ───────┴──► lost
+//! ```
+//!
+//! hyper flushes a connection only after it has passed all earlier data to the kernel, so everything handed to hyper
+//! before a flush has been written. On HTTP/1, a peer sends its next request only after it has received the whole
+//! previous response. A peer that closes with unread data resets the connection.
+
+use crate::broker::Receipt;
+use axum::body::{Body, HttpBody};
+use axum::http::{Method, Version};
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
+use raft::transport::{Socket, Stream};
+use socket2::SockRef;
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+
+/// The maximum number of written responses that are marked as lost if the connection is reset. HTTP/2 has many
+/// responses in flight, and a new request does not show which of them arrived.
+const WRITTEN_MAX: usize = 128;
+
+/// A shared handle to the delivery state of a connection.
+#[derive(Debug, Clone)]
+pub(in crate::http) struct Wire(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    /// The socket, used to check whether the peer is still connected. The check is skipped in a simulation.
+    stream: Weak<TcpStream>,
+    flushes: AtomicU64,
+    receipts: Mutex<Receipts>,
+}
+
+#[derive(Debug, Default)]
+struct Receipts {
+    handed_over: Vec<Receipt>,
+    written: VecDeque<Receipt>,
+    kept: Vec<Kept>,
+}
+
+/// A value that is dropped once everything handed over before it has been written, or the write has failed.
+struct Kept(#[expect(dead_code, reason = "held for its drop alone")] Box<dyn Send>);
+
+impl fmt::Debug for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Kept")
+    }
+}
+
+impl Wire {
+    /// Returns the delivery state for a socket, and the wrapped socket that must be used for all further I/O.
+    pub(in crate::http) fn of(socket: Socket) -> (Self, Watched) {
+        let (stream, socket) = match socket {
+            Socket::Tcp(stream) => {
+                let stream = Arc::new(stream);
+                (Arc::downgrade(&stream), Shared::Tcp(stream))
+            }
+            Socket::Simulated(stream) => (Weak::new(), Shared::Simulated(stream)),
+        };
+        let (flushes, receipts) = (AtomicU64::new(0), Mutex::default());
+        let wire = Self(Arc::new(State { stream, flushes, receipts }));
+        (wire.clone(), Watched { socket, wire })
+    }
+
+    /// Returns the number of times that the connection has been completely flushed.
+    pub(in crate::http) fn flushes(&self) -> u64 {
+        self.0.flushes.load(Ordering::Relaxed)
+    }
+
+    /// Records that a complete response, or a complete page of a stream, has been handed to the connection.
+    pub(in crate::http) fn hand_over(&self, receipt: Receipt) {
+        self.receipts().handed_over.push(receipt);
+    }
+
+    /// Keeps a value until all responses handed to the connection so far have been written.
+    pub(in crate::http) fn keep_until_written(&self, it: impl Send + 'static) {
+        self.receipts().kept.push(Kept(Box::new(it)));
+    }
+
+    /// Marks all responses handed over so far as written.
+    fn flushed(&self) {
+        self.0.flushes.fetch_add(1, Ordering::Relaxed);
+        let mut receipts = self.receipts();
+        receipts.kept.clear();
+        for receipt in std::mem::take(&mut receipts.handed_over) {
+            let stream = Weak::clone(&self.0.stream);
+            receipt.written(move || stream.upgrade().is_some_and(|it| it.peer_addr().is_err()));
+            if receipts.written.len() >= WRITTEN_MAX {
+                receipts.written.pop_front();
+            }
+            receipts.written.push_back(receipt);
+        }
+    }
+
+    /// Records a new request. On HTTP/1, it confirms that all written responses were received.
+    pub(in crate::http) fn asked(&self, version: Version) {
+        if version < Version::HTTP_2 {
+            self.receipts().written.drain(..).for_each(|receipt| receipt.received());
+        }
+    }
+
+    /// Marks all unconfirmed responses as lost after a read or write error.
+    fn failed(&self) {
+        let mut receipts = self.receipts();
+        receipts.handed_over.clear();
+        receipts.kept.clear();
+        receipts.written.drain(..).for_each(|receipt| receipt.lost());
+    }
+
+    /// Tracks the delivery of a response that carries a receipt. A response to `HEAD` has no records, so it is not
+    /// tracked.
+    pub(in crate::http) fn follow(&self, mut response: Response, method: &Method) -> Response {
+        let receipt = response.extensions_mut().remove::<Receipt>();
+        let Some(receipt) = receipt.filter(|_| *method != Method::HEAD) else { return response };
+        let wire = self.clone();
+        response.map(|body| Body::new(Followed { body, receipt, wire, is_whole: false }))
+    }
+
+    fn receipts(&self) -> MutexGuard<'_, Receipts> {
+        self.0.receipts.lock()
+    }
+}
+
+/// A socket that reports its flushes and errors to its [`Wire`].
+pub(in crate::http) struct Watched {
+    socket: Shared,
+    wire: Wire,
+}
+
+/// A socket that is shared with its [`Wire`].
+enum Shared {
+    Tcp(Arc<TcpStream>),
+    Simulated(Box<dyn Stream>),
+}
+
+/// Writes as soon as the socket is writable.
+fn poll_write_by(
+    stream: &TcpStream,
+    cx: &mut Context<'_>,
+    write: impl Fn(&TcpStream) -> io::Result<usize>,
+) -> Poll<io::Result<usize>> {
+    loop {
+        ready!(stream.poll_write_ready(cx))?;
+        match write(stream) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            written => return Poll::Ready(written),
+        }
+    }
+}
+
+/// Reads as soon as data is available. A read that does not fill the buffer has drained the socket, so the next read
+/// waits for readiness without a system call. tokio's `poll_read` does the same, but needs exclusive access to the
+/// stream.
+fn poll_read_by(
+    stream: &TcpStream,
+    cx: &mut Context<'_>,
+    to: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    loop {
+        ready!(stream.poll_read_ready(cx))?;
+        let room = to.remaining();
+        let read = stream.try_io(Interest::READABLE, || match stream.try_read_buf(to)? {
+            // Returning `WouldBlock` makes tokio clear the socket's readiness.
+            count if count > 0 && count < room => Err(io::ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
+        });
+        match read {
+            _ if to.remaining() < room => return Poll::Ready(Ok(())),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            ended => return Poll::Ready(ended),
+        }
+    }
+}
+
+impl Watched {
+    /// Returns the result of a read or write. On an error, marks the unconfirmed responses as lost.
+    fn note<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if matches!(done, Poll::Ready(Err(_))) {
+            self.wire.failed();
+        }
+        done
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = match &mut self.socket {
+            Shared::Tcp(stream) => poll_read_by(stream, cx, to),
+            Shared::Simulated(stream) => Pin::new(stream).poll_read(cx, to),
+        };
+        self.note(read)
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = match &mut self.socket {
+            Shared::Tcp(stream) => poll_write_by(stream, cx, |stream| stream.try_write(from)),
+            Shared::Simulated(stream) => Pin::new(stream).poll_write(cx, from),
+        };
+        self.note(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        from: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = match &mut self.socket {
+            Shared::Tcp(stream) => {
+                poll_write_by(stream, cx, |stream| stream.try_write_vectored(from))
+            }
+            Shared::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, from),
+        };
+        self.note(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.wire.flushed();
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.socket {
+            Shared::Tcp(stream) => Poll::Ready(SockRef::from(&**stream).shutdown(Shutdown::Write)),
+            Shared::Simulated(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        *self.wire.receipts() = Receipts::default();
+    }
+}
+
+/// The body of a response whose delivery is tracked with a receipt.
+struct Followed {
+    body: Body,
+    receipt: Receipt,
+    wire: Wire,
+    is_whole: bool,
+}
+
+impl HttpBody for Followed {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        match &frame {
+            Poll::Ready(None) => self.is_whole = true,
+            Poll::Ready(Some(Ok(_))) => self.is_whole = self.body.is_end_stream(),
+            Poll::Ready(Some(Err(_))) | Poll::Pending => {}
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        if self.is_whole {
+            self.wire.hand_over(self.receipt.clone());
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! A scanner for the incoming bytes of an HTTP/1.1 connection. It detects header lines that do not end in CRLF, and
+//! tracks whether the current request is complete.
+//!
+//! ```text
+//!   Between ── Head ──┬── Body(n) ──────────────────────────┬── Between
+//!                     └── Size ── Data(n) ── Size ── Trailer ┘
+//!   Between ── "PRI * HTTP/2.0" ── Http2        input that cannot be parsed ── Lost
+//! ```
+//!
+//! hyper's header parser accepts a bare LF as a line ending. Input that two parsers interpret differently enables
+//! request smuggling (RFC 9112 §2.2 and §11.2), so such a request is rejected. It is identified by its sequence number
+//! on the connection, because several pipelined requests may arrive at once. Whether a request is complete determines
+//! how the connection is closed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The number of bytes kept of each line. The header fields of interest are shorter.
+const LINE_BYTES_KEPT: usize = 256;
+
+/// The scanner state of one connection.
+pub(in crate::http) struct Lines {
+    state: State,
+    line: Vec<u8>,
+    /// Whether the current line was truncated to `LINE_BYTES_KEPT`.
+    is_cut: bool,
+    body: Body,
+    heads: u64,
+    told: Arc<Told>,
+}
+
+/// The scanner's findings, shared with the code that serves the connection.
+#[derive(Debug, Default)]
+pub(in crate::http) struct Told {
+    /// The 1-based number of the first request with a bare LF in its headers, or 0 if there is none.
+    bad_head: AtomicU64,
+    /// Whether a request has been partially received.
+    open: AtomicBool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// Between requests, or in the empty lines before one.
+    Between,
+    /// In the request line or the headers.
+    Head,
+    /// In a body, with this many bytes remaining.
+    Body(u64),
+    /// In a chunk-size line.
+    Size,
+    /// In a chunk's data or the line ending after it.
+    Data(u64),
+    /// After the last chunk.
+    Trailer,
+    /// The connection uses HTTP/2, which is not scanned.
+    Http2,
+    /// The input cannot be parsed. The HTTP parser rejects it too.
+    Lost,
+}
+
+/// How a request's body is delimited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Body {
+    Length(u64),
+    Chunked,
+    Unclear,
+}
+
+impl Told {
+    /// Returns whether the request with this 1-based number must be rejected: it or an earlier one had a bare LF.
+    pub(in crate::http) fn is_bad(&self, number: u64) -> bool {
+        let bad = self.bad_head.load(Ordering::Acquire);
+        bad != 0 && number >= bad
+    }
+
+    /// Returns whether a request has been partially received.
+    pub(in crate::http) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+}
+
+impl Lines {
+    /// Creates a scanner for a new connection.
+    pub(in crate::http) fn new(told: Arc<Told>) -> Self {
+        let (state, body) = (State::Between, Body::Length(0));
+        Self { state, line: Vec::new(), is_cut: false, body, heads: 0, told }
+    }
+
+    /// Scans newly received bytes.
+    pub(in crate::http) fn see(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            match self.state {
+                State::Http2 | State::Lost => break,
+                State::Body(left) => bytes = self.pass(bytes, left, State::Body, State::Between),
+                State::Data(left) => bytes = self.pass(bytes, left, State::Data, State::Size),
+                State::Between | State::Head | State::Size | State::Trailer => {
+                    bytes = self.read_line(bytes);
+                }
+            }
+        }
+        let open = !matches!(self.state, State::Between | State::Http2) || !self.line.is_empty();
+        self.told.open.store(open, Ordering::Release);
+    }
+
+    fn pass<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        left: u64,
+        more: fn(u64) -> State,
+        after: State,
+    ) -> &'a [u8] {
+        let take = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
+        let rest = left.saturating_sub(u64::try_from(take).unwrap_or(u64::MAX));
+        self.state = if rest == 0 { after } else { more(rest) };
+        bytes.get(take..).unwrap_or_default()
+    }
+
+    fn read_line<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let end = bytes.iter().position(|byte| *byte == b'\n');
+        let part = bytes.get(..end.unwrap_or(bytes.len())).unwrap_or_default();
+        let room = LINE_BYTES_KEPT.saturating_sub(self.line.len());
+        // The last byte of a truncated line is still kept, because it distinguishes CRLF from LF.
+        match part.split_at_checked(room) {
+            Some((kept, cut)) => {
+                self.line.extend_from_slice(kept);
+                if let (Some(last), Some(to)) = (cut.last(), self.line.last_mut()) {
+                    self.is_cut = true;
+                    *to = *last;
+                }
+            }
+            None => self.line.extend_from_slice(part),
+        }
+        let Some(end) = end else { return &[] };
+        let mut line = std::mem::take(&mut self.line);
+        let has_cr = line.pop_if(|last| *last == b'\r').is_some();
+        self.end_line(&line, has_cr);
+        line.clear();
+        self.line = line;
+        self.is_cut = false;
+        bytes.get(end + 1..).unwrap_or_default()
+    }
+
+    fn end_line(&mut self, line: &[u8], has_cr: bool) {
+        let in_head = matches!(self.state, State::Between | State::Head);
+        if in_head && !has_cr && self.told.bad_head.load(Ordering::Relaxed) == 0 {
+            self.told.bad_head.store(self.heads + 1, Ordering::Release);
+        }
+        self.state = match self.state {
+            State::Between | State::Trailer if line.is_empty() => State::Between,
+            State::Between if self.heads == 0 && line == b"PRI * HTTP/2.0" => State::Http2,
+            State::Between => {
+                self.body = Body::Length(0);
+                State::Head
+            }
+            State::Head if line.is_empty() => {
+                self.heads += 1;
+                match self.body {
+                    Body::Length(0) => State::Between,
+                    Body::Length(bytes) => State::Body(bytes),
+                    Body::Chunked => State::Size,
+                    Body::Unclear => State::Lost,
+                }
+            }
+            State::Head => {
+                self.field(line);
+                State::Head
+            }
+            State::Size => match size(line) {
+                Some(0) => State::Trailer,
+                Some(bytes) => State::Data(bytes.saturating_add(2)),
+                None => State::Lost,
+            },
+            State::Trailer => State::Trailer,
+            // These states do not read lines.
+            State::Body(_) | State::Data(_) | State::Http2 | State::Lost => State::Lost,
+        };
+    }
+
+    /// Updates the body framing from a header field. `Transfer-Encoding` takes precedence (RFC 9112 §6.3).
+    fn field(&mut self, line: &[u8]) {
+        let Some(colon) = line.iter().position(|byte| *byte == b':') else { return };
+        let (name, value) = line.split_at(colon);
+        let value = value.get(1..).unwrap_or_default().trim_ascii();
+        if name.eq_ignore_ascii_case(b"transfer-encoding") {
+            let chunked = value.eq_ignore_ascii_case(b"chunked");
+            self.body = if chunked && !self.is_cut { Body::Chunked } else { Body::Unclear };
+        } else if name.eq_ignore_ascii_case(b"content-length") {
+            let length = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+            self.body = match (self.body, length) {
+                (Body::Chunked, _) => Body::Chunked,
+                (Body::Length(_), Some(length)) if !self.is_cut => Body::Length(length),
+                _ => Body::Unclear,
+            };
+        }
+    }
+}
+
+/// Parses a chunk-size line. For example, `1a;extension` is 26.
+fn size(line: &[u8]) -> Option<u64> {
+    let digits = line.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    u64::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seen(bytes: &[u8], step: usize) -> (u64, bool, u64) {
+        let told = Arc::new(Told::default());
+        let mut lines = Lines::new(Arc::clone(&told));
+        for part in bytes.chunks(step) {
+            lines.see(part);
+        }
+        (told.bad_head.load(Ordering::Relaxed), told.is_open(), lines.heads)
+    }
+
+    #[test]
+    fn lone_line_feeds_are_seen_in_heads_and_nowhere_else() {
+        let long = format!("GET /{} HTTP/1.1\r\nHost: a\r\n\r\n", "x".repeat(1000));
+        let long_lf = format!("GET /{} HTTP/1.1\nHost: a\r\n\r\n", "x".repeat(1000));
+        let rows: &[(&str, (u64, bool, u64))] = &[
+            ("GET / HTTP/1.1\r\nHost: a\r\n\r\n", (0, false, 1)),
+            ("\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n", (0, false, 1)),
+            ("GET / HTTP/1.1\nHost: a\n\n", (1, false, 1)),
+            ("GET / HTTP/1.1\r\nHost: a\n\r\n", (1, false, 1)),
+            ("GET / HTTP/1.1\r\nHost: a\r\n\n", (1, false, 1)),
+            ("\nGET / HTTP/1.1\r\nHost: a\r\n\r\n", (1, false, 1)),
+            (&long, (0, false, 1)),
+            (&long_lf, (1, false, 1)),
+            ("POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\n\n\n\n\n", (0, false, 1)),
+            ("POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\n\n\n\n", (0, true, 1)),
+            ("POST / HTTP/1.1\r\ncontent-LENGTH:2\r\n\r\n\n\nGET / HTTP/1.1\n\r\n", (2, false, 2)),
+            (
+                "POST / HTTP/1.1\r\nTransfer-Encoding: Chunked\r\n\r\n2;x\r\n\n\n\r\n0\r\n\r\nGET / HTTP/1.1\r\n",
+                (0, true, 1),
+            ),
+            ("POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n", (0, true, 1)),
+            ("POST / HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n", (0, true, 1)),
+            ("POST / HTTP/1.1\r\nContent-Length: x\r\n\r\n", (0, true, 1)),
+            ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\n\n\n", (0, false, 0)),
+            ("GET / HT", (0, true, 0)),
+            ("", (0, false, 0)),
+        ];
+        for (text, expected) in rows {
+            for step in [1, 2, 3, 7, 1000, 5000] {
+                assert_eq!(seen(text.as_bytes(), step), *expected, "{text:?} by {step}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_came_before_a_bad_head_is_served() {
+        let told = Arc::new(Told::default());
+        let mut lines = Lines::new(Arc::clone(&told));
+        lines.see(b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\nHost: a\n\n");
+        assert!(!told.is_bad(1));
+        assert!(told.is_bad(2));
+        assert!(told.is_bad(3));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_bytes_panic(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..300), step in 1..50_usize) {
+            let (bad, _, heads) = seen(&bytes, step);
+            assert!(bad <= heads + 1);
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! The state and socket of one HTTP connection.
+
+pub(super) mod attributes;
+pub(super) mod delivery;
+pub(super) mod lines;
+pub(super) mod socket;

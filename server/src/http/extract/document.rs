@@ -1,0 +1,87 @@
+//! Extractor for the JSON body of an admin request. The body is small and is read completely. Errors identify the
+//! invalid part.
+//!
+//! Any content type that REST Proxy clients use is accepted. REST Proxy v2 requests may omit it.
+
+use super::body;
+use crate::error::{Error, ErrorKind};
+use crate::http::codec::media;
+use crate::http::codec::strict_json;
+use crate::http::state::HttpState;
+use axum::extract::{FromRequest, Request};
+use axum::http::{Uri, header};
+use serde::de::DeserializeOwned;
+
+/// A parsed JSON body. A missing body is treated as an empty object.
+pub(in crate::http) struct Document<T>(pub(in crate::http) T);
+
+impl<T: DeserializeOwned> FromRequest<HttpState> for Document<T> {
+    type Rejection = Error;
+
+    async fn from_request(request: Request, state: &HttpState) -> Result<Self, Error> {
+        let (head, body) = request.into_parts();
+        let typed = head.headers.contains_key(header::CONTENT_TYPE);
+        let received = body::receive_document(state, &head, body).await?;
+        let empty = received.bytes.trim_ascii().is_empty();
+        if typed || !(empty || is_v2(&head.uri)) {
+            media::check_document(&head.headers)?;
+        }
+        let text = if empty { b"{}" } else { text(&received.bytes)? };
+        let document = strict_json::from_slice(text).map_err(|error| {
+            Error::new(ErrorKind::MalformedJson, format!("invalid request body: {error}"))
+        })?;
+        Ok(Self(document))
+    }
+}
+
+fn is_v2(uri: &Uri) -> bool {
+    ["/topics", "/consumers"].iter().any(|state| uri.path().starts_with(state))
+}
+
+/// Checks that a body is non-empty UTF-8, and returns it without the byte order mark that some editors add.
+pub(in crate::http) fn text(body: &[u8]) -> Result<&[u8], Error> {
+    const UTF_8: &[u8] = &[0xef, 0xbb, 0xbf];
+    let refuse = |message: String| Err(Error::new(ErrorKind::MalformedJson, message));
+    // JSON starts with two ASCII characters, so a byte order mark or a zero byte there indicates UTF-16 or UTF-32.
+    if matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..]) {
+        return refuse("the body is UTF-16 or UTF-32; JSON must be UTF-8".to_owned());
+    }
+    let text = body.strip_prefix(UTF_8).unwrap_or(body);
+    if text.trim_ascii().is_empty() {
+        return refuse("the body is empty".to_owned());
+    }
+    if let Err(error) = std::str::from_utf8(text) {
+        let at = error.valid_up_to();
+        let byte = text.get(at).copied().unwrap_or_default();
+        let line = text.get(..at).unwrap_or_default().split(|byte| *byte == b'\n').count();
+        return refuse(format!(
+            "the body is not UTF-8, which JSON requires: byte {at} (line {line}) is {byte:#04x}, which may be a \
+            character in another encoding"
+        ));
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_of_editors_are_passed_over_and_nothing_is_called_so() {
+        assert_eq!(text(b"\xef\xbb\xbf{}").unwrap(), b"{}");
+        assert_eq!(text(b" {}").unwrap(), b" {}");
+        for (body, part) in [
+            (&b""[..], "empty"),
+            (b" \r\n", "empty"),
+            (b"\xef\xbb\xbf", "empty"),
+            (b"\xff\xfe{\0}\0", "UTF-16"),
+            (b"\xfe\xff\0{\0}", "UTF-16"),
+            (b"{\0}\0", "UTF-16"),
+            (b"\0\0\0{\0\0\0}", "UTF-32"),
+            (b"{\"records\":\n[{\"value\":\"\xe9\"}]}", "byte 23 (line 2) is 0xe9"),
+        ] {
+            let error = text(body).unwrap_err();
+            assert!(error.message.contains(part), "{error}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Extractors for path and query parameters. Errors identify the invalid parameter.
+
+pub(super) mod body;
+pub(super) mod document;
+
+use crate::coordinator::{GroupName, MemberId};
+use crate::error::{Error, ErrorKind};
+use axum::extract::{FromRequestParts, Query, RawPathParams};
+use axum::http::request::Parts;
+use protocol::{PartitionId, TopicName};
+use serde::de::DeserializeOwned;
+
+/// The topic in the request path.
+pub(super) struct AtTopic(pub(super) TopicName);
+
+/// The topic and partition in the request path.
+pub(super) struct AtPartition(pub(super) TopicName, pub(super) PartitionId);
+
+/// The consumer group in the request path.
+pub(super) struct AtGroup(pub(super) GroupName);
+
+/// The consumer group and member in the request path.
+pub(super) struct AtMember(pub(super) GroupName, pub(super) MemberId);
+
+/// A parsed query string. Unknown parameters are rejected if `T` denies unknown fields.
+pub(super) struct QueryParams<T>(pub(super) T);
+
+/// All parameters of the request path, by name.
+pub(super) struct Named(RawPathParams);
+
+impl Named {
+    /// Returns the path parameter `name`.
+    pub(super) fn get(&self, name: &str) -> Result<&str, Error> {
+        let found = self.0.iter().find(|(each, _)| *each == name).map(|(_, value)| value);
+        found.ok_or_else(|| {
+            Error::new(ErrorKind::NotFound, format!("the path has no {name} parameter"))
+        })
+    }
+
+    /// Returns the topic in the path.
+    pub(super) fn topic(&self) -> Result<TopicName, Error> {
+        Ok(TopicName::new(self.get("topic")?)?)
+    }
+
+    /// Returns the consumer group in the path.
+    pub(super) fn group(&self) -> Result<GroupName, Error> {
+        GroupName::new(self.get("group")?)
+    }
+
+    /// Returns the group member in the path.
+    pub(super) fn member(&self) -> Result<MemberId, Error> {
+        MemberId::new(self.get("member")?)
+    }
+
+    /// Returns the partition in the path.
+    pub(super) fn partition(&self) -> Result<PartitionId, Error> {
+        let text = self.get("partition")?;
+        text.parse().map(PartitionId).map_err(|_not_a_number| {
+            let message = format!("partition {text:?} in the path is not a non-negative integer");
+            Error::new(ErrorKind::InvalidRequest, message)
+        })
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Named {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        RawPathParams::from_request_parts(parts, state).await.map(Self).map_err(|rejection| {
+            Error::new(ErrorKind::InvalidRequest, format!("path: {}", rejection.body_text()))
+        })
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for AtTopic {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        Ok(Self(Named::from_request_parts(parts, state).await?.topic()?))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for AtPartition {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let named = Named::from_request_parts(parts, state).await?;
+        Ok(Self(named.topic()?, named.partition()?))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for AtGroup {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        Ok(Self(Named::from_request_parts(parts, state).await?.group()?))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for AtMember {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let named = Named::from_request_parts(parts, state).await?;
+        Ok(Self(named.group()?, named.member()?))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = Error;
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
+        let Query(value) = Query::try_from_uri(&parts.uri).map_err(|rejection| {
+            Error::new(ErrorKind::InvalidRequest, format!("query: {}", rejection.body_text()))
+        })?;
+        Ok(Self(value))
+    }
+}

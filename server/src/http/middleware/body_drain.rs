@@ -1,0 +1,136 @@
+//! Handling of a request body that is still unread when the response is ready. A short remainder is read and discarded.
+//! Otherwise the connection cannot be reused, and the response carries `Connection: close` so that the client does not
+//! send another request on it.
+
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderValue, Version, header};
+use axum::response::Response;
+use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The maximum size of a remainder that is drained.
+const SHORT_BYTES: u16 = 16 * 1024;
+/// The time allowed for draining. The remainder is usually in transit, perhaps one packet behind the headers.
+const SHORT_TIME: Duration = Duration::from_secs(1);
+
+/// Tracks whether a request's body was read to the end.
+pub(in crate::http) struct Left(Option<Arc<Mutex<BodyState>>>);
+
+/// How far a request body has been consumed.
+#[derive(Default)]
+enum BodyState {
+    #[default]
+    Reading,
+    Read,
+    /// The handler dropped the body before its end. Holds the remainder.
+    Dropped(Body),
+}
+
+struct Watched {
+    body: Body,
+    fate: Arc<Mutex<BodyState>>,
+}
+
+impl Left {
+    /// Starts tracking a request's body, unless it is empty or the request uses HTTP/2 or later.
+    pub(in crate::http) fn watch(request: Request) -> (Request, Self) {
+        if request.body().is_end_stream() || request.version() >= Version::HTTP_2 {
+            return (request, Self(None));
+        }
+        let fate = Arc::default();
+        let watched = Arc::clone(&fate);
+        let request = request.map(|body| Body::new(Watched { body, fate: watched }));
+        (request, Self(Some(fate)))
+    }
+
+    /// Drains the unread remainder of the body, or adds `Connection: close` to the response.
+    pub(in crate::http) async fn tell(&self, response: &mut Response) {
+        let Some(fate) = &self.0 else { return };
+        let BodyState::Dropped(rest) = std::mem::take(&mut *fate.lock()) else { return };
+        let is_short =
+            rest.size_hint().upper().is_some_and(|bytes| bytes <= u64::from(SHORT_BYTES));
+        let passed_over = async {
+            is_short
+                && timeout(SHORT_TIME, to_bytes(rest, usize::from(SHORT_BYTES)))
+                    .await
+                    .is_ok_and(|it| it.is_ok())
+        };
+        if !passed_over.await {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+}
+
+impl HttpBody for Watched {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if matches!(polled, Poll::Ready(None)) || self.body.is_end_stream() {
+            *self.fate.lock() = BodyState::Read;
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        let mut fate = self.fate.lock();
+        if matches!(*fate, BodyState::Reading) && !self.body.is_end_stream() {
+            *fate = BodyState::Dropped(std::mem::take(&mut self.body));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::StreamExt;
+
+    async fn told(left: &Left) -> bool {
+        let mut response = Response::new(Body::empty());
+        left.tell(&mut response).await;
+        response.headers().contains_key(header::CONNECTION)
+    }
+
+    fn request(bytes: usize) -> Request {
+        Request::new(Body::from(vec![0; bytes]))
+    }
+
+    #[tokio::test]
+    async fn an_answer_says_whether_the_connection_goes_on() {
+        let long = usize::from(SHORT_BYTES) + 1;
+        let (whole, left) = Left::watch(request(long));
+        assert!(!told(&left).await, "the body is still being read");
+        let mut chunks = whole.into_body().into_data_stream();
+        while chunks.next().await.is_some() {}
+        drop(chunks);
+        assert!(!told(&left).await, "the body was read to the end");
+
+        let (dropped, left) = Left::watch(request(long));
+        drop(dropped);
+        assert!(told(&left).await);
+
+        let (short, left) = Left::watch(request(long - 1));
+        drop(short);
+        assert!(!told(&left).await, "a short remainder is drained");
+    }
+}

@@ -1,0 +1,142 @@
+//! Per-stage timing of a request, from its headers to the last byte of its response.
+
+use crate::broker::RequestView;
+use crate::http::codec::media::goes_on;
+use crate::http::connection::attributes::Connected;
+use crate::http::connection::delivery::Wire;
+use crate::http::response::Asked;
+use crate::http::state::HttpState;
+use crate::security::UserName;
+use crate::stages::{Stage, Stages, TRACE_PARENT};
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{MatchedPath, Request};
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::response::Response;
+use hyper::body::{Frame, SizeHint};
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+/// A response up to this size fits into the connection's buffers immediately, however slowly the client reads.
+const SHORT_BYTES: u64 = 64 * 1024;
+
+/// The measurement of a request in flight. It ends on drop, including when the client disconnects before the response.
+pub(in crate::http) struct Measured {
+    state: HttpState,
+    stages: Stages,
+    id: HeaderValue,
+    route: Option<MatchedPath>,
+    method: Method,
+    uri: Uri,
+    agent: Option<HeaderValue>,
+    address: Option<IpAddr>,
+    wire: Option<Wire>,
+    user: Option<UserName>,
+    status: Option<StatusCode>,
+    /// When a large response was handed to the connection. `None` for small responses.
+    answered: Option<Instant>,
+}
+
+impl Measured {
+    /// Starts measuring a request whose headers have been received.
+    pub(in crate::http) fn begin(state: &HttpState, request: &Request, asked: &Asked) -> Self {
+        let extensions = request.extensions();
+        let trace = request.headers().get(TRACE_PARENT).and_then(|value| value.to_str().ok());
+        Self {
+            state: state.clone(),
+            stages: state.broker.monitor().stages(Instant::now(), trace),
+            id: asked.id.clone(),
+            route: extensions.get::<MatchedPath>().cloned(),
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            agent: request.headers().get(header::USER_AGENT).cloned(),
+            address: extensions.get::<Connected>().map(|connected| connected.ip),
+            wire: extensions.get::<Wire>().cloned(),
+            user: None,
+            status: None,
+            answered: None,
+        }
+    }
+
+    /// Returns the stage timings of the request.
+    pub(in crate::http) fn stages(&self) -> &Stages {
+        &self.stages
+    }
+
+    /// Ends the measurement, or extends it until a large response has been written. For an unbounded stream, the
+    /// measurement ends with the response headers.
+    pub(in crate::http) fn end(mut self, user: Option<UserName>, response: Response) -> Response {
+        self.user = user;
+        self.status = Some(response.status());
+        let is_short = response.body().size_hint().exact().is_some_and(|it| it <= SHORT_BYTES);
+        if is_short || goes_on(&response) {
+            return response;
+        }
+        self.answered = Some(Instant::now());
+        response.map(|body| Body::new(Followed { body, request: Some(self) }))
+    }
+
+    fn describe(&self) -> RequestView {
+        let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+        let route = self.route.as_ref().map_or("other", MatchedPath::as_str);
+        RequestView {
+            id: text(&self.id),
+            name: format!("{} {route}", self.method),
+            request: format!("{} {}", self.method, self.uri.path()),
+            status: self.status.as_ref().map(StatusCode::as_u16),
+            client: self.agent.as_ref().map(text).unwrap_or_default(),
+            address: self.address,
+            user: self.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+        }
+    }
+}
+
+impl Drop for Measured {
+    fn drop(&mut self) {
+        if let Some(answered) = self.answered {
+            self.stages.note(Stage::Answer, (answered, Instant::now()));
+        }
+        self.state.broker.monitor().answered(&self.stages, || self.describe());
+    }
+}
+
+/// A response body that is measured to its end. Work done while producing it is attributed to the request.
+struct Followed {
+    body: Body,
+    request: Option<Measured>,
+}
+
+impl HttpBody for Followed {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Self { body, request } = &mut *self;
+        match request {
+            Some(request) => request.stages.within(|| Pin::new(body).poll_frame(cx)),
+            None => Pin::new(body).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        let Some(mut request) = self.request.take() else { return };
+        if let Some(wire) = request.wire.take() {
+            // The connection has buffered the whole response, and ends the measurement once it is written.
+            wire.keep_until_written(request);
+        }
+    }
+}

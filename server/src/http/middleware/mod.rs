@@ -1,0 +1,8 @@
+//! The processing around every request: admission, quotas, timing and error responses.
+
+pub(super) mod admission;
+pub(super) mod body_drain;
+pub(super) mod event_source;
+pub(super) mod guard;
+pub(super) mod measure;
+pub(super) mod quota_body;

@@ -1,0 +1,74 @@
+//! Rate limiting that keeps many streams on a busy log from using all of a node's CPU time.
+//!
+//! A chunk costs about the same for one record as for twenty: a fetch, a system call and a packet. Above a certain rate
+//! of chunks, a stream that has caught up therefore pauses briefly and then sends more records in one chunk. Below that
+//! rate, no stream pauses.
+
+use parking_lot::Mutex;
+use std::thread::available_parallelism;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The chunk rate limit per second and core. It corresponds to about a tenth of a core.
+const CHUNKS_PER_CORE: u32 = 1000;
+/// The longest pause. It is also the burst size: this much time's worth of chunks may be sent without a pause.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Pauses end at multiples of this interval.
+const STEP: Duration = Duration::from_millis(25);
+
+/// The rate limiter that all streams of a node share.
+pub(in crate::http) struct StreamPace {
+    each: Duration,
+    began: Instant,
+    /// The time at which all chunks so far would have been sent at the rate limit.
+    paid_until: Mutex<Instant>,
+}
+
+impl StreamPace {
+    pub(in crate::http) fn new() -> Self {
+        let cores =
+            available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
+        Self {
+            each: Duration::from_secs(1) / (CHUNKS_PER_CORE * cores),
+            began: Instant::now(),
+            paid_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Counts a chunk and returns the pause before it. Pauses are aligned, so that streams reach the same offset and
+    /// share chunks.
+    pub(in crate::http) fn next_chunk(&self) -> impl Future<Output = ()> + use<> {
+        let now = Instant::now();
+        let in_step = |until: Instant| {
+            until - Duration::from_nanos_u128((until - self.began).as_nanos() % STEP.as_nanos())
+        };
+        let until = self.pause(now).map(in_step).filter(|until| *until > now);
+        async move {
+            if let Some(until) = until {
+                sleep_until(until).await;
+            }
+        }
+    }
+
+    /// Counts a chunk and returns the end of its stream's pause, if there is one.
+    fn pause(&self, now: Instant) -> Option<Instant> {
+        let mut paid_until = self.paid_until.lock();
+        *paid_until = ((*paid_until).max(now) + self.each).min(now + 2 * PAUSE_MAX);
+        (*paid_until > now + PAUSE_MAX).then(|| *paid_until - PAUSE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_pause_only_beyond_the_rate_and_never_for_long() {
+        let now = Instant::now();
+        let pace = StreamPace { each: PAUSE_MAX / 10, began: now, paid_until: Mutex::new(now) };
+        assert!((0..10).all(|_| pace.pause(now).is_none()));
+        assert_eq!(pace.pause(now), Some(now + pace.each));
+        assert_eq!((0..100).filter_map(|_| pace.pause(now)).max(), Some(now + PAUSE_MAX));
+        assert_eq!(pace.pause(now + 2 * PAUSE_MAX), None);
+    }
+}

@@ -1,0 +1,94 @@
+//! Streams that wait at the same offset of a partition share their next chunk, so that it is fetched and rendered only
+//! once.
+
+use crate::broker::Fetched;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+
+/// Everything that determines the bytes of a chunk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(in crate::http) struct ChunkKey {
+    pub(in crate::http) topic: Uuid,
+    pub(in crate::http) partition: u32,
+    pub(in crate::http) from: u64,
+    pub(in crate::http) bytes_max: usize,
+    /// True for server-sent events, false for NDJSON.
+    pub(in crate::http) is_events: bool,
+}
+
+/// Records rendered in a stream's wire format.
+pub(in crate::http) struct Chunk {
+    pub(in crate::http) bytes: Bytes,
+    pub(in crate::http) records: u64,
+    /// The offset after the chunk's last record.
+    pub(in crate::http) next: u64,
+    pub(in crate::http) fetched: Fetched,
+    /// Whether a stream has already sent the chunk. The leader's fetch metrics count only that first reader.
+    pub(in crate::http) is_sent: AtomicBool,
+}
+
+/// A future that produces a chunk, or `None` on failure.
+type Making = BoxFuture<'static, Option<Arc<Chunk>>>;
+
+/// The pending chunks, at most one per stream. Completed chunks are not cached.
+#[derive(Clone, Default)]
+pub(in crate::http) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<Making>>>>);
+
+/// A guard that unregisters a chunk when it completes or no stream waits for it any more.
+struct Listed(SharedChunks, ChunkKey);
+
+impl SharedChunks {
+    /// Returns the pending chunk for `key`, or starts one with `make`. Any waiting stream can drive the future, so a
+    /// slow stream does not delay the others.
+    pub(in crate::http) fn get(
+        &self,
+        key: ChunkKey,
+        make: impl FnOnce() -> Making,
+    ) -> Shared<Making> {
+        let mut all = self.0.lock();
+        if let Some(shared) = all.get(&key).and_then(WeakShared::upgrade) {
+            return shared;
+        }
+        let listed = Listed(self.clone(), key);
+        let shared = make().inspect(|_| drop(listed)).boxed().shared();
+        all.extend(shared.downgrade().map(|weak| (key, weak)));
+        shared
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        let Self(SharedChunks(all), key) = self;
+        all.lock().remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::{pending, ready};
+
+    #[tokio::test]
+    async fn a_chunk_is_made_once_also_if_the_first_stream_is_stuck() {
+        let (chunks, key) = (SharedChunks::default(), ChunkKey::default());
+        let _stuck = chunks.get(key, || ready(None).boxed());
+        assert!(chunks.get(key, || panic!("the chunk is already pending")).await.is_none());
+        assert!(chunks.0.lock().is_empty());
+    }
+
+    #[test]
+    fn nothing_is_left_of_streams_that_end_while_they_wait() {
+        let chunks = SharedChunks::default();
+        let at = |from| chunks.get(ChunkKey { from, ..ChunkKey::default() }, || pending().boxed());
+        let waiting = [1, 1, 2].map(at);
+        assert_eq!(chunks.0.lock().len(), 2);
+        drop(waiting);
+        assert!(chunks.0.lock().is_empty());
+    }
+}

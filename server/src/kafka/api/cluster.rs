@@ -1,0 +1,292 @@
+//! Cluster administration APIs: brokers, log directories, the metadata quorum and leader elections.
+
+use super::topics::deadline;
+use crate::broker::WantedLeader;
+use crate::kafka::lookup::{self, node_id};
+use crate::kafka::state::Client;
+use crate::security::Operation;
+use protocol::PartitionId;
+use protocol::kafka::{
+    ErrorCode, alter_replica_log_dirs, describe_cluster, describe_log_dirs, describe_quorum,
+    elect_leaders,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The placeholder reported as a node's log directory. Clients only display it.
+pub(in crate::kafka) const LOG_DIR: &str = "/data";
+/// The name of Kafka's metadata log topic.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+/// The endpoint type of brokers in `DescribeCluster`.
+const BROKERS: i8 = 1;
+/// The endpoint type of controllers.
+const CONTROLLERS: i8 = 2;
+/// The interval between leadership checks while `ElectLeaders` waits.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Handles a `DescribeCluster` request.
+pub(in crate::kafka) async fn describe(
+    client: &Client,
+    version: i16,
+    request: describe_cluster::Request,
+) -> describe_cluster::Response {
+    let cluster = client.broker().cluster();
+    let image = cluster.metadata();
+    if version >= 1 && request.endpoint_type != BROKERS {
+        let (error, message) = match request.endpoint_type {
+            CONTROLLERS => (
+                ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+                "Ottla has no controller endpoints; use bootstrap.servers".to_owned(),
+            ),
+            other => {
+                (ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, format!("unknown endpoint type {other}"))
+            }
+        };
+        return describe_cluster::Response {
+            error_code: error.0,
+            error_message: Some(message),
+            ..Default::default()
+        };
+    }
+    let brokers = client.brokers(&image).into_iter().map(|at| describe_cluster::Broker {
+        broker_id: at.node,
+        host: at.host,
+        port: at.port,
+        rack: at.rack,
+        is_fenced: false,
+    });
+    describe_cluster::Response {
+        cluster_id: image.cluster().to_string(),
+        controller_id: node_id(client.id()),
+        brokers: brokers.collect(),
+        cluster_authorized_operations: client
+            .on_cluster(request.include_cluster_authorized_operations),
+        ..Default::default()
+    }
+}
+
+/// Handles a `DescribeLogDirs` request, which reports the replicas on this node and their disk usage.
+pub(in crate::kafka) async fn log_dirs(
+    client: &Client,
+    _: i16,
+    request: describe_log_dirs::Request,
+) -> describe_log_dirs::Response {
+    use describe_log_dirs::{LogDirsResult, Partition, Topic};
+    if let Err(error) = client.check_cluster(Operation::Describe) {
+        return describe_log_dirs::Response { error_code: error.0, ..Default::default() };
+    }
+    let replicas = client.broker().replicas();
+    let image = client.broker().cluster().metadata();
+    let asked: Option<BTreeMap<String, Vec<i32>>> = request
+        .topics
+        .map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)).collect());
+    let mut topics = Vec::new();
+    for (name, topic) in image.topics() {
+        let wanted = asked.as_ref().map(|asked| asked.get(name.as_str()));
+        if matches!(wanted, Some(None)) {
+            continue;
+        }
+        let row = |number: u32| {
+            let at = replicas.partition_here(name, PartitionId(number)).ok()?;
+            let index = i32::try_from(number).ok()?;
+            if wanted.flatten().is_some_and(|wanted| !wanted.contains(&index)) {
+                return None;
+            }
+            let bytes = replicas.bytes_here(&at)?;
+            let partition_size = i64::try_from(bytes).unwrap_or(i64::MAX);
+            Some(Partition { partition_index: index, partition_size, ..Partition::default() })
+        };
+        let partitions: Vec<Partition> = (0..topic.partition_count()).filter_map(row).collect();
+        if !partitions.is_empty() {
+            topics.push(Topic { name: name.to_string(), partitions });
+        }
+    }
+    let space = replicas.space();
+    let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let result = LogDirsResult {
+        log_dir: LOG_DIR.to_owned(),
+        topics,
+        total_bytes: bytes(space.total),
+        usable_bytes: bytes(space.free),
+        ..LogDirsResult::default()
+    };
+    describe_log_dirs::Response { results: vec![result], ..Default::default() }
+}
+
+/// Handles `AlterReplicaLogDirs`. A broker has one log directory, so the only valid target is where a replica already is.
+pub(in crate::kafka) async fn alter_log_dirs(
+    client: &Client,
+    _: i16,
+    request: alter_replica_log_dirs::Request,
+) -> alter_replica_log_dirs::Response {
+    use alter_replica_log_dirs::{PartitionResult, Response, TopicResult};
+    let authorized = client.check_cluster(Operation::Alter);
+    let image = client.broker().cluster().metadata();
+    let check = |path: &str, topic: &str, partition: i32| {
+        authorized?;
+        if path != LOG_DIR {
+            return Err(ErrorCode::LOG_DIR_NOT_FOUND);
+        }
+        let topic = lookup::topic(&image, topic, uuid::Uuid::nil()).ok();
+        let placed = topic.as_ref().and_then(|it| it.topic.partition(lookup::partition(partition)));
+        let is_here = placed.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.is_on(client.id());
+        if is_here { Ok(()) } else { Err(ErrorCode::REPLICA_NOT_AVAILABLE) }
+    };
+    // If a partition is listed twice, the last entry counts.
+    let mut topics: BTreeMap<&str, BTreeMap<i32, i16>> = BTreeMap::new();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            for partition in &topic.partitions {
+                let error = check(&dir.path, &topic.name, *partition).err().map_or(0, |it| it.0);
+                topics.entry(&topic.name).or_default().insert(*partition, error);
+            }
+        }
+    }
+    let partition = |(partition_index, error_code)| PartitionResult { partition_index, error_code };
+    let results = topics.into_iter().map(|(name, partitions)| TopicResult {
+        topic_name: name.to_owned(),
+        partitions: partitions.into_iter().map(partition).collect(),
+    });
+    Response { results: results.collect(), ..Response::default() }
+}
+
+/// Handles a `DescribeQuorum` request.
+pub(in crate::kafka) async fn quorum(
+    client: &Client,
+    _: i16,
+    request: describe_quorum::Request,
+) -> describe_quorum::Response {
+    use describe_quorum::{Listener, Node, ReplicaState, ResponsePartitionData, ResponseTopicData};
+    if let Err(error) = client.check_cluster(Operation::Describe) {
+        return describe_quorum::Response { error_code: error.0, ..Default::default() };
+    }
+    let is_metadata_log = matches!(request.topics.as_slice(), [topic]
+        if topic.topic_name == METADATA_TOPIC
+            && matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0));
+    if !is_metadata_log {
+        return unknown_quorums(request);
+    }
+    let quorum = client.broker().cluster().metadata_quorum();
+    let image = client.broker().cluster().metadata();
+    let state = |(node, position): &(raft::NodeId, Option<u64>)| ReplicaState {
+        replica_id: node_id(*node),
+        log_end_offset: position.map_or(-1, lookup::offset),
+        last_fetch_timestamp: -1,
+        last_caught_up_timestamp: -1,
+        ..ReplicaState::default()
+    };
+    let partition = ResponsePartitionData {
+        leader_id: quorum.leader.map_or(-1, node_id),
+        leader_epoch: lookup::epoch(quorum.term),
+        high_watermark: lookup::offset(quorum.committed),
+        current_voters: quorum.voters.iter().map(state).collect(),
+        observers: quorum.observers.iter().map(state).collect(),
+        ..ResponsePartitionData::default()
+    };
+    let nodes = client.brokers(&image).into_iter().map(|at| Node {
+        node_id: at.node,
+        listeners: vec![Listener {
+            // Clients reject lowercase listener names.
+            name: client.listener.to_uppercase(),
+            host: at.host,
+            port: u16::try_from(at.port).unwrap_or(0),
+        }],
+    });
+    describe_quorum::Response {
+        topics: vec![ResponseTopicData {
+            topic_name: METADATA_TOPIC.to_owned(),
+            partitions: vec![partition],
+        }],
+        nodes: nodes.collect(),
+        ..Default::default()
+    }
+}
+
+/// Returns the response to a `DescribeQuorum` request for anything other than the single partition of the metadata log.
+fn unknown_quorums(request: describe_quorum::Request) -> describe_quorum::Response {
+    use describe_quorum::{PartitionData, Response, ResponsePartitionData, ResponseTopicData};
+    let partition = |partition: PartitionData| ResponsePartitionData {
+        partition_index: partition.partition_index,
+        error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+        ..ResponsePartitionData::default()
+    };
+    let topics = request.topics.into_iter().map(|topic| ResponseTopicData {
+        topic_name: topic.topic_name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    Response { topics: topics.collect(), ..Response::default() }
+}
+
+/// Handles an `ElectLeaders` request. Leadership returns to the preferred replicas automatically, so the handler only
+/// waits for that.
+pub(in crate::kafka) async fn elect_leaders(
+    client: &Client,
+    _: i16,
+    request: elect_leaders::Request,
+) -> elect_leaders::Response {
+    use elect_leaders::{PartitionResult, ReplicaElectionResult, Response, TopicPartitions};
+    if let Err(error) = client.check_cluster(Operation::Alter) {
+        return Response { error_code: error.0, ..Response::default() };
+    }
+    let deadline = deadline(request.timeout_ms);
+    let image = client.broker().cluster().metadata();
+    let all = || {
+        let row =
+            |(name, topic): (&protocol::TopicName, &std::sync::Arc<crate::metadata::Topic>)| {
+                let partitions =
+                    (0..topic.partition_count()).filter_map(|it| i32::try_from(it).ok());
+                TopicPartitions { topic: name.to_string(), partitions: partitions.collect() }
+            };
+        image.topics().map(row).collect()
+    };
+    let is_all = request.topic_partitions.is_none();
+    let asked = request.topic_partitions.unwrap_or_else(all);
+    let mut results = Vec::new();
+    for TopicPartitions { topic, partitions } in asked {
+        let named = lookup::topic(&image, &topic, uuid::Uuid::nil());
+        let mut rows = Vec::new();
+        for partition in partitions {
+            let error = match &named {
+                Ok(named) => elect(client, named, partition, deadline).await,
+                Err(error) => *error,
+            };
+            if is_all && error == ErrorCode::ELECTION_NOT_NEEDED {
+                continue;
+            }
+            let error_code = error.0;
+            rows.push(PartitionResult { partition_id: partition, error_code, error_message: None });
+        }
+        if !rows.is_empty() {
+            results.push(ReplicaElectionResult { topic, partition_result: rows });
+        }
+    }
+    Response { replica_election_results: results, ..Response::default() }
+}
+
+async fn elect(
+    client: &Client,
+    named: &lookup::Named,
+    partition: i32,
+    deadline: Instant,
+) -> ErrorCode {
+    let replicas = client.broker().replicas();
+    let number = usize::try_from(partition).ok();
+    let Some(placed) = number.and_then(|number| named.topic.partitions.get(number)) else {
+        return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    };
+    let is_led = async || {
+        let leaders = replicas.leaders(&[placed], WantedLeader::Any).await;
+        leaders.get(&placed.group).map(|(leader, _)| leader) == placed.replicas.first()
+    };
+    if is_led().await {
+        return ErrorCode::ELECTION_NOT_NEEDED;
+    }
+    while Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+        if is_led().await {
+            return ErrorCode::NONE;
+        }
+    }
+    ErrorCode::REQUEST_TIMED_OUT
+}

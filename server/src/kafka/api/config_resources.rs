@@ -1,0 +1,260 @@
+//! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
+
+use super::groups::assigned::HEARTBEAT_EVERY;
+use super::topics::{Refused, SOURCE_DEFAULT, SOURCE_TOPIC, refused};
+use crate::coordinator::limits::SESSION_TIMEOUT_MS;
+use crate::kafka::lookup;
+use crate::kafka::state::Client;
+use crate::metadata::settings::Setting;
+use crate::security::{Operation, ResourceKind};
+use protocol::TopicName;
+use protocol::api::SettingView;
+use protocol::kafka::describe_configs::{ConfigsResult, ResourceResult, Synonym};
+use protocol::kafka::{ErrorCode, describe_configs, list_config_resources};
+
+/// Resource types, as numbered in the Kafka protocol.
+pub(in crate::kafka) const TOPIC: i8 = 2;
+pub(in crate::kafka) const BROKER: i8 = 4;
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
+pub(in crate::kafka) const GROUP: i8 = 32;
+
+/// The config source of a broker setting that was fixed at startup.
+const SOURCE_STATIC: i8 = 4;
+
+/// Config value types, as numbered in the Kafka protocol.
+const BOOLEAN: i8 = 1;
+const TEXT: i8 = 2;
+const INTEGER: i8 = 3;
+const LONG: i8 = 5;
+const DOUBLE: i8 = 6;
+pub(in crate::kafka) const LIST: i8 = 7;
+
+/// The broker settings that hold the defaults of new topics, each with the name of its topic setting.
+const TOPIC_DEFAULTS: &[(&str, &str)] = &[
+    ("compression.type", "compression.type"),
+    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
+    ("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms"),
+    ("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"),
+    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
+    ("log.cleanup.policy", "cleanup.policy"),
+    ("log.message.timestamp.after.max.ms", "message.timestamp.after.max.ms"),
+    ("log.message.timestamp.before.max.ms", "message.timestamp.before.max.ms"),
+    ("log.message.timestamp.type", "message.timestamp.type"),
+    ("log.retention.bytes", "retention.bytes"),
+    ("log.retention.ms", "retention.ms"),
+    ("log.roll.ms", "segment.ms"),
+    ("message.max.bytes", "max.message.bytes"),
+    ("min.insync.replicas", "min.insync.replicas"),
+];
+
+/// Handles a `DescribeConfigs` request.
+pub(in crate::kafka) async fn describe(
+    client: &Client,
+    _: i16,
+    request: describe_configs::Request,
+) -> describe_configs::Response {
+    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
+    let results = request.resources.into_iter().map(|resource| {
+        let settings = match resource.resource_type {
+            TOPIC => topic_settings(client, &resource.resource_name),
+            BROKER => broker_settings(client, &resource.resource_name),
+            GROUP => group_settings(client, &resource.resource_name),
+            kind => {
+                Err((ErrorCode::INVALID_REQUEST, format!("resource type {kind} has no settings")))
+            }
+        };
+        let (error_code, error_message) = match &settings {
+            Ok(_) => (0, None),
+            Err((code, message)) => (code.0, Some(message.clone())),
+        };
+        let wanted = |row: &ResourceResult| {
+            let keys = resource.configuration_keys.as_ref();
+            keys.is_none_or(|keys| keys.is_empty() || keys.contains(&row.name))
+        };
+        let mut configs: Vec<ResourceResult> = settings.unwrap_or_default();
+        configs.retain(wanted);
+        for row in &mut configs {
+            if !synonyms {
+                row.synonyms.clear();
+            }
+            if !documentation {
+                row.documentation = None;
+            }
+        }
+        ConfigsResult {
+            error_code,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs,
+        }
+    });
+    describe_configs::Response { results: results.collect(), ..Default::default() }
+}
+
+fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+    let name = topic_name(client, name, Operation::DescribeConfigs)?;
+    let settings = client.broker().cluster().settings(&name).map_err(|error| refused(&error))?;
+    let row = |setting: SettingView| {
+        let source = if setting.is_default { SOURCE_DEFAULT } else { SOURCE_TOPIC };
+        let mut synonyms = vec![Synonym {
+            name: setting.name.clone(),
+            value: Some(setting.default),
+            source: SOURCE_DEFAULT,
+        }];
+        if !setting.is_default {
+            let value = Some(setting.value.clone());
+            synonyms.insert(0, Synonym { name: setting.name.clone(), value, source });
+        }
+        ResourceResult {
+            config_type: type_of(&setting.name, &setting.value),
+            name: setting.name,
+            value: Some(setting.value),
+            config_source: source,
+            synonyms,
+            documentation: Some(setting.documentation),
+            ..ResourceResult::default()
+        }
+    };
+    Ok(settings.into_iter().map(row).collect())
+}
+
+/// Returns the name of an existing topic on which the client may perform `operation`.
+pub(in crate::kafka) fn topic_name(
+    client: &Client,
+    name: &str,
+    operation: Operation,
+) -> Result<TopicName, Refused> {
+    if let Err(invalid) = TopicName::new(name) {
+        return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message));
+    }
+    let image = client.broker().cluster().metadata();
+    let named = client.topic(&image, (name, uuid::Uuid::nil()), operation);
+    named.map(|named| named.name).map_err(|code| (code, format!("no topic {name:?}")))
+}
+
+/// Returns the type of a topic setting, given its name and value.
+pub(in crate::kafka) fn type_of(name: &str, value: &str) -> i8 {
+    match name {
+        "cleanup.policy" => LIST,
+        "min.cleanable.dirty.ratio" => DOUBLE,
+        "segment.bytes" | "max.message.bytes" | "min.insync.replicas" => INTEGER,
+        _ if value.parse::<i64>().is_ok() => LONG,
+        _ => TEXT,
+    }
+}
+
+/// Returns the read-only settings of this broker, or for an empty name those that all brokers share.
+fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+    if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
+        return Err((error, "not allowed to describe broker settings".to_owned()));
+    }
+    let me = lookup::node_id(client.id()).to_string();
+    if !name.is_empty() && name != me {
+        let message =
+            format!("this is broker {me}; request the settings of broker {name} from that broker");
+        return Err((ErrorCode::INVALID_REQUEST, message));
+    }
+    let cluster = client.broker().cluster();
+    let (config, image) = (cluster.config(), cluster.metadata());
+    let auto_create = client.state.options.auto_create_topics.to_string();
+    let mut rows = vec![
+        ("auto.create.topics.enable", Some(auto_create), BOOLEAN),
+        ("broker.id", Some(me.clone()), INTEGER),
+        (
+            "default.replication.factor",
+            Some(cluster.default_replication_factor().to_string()),
+            INTEGER,
+        ),
+        ("delete.topic.enable", Some("true".to_owned()), BOOLEAN),
+        ("num.partitions", Some(config.new_topic_partitions.to_string()), INTEGER),
+    ];
+    for (broker_name, topic_name) in TOPIC_DEFAULTS {
+        let Ok(setting) = Setting::named(topic_name) else { continue };
+        let set = config.new_topic_settings.0.get(*topic_name);
+        let value = set.and_then(|value| setting.canonical(value).ok());
+        let value = value.unwrap_or_else(|| setting.default.to_owned());
+        rows.push((broker_name, Some(value), type_of(topic_name, setting.default)));
+    }
+    if !name.is_empty() {
+        let listeners = image.listeners_of(client.id()).into_iter().flatten();
+        let listeners: Vec<String> = listeners
+            .map(|(name, address)| format!("{}://{address}", name.to_uppercase()))
+            .collect();
+        let rack = image.broker(client.id()).and_then(|broker| broker.rack.clone());
+        rows.extend([
+            ("advertised.listeners", Some(listeners.join(",")), LIST),
+            ("broker.rack", rack, TEXT),
+            ("log.dirs", Some(super::cluster::LOG_DIR.to_owned()), LIST),
+            ("log.segment.bytes", Some(config.segment_bytes.to_string()), INTEGER),
+            ("node.id", Some(me), INTEGER),
+        ]);
+    }
+    rows.sort_unstable();
+    let row = |(name, value, config_type)| read_only(name, value, config_type, SOURCE_STATIC);
+    Ok(rows.into_iter().map(row).collect())
+}
+
+/// Returns the read-only settings that apply to the `group.protocol=consumer` members of a group, which need not exist.
+fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+    if name.is_empty() {
+        return Err((ErrorCode::INVALID_REQUEST, "the group name is empty".to_owned()));
+    }
+    client
+        .group(name, Operation::DescribeConfigs)
+        .map_err(|code| (code, format!("cannot describe the settings of group {name:?}")))?;
+    let rows = [
+        ("consumer.heartbeat.interval.ms", HEARTBEAT_EVERY.as_millis().to_string()),
+        ("consumer.session.timeout.ms", SESSION_TIMEOUT_MS.to_string()),
+    ];
+    Ok(rows.map(|(name, value)| read_only(name, Some(value), INTEGER, SOURCE_DEFAULT)).into())
+}
+
+fn read_only(name: &str, value: Option<String>, config_type: i8, source: i8) -> ResourceResult {
+    ResourceResult {
+        name: name.to_owned(),
+        value,
+        read_only: true,
+        config_source: source,
+        config_type,
+        ..ResourceResult::default()
+    }
+}
+
+/// Handles `ListConfigResources`. It lists no groups, because Kafka lists only groups with config overrides and Ottla
+/// has none.
+pub(in crate::kafka) async fn list(
+    client: &Client,
+    version: i16,
+    request: list_config_resources::Request,
+) -> list_config_resources::Response {
+    use list_config_resources::{ConfigResource, Response};
+    let failed = |error: ErrorCode| Response { error_code: error.0, ..Response::default() };
+    if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
+        return failed(error);
+    }
+    let types = request.resource_types;
+    if !types
+        .iter()
+        .all(|kind| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind))
+    {
+        return failed(ErrorCode::UNSUPPORTED_VERSION);
+    }
+    let is_requested = |kind| version > 0 && (types.is_empty() || types.contains(&kind));
+    let image = client.broker().cluster().metadata();
+    let mut config_resources = Vec::new();
+    let mut add = |resource_type, resource_name| {
+        config_resources.push(ConfigResource { resource_name, resource_type });
+    };
+    if is_requested(BROKER) {
+        client.brokers(&image).iter().for_each(|broker| add(BROKER, broker.node.to_string()));
+    }
+    if is_requested(TOPIC) {
+        let names = image.topics().map(|(name, _)| name.to_string());
+        names
+            .filter(|name| client.sees(ResourceKind::Topic, name))
+            .for_each(|name| add(TOPIC, name));
+    }
+    Response { config_resources, ..Response::default() }
+}

@@ -1,0 +1,172 @@
+//! Changes of topic settings: `AlterConfigs` and `IncrementalAlterConfigs`.
+
+use super::config_resources::{BROKER, GROUP, LIST, TOPIC, topic_name, type_of};
+use super::topics::{Refused, refused, repeated};
+use crate::kafka::state::Client;
+use crate::metadata::settings::{self, IgnoredSetting, Setting};
+use crate::security::Operation;
+use protocol::api::SettingView;
+use protocol::kafka::{ErrorCode, alter_configs, incremental_alter_configs};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The timeout for changing a topic's settings.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The operations of `IncrementalAlterConfigs`.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// Handles an `AlterConfigs` request. Settings that the request omits are reset to their defaults.
+pub(in crate::kafka) async fn alter(
+    client: &Client,
+    _: i16,
+    request: alter_configs::Request,
+) -> alter_configs::Response {
+    let twice =
+        repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
+    let mut responses = Vec::new();
+    for resource in request.resources {
+        let alter_configs::Resource { resource_type, resource_name, configs } = resource;
+        let altered = async {
+            check_once(&twice, resource_type, &resource_name)?;
+            check_distinct(configs.iter().map(|config| &config.name))?;
+            let now = now(client, resource_type, &resource_name)?;
+            let mut changes: BTreeMap<String, Option<String>> =
+                now.into_iter().filter(|row| !row.is_default).map(|row| (row.name, None)).collect();
+            changes.extend(configs.into_iter().map(|config| (config.name, config.value)));
+            apply(client, &resource_name, changes, request.validate_only).await
+        };
+        let (error_code, error_message) =
+            altered.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+        responses.push(alter_configs::ResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
+    }
+    alter_configs::Response { responses, ..Default::default() }
+}
+
+/// Handles an `IncrementalAlterConfigs` request.
+pub(in crate::kafka) async fn alter_incrementally(
+    client: &Client,
+    _: i16,
+    request: incremental_alter_configs::Request,
+) -> incremental_alter_configs::Response {
+    let twice =
+        repeated(request.resources.iter().map(|it| (it.resource_type, it.resource_name.clone())));
+    let mut responses = Vec::new();
+    for resource in request.resources {
+        let incremental_alter_configs::AlterConfigsResource {
+            resource_type,
+            resource_name,
+            configs,
+        } = resource;
+        let altered = async {
+            check_once(&twice, resource_type, &resource_name)?;
+            check_distinct(configs.iter().map(|config| &config.name))?;
+            let now = now(client, resource_type, &resource_name)?;
+            let mut changes = BTreeMap::new();
+            for config in configs {
+                let value = changed(&now, &config)?;
+                changes.insert(config.name, value);
+            }
+            apply(client, &resource_name, changes, request.validate_only).await
+        };
+        let (error_code, error_message) =
+            altered.await.err().map_or((0, None), |(code, message)| (code.0, Some(message)));
+        responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
+    }
+    incremental_alter_configs::Response { responses, ..Default::default() }
+}
+
+/// Rejects a resource that the request lists more than once.
+fn check_once(twice: &BTreeSet<(i8, String)>, kind: i8, name: &str) -> Result<(), Refused> {
+    if twice.contains(&(kind, name.to_owned())) {
+        return Err((ErrorCode::INVALID_REQUEST, format!("the request lists {name:?} twice")));
+    }
+    Ok(())
+}
+
+/// Rejects changes that name a setting more than once.
+fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Refused> {
+    match repeated(names).first() {
+        Some(name) => {
+            Err((ErrorCode::INVALID_REQUEST, format!("the request changes {name} twice")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the current settings of a resource, or an error if the client cannot change them.
+fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refused> {
+    if kind != TOPIC {
+        let message = match kind {
+            BROKER => {
+                "only the settings of topics can be changed; configure a broker with its flags"
+            }
+            GROUP => "only the settings of topics can be changed; those of a group are read-only",
+            _ => "only the settings of topics can be changed",
+        };
+        return Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
+    }
+    let name = topic_name(client, name, Operation::AlterConfigs)?;
+    client.broker().cluster().settings(&name).map_err(|error| refused(&error))
+}
+
+/// Returns the value of a setting after a change, or `None` for the default.
+fn changed(
+    now: &[SettingView],
+    change: &incremental_alter_configs::AlterableConfig,
+) -> Result<Option<String>, Refused> {
+    let given = change.value.clone().unwrap_or_default();
+    let present = now.iter().find(|row| row.name == change.name);
+    let items = settings::list(present.map_or("", |row| row.value.as_str()));
+    let is_list = type_of(&change.name, "") == LIST
+        || IgnoredSetting::named(&change.name).is_some_and(IgnoredSetting::is_list);
+    match change.config_operation {
+        SET if change.value.is_none() => {
+            Err((ErrorCode::INVALID_REQUEST, format!("{} has no value", change.name)))
+        }
+        SET => Ok(change.value.clone()),
+        DELETE => Ok(None),
+        APPEND | SUBTRACT if !is_list => {
+            let message = format!("{} is not a list", change.name);
+            Err((ErrorCode::INVALID_CONFIG, message))
+        }
+        APPEND => Ok(Some(items.chain(settings::list(&given)).collect::<Vec<_>>().join(","))),
+        SUBTRACT => {
+            let kept = items.filter(|item| !settings::list(&given).any(|gone| gone == *item));
+            Ok(Some(kept.collect::<Vec<_>>().join(",")))
+        }
+        other => Err((ErrorCode::INVALID_REQUEST, format!("unknown config operation {other}"))),
+    }
+}
+
+async fn apply(
+    client: &Client,
+    name: &str,
+    mut changes: BTreeMap<String, Option<String>>,
+    validate_only: bool,
+) -> Result<(), Refused> {
+    let name = topic_name(client, name, Operation::AlterConfigs)?;
+    // Kafka lets a client reset a setting that does not exist.
+    changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());
+    if validate_only {
+        let checked = client.broker().cluster().check_topic_changes(&name, &changes);
+        return checked.map_err(|error| refused(&error));
+    }
+    let altered =
+        client.broker().cluster().alter_topic(&name, changes, Instant::now() + PATIENCE).await;
+    altered.map_err(|error| refused(&error))
+}

@@ -1,0 +1,73 @@
+//! The consumer group APIs: coordinator lookup, membership and committed offsets.
+
+pub(in crate::kafka) mod assigned;
+pub(in crate::kafka) mod describe;
+pub(in crate::kafka) mod members;
+pub(in crate::kafka) mod offsets;
+
+use crate::kafka::errors;
+use crate::kafka::lookup::Address;
+use crate::kafka::state::Client;
+use crate::security::Operation;
+use protocol::kafka::ErrorCode;
+use protocol::kafka::find_coordinator::{Coordinator, Request, Response};
+
+/// The first and last coordinator key types in the Kafka protocol: consumer groups and share group state.
+const GROUP: i8 = 0;
+const SHARE: i8 = 2;
+
+/// Handles a `FindCoordinator` request.
+pub(in crate::kafka) async fn find_coordinator(
+    client: &Client,
+    version: i16,
+    request: Request,
+) -> Response {
+    let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
+    let mut coordinators = Vec::with_capacity(keys.len());
+    for key in keys {
+        coordinators.push(match find(client, request.key_type, &key).await {
+            Ok(Address { node: node_id, host, port, .. }) => {
+                Coordinator { key, node_id, host, port, ..Coordinator::default() }
+            }
+            Err((error, message)) => Coordinator {
+                key,
+                node_id: -1,
+                port: -1,
+                error_code: error.0,
+                error_message: message,
+                ..Coordinator::default()
+            },
+        });
+    }
+    if version >= 4 {
+        return Response { coordinators, ..Response::default() };
+    }
+    let Coordinator { node_id, host, port, error_code, error_message, .. } =
+        coordinators.pop().unwrap_or_default();
+    Response { node_id, host, port, error_code, error_message, ..Response::default() }
+}
+
+async fn find(
+    client: &Client,
+    kind: i8,
+    key: &str,
+) -> Result<Address, (ErrorCode, Option<String>)> {
+    if !(GROUP..=SHARE).contains(&kind) {
+        return Err((
+            ErrorCode::INVALID_REQUEST,
+            Some(format!("unknown coordinator key type {kind}")),
+        ));
+    }
+    if kind != GROUP {
+        let message =
+            "Ottla has no transactions; an idempotent producer needs none (enable.idempotence)";
+        return Err((client.no_transactions(), Some(message.to_owned())));
+    }
+    let name = client.group(key, Operation::Describe).map_err(|error| (error, None))?;
+    let coordinator = client.broker().groups().coordinator_now(&name).await;
+    let coordinator =
+        coordinator.map_err(|error| (errors::of_coordinator(&error), Some(error.message)))?;
+    let image = client.broker().cluster().metadata();
+    let address = coordinator.and_then(|coordinator| client.address(&image, coordinator));
+    address.ok_or((ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
+}

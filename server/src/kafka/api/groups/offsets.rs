@@ -1,0 +1,319 @@
+//! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`. Committed offsets are shared with the HTTP API.
+
+use crate::broker::{ClassicSession, FIRST_EPOCH, FetchFrom, GroupNow, NewOffset};
+use crate::coordinator::GroupName;
+use crate::coordinator::limits::METADATA_BYTES_MAX;
+use crate::error::ErrorKind;
+use crate::kafka::api::offsets::{EARLIEST, LATEST};
+use crate::kafka::errors;
+use crate::kafka::lookup;
+use crate::kafka::state::Client;
+use crate::security::{Operation, ResourceKind};
+use protocol::api::CommittedOffset;
+use protocol::kafka::{ErrorCode, offset_commit, offset_delete, offset_fetch};
+use protocol::{PartitionId, TopicName, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The timeout for committing or deleting offsets.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The first version of `OffsetCommit` that carries a member epoch, and so the first that a KIP-848 member may use.
+const COMMIT_WITH_EPOCH: i16 = 9;
+
+/// Handles an `OffsetCommit` request. The offsets that pass validation are stored atomically.
+pub(in crate::kafka) async fn commit(
+    client: &Client,
+    version: i16,
+    request: offset_commit::Request,
+) -> offset_commit::Response {
+    use offset_commit::{ResponsePartition, ResponseTopic};
+    let image = client.broker().cluster().metadata();
+    let mut offsets = Vec::new();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let named = client.topic(&image, (&topic.name, Uuid::nil()), Operation::Read);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for row in topic.partitions {
+            let partition_index = row.partition_index;
+            let checked = match &named {
+                Ok(named) => new_offset(client, &named.name, row).await,
+                Err(error) => Err(*error),
+            };
+            let error_code = checked.as_ref().err().map_or(0, |error| error.0);
+            offsets.extend(checked);
+            partitions.push(ResponsePartition { partition_index, error_code });
+        }
+        topics.push(ResponseTopic { name: topic.name, partitions });
+    }
+    let stored = match client.group(&request.group_id, Operation::Read) {
+        Ok(_) if offsets.is_empty() => Ok(Vec::new()),
+        Ok(name)
+            if version < COMMIT_WITH_EPOCH
+                && client
+                    .broker()
+                    .groups()
+                    .subscription_here(&name, &request.member_id)
+                    .is_some() =>
+        {
+            Err(ErrorCode::UNSUPPORTED_VERSION)
+        }
+        Ok(name) => {
+            let member = ClassicSession {
+                id: &request.member_id,
+                instance: request.group_instance_id.as_deref(),
+                generation: request.generation_id_or_member_epoch,
+            };
+            let deadline = Instant::now() + PATIENCE;
+            let groups = client.broker().groups();
+            let stored = groups.commit_classic(&name, member, offsets, deadline).await;
+            stored.map_err(|error| errors::of_group(&error))
+        }
+        Err(error) => Err(error),
+    };
+    let lost = stored.iter().flatten().map(|at| (at.topic.as_str(), at.partition));
+    let lost: BTreeSet<(&str, PartitionId)> = lost.collect();
+    for ResponseTopic { name, partitions } in &mut topics {
+        for partition in partitions.iter_mut().filter(|partition| partition.error_code == 0) {
+            let number = lookup::partition(partition.partition_index);
+            let error = match &stored {
+                Err(error) => *error,
+                // With this code, a consumer reports to its application that the partition was reassigned.
+                Ok(_) if lost.contains(&(name.as_str(), number)) => ErrorCode::UNKNOWN_MEMBER_ID,
+                Ok(_) => continue,
+            };
+            client.state.metrics.error("OffsetCommit", error);
+            partition.error_code = error.0;
+        }
+    }
+    offset_commit::Response { topics, ..Default::default() }
+}
+
+async fn new_offset(
+    client: &Client,
+    topic: &TopicName,
+    row: offset_commit::RequestPartition,
+) -> Result<NewOffset, ErrorCode> {
+    let partition = lookup::partition(row.partition_index);
+    let found = client.broker().replicas().partition_here(topic, partition);
+    found.map_err(|error| errors::of_partition(&error))?;
+    let metadata = row.committed_metadata.unwrap_or_default();
+    if metadata.len() > METADATA_BYTES_MAX {
+        return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
+    }
+    let at = TopicPartition::new(topic.clone(), partition);
+    let offset = match row.committed_offset {
+        // kafkajs commits the `ListOffsets` sentinels for the log end and log start. Resolve them to the current
+        // offsets.
+        LATEST => client.broker().groups().find(&at, FetchFrom::Latest).await,
+        EARLIEST => client.broker().groups().find(&at, FetchFrom::Earliest).await,
+        offset => Ok(u64::try_from(offset).map_err(|_negative| ErrorCode::OFFSET_OUT_OF_RANGE)?),
+    };
+    Ok(NewOffset {
+        at,
+        offset: offset.map_err(|error| errors::of_coordinator(&error))?,
+        metadata,
+        leader_epoch: u64::try_from(row.committed_leader_epoch).ok(),
+    })
+}
+
+/// The part of an `OffsetFetch` request that concerns one group.
+struct Asked {
+    group: String,
+    /// The requesting member and its epoch, for a group with server-side assignment.
+    member: Option<(String, u32)>,
+    /// The requested topics and partitions, or `None` for all committed offsets.
+    topics: Option<Vec<(String, Vec<i32>)>>,
+}
+
+/// One topic of an `OffsetFetch` response.
+struct Told {
+    name: String,
+    partitions: Vec<offset_fetch::ResponsePartitions>,
+}
+
+/// Handles an `OffsetFetch` request.
+pub(in crate::kafka) async fn fetch(
+    client: &Client,
+    version: i16,
+    request: offset_fetch::Request,
+) -> offset_fetch::Response {
+    use offset_fetch::{Response, ResponseGroup, ResponsePartition, ResponseTopic, ResponseTopics};
+    if version >= 8 {
+        let mut groups = Vec::with_capacity(request.groups.len());
+        for group in request.groups {
+            let topics = group.topics.map(|topics| {
+                topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect()
+            });
+            let epoch = u32::try_from(group.member_epoch).ok();
+            let member = group.member_id.zip(epoch);
+            let asked = Asked { group: group.group_id, member, topics };
+            let (topics, error) = stored(client, &asked).await;
+            let topics = topics
+                .into_iter()
+                .map(|topic| ResponseTopics { name: topic.name, partitions: topic.partitions });
+            groups.push(ResponseGroup {
+                group_id: asked.group,
+                // A group-level error applies to all topics, so none are listed.
+                topics: topics.filter(|_| error == ErrorCode::NONE).collect(),
+                error_code: error.0,
+            });
+        }
+        return Response { groups, ..Response::default() };
+    }
+    let topics = request
+        .topics
+        .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
+    let asked = Asked { group: request.group_id, member: None, topics };
+    let (topics, error) = stored(client, &asked).await;
+    let partition = |row: offset_fetch::ResponsePartitions| ResponsePartition {
+        partition_index: row.partition_index,
+        committed_offset: row.committed_offset,
+        committed_leader_epoch: row.committed_leader_epoch,
+        metadata: row.metadata,
+        // Before version 2 the response has no top-level error code.
+        error_code: if version < 2 && error != ErrorCode::NONE { error.0 } else { row.error_code },
+    };
+    let topics = topics.into_iter().map(|topic| ResponseTopic {
+        name: topic.name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    Response { topics: topics.collect(), error_code: error.0, ..Response::default() }
+}
+
+async fn stored(client: &Client, asked: &Asked) -> (Vec<Told>, ErrorCode) {
+    let found = async {
+        let name = client.group(&asked.group, Operation::Describe)?;
+        if let Some((id, epoch)) = &asked.member {
+            check_member(client, &name, id, *epoch).await?;
+        }
+        let all = client.broker().groups().committed_offsets(&name, None).await;
+        all.map_err(|error| errors::of_coordinator(&error))
+    };
+    let found = found.await;
+    let error = found.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
+    let mut rows: BTreeMap<(String, u32), CommittedOffset> = found
+        .unwrap_or_default()
+        .into_iter()
+        .filter(|row| client.sees(ResourceKind::Topic, &row.topic))
+        .map(|row| ((row.topic.clone(), row.partition), row))
+        .collect();
+    let told = match &asked.topics {
+        Some(topics) => {
+            let each = topics.iter().map(|(name, numbers)| {
+                let may = client.may_topic(name, Operation::Describe);
+                let error =
+                    if may { ErrorCode::NONE } else { ErrorCode::TOPIC_AUTHORIZATION_FAILED };
+                let partitions = numbers.iter().map(|number| {
+                    let at = (name.clone(), u32::try_from(*number).unwrap_or(u32::MAX));
+                    let row = partition(*number, rows.remove(&at));
+                    offset_fetch::ResponsePartitions { error_code: error.0, ..row }
+                });
+                Told { name: name.clone(), partitions: partitions.collect() }
+            });
+            each.collect()
+        }
+        None => all(rows),
+    };
+    (told, error)
+}
+
+/// Rejects an unknown member or a stale member epoch (KIP-848).
+async fn check_member(
+    client: &Client,
+    name: &GroupName,
+    id: &str,
+    epoch: u32,
+) -> Result<(), ErrorCode> {
+    let group = client.broker().groups().group_now(name).await;
+    let group = match group.map_err(|error| errors::of_group(&error))? {
+        GroupNow::Native(group) if group.was_joined() => group,
+        GroupNow::Native(_) | GroupNow::Classic { .. } => return Ok(()),
+    };
+    let member = group.members().find(|(member, _)| member.as_str() == id);
+    let (_, member) = member.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+    if (member.epoch()..=group.generation().max(FIRST_EPOCH)).contains(&epoch) {
+        Ok(())
+    } else {
+        Err(ErrorCode::STALE_MEMBER_EPOCH)
+    }
+}
+
+fn all(rows: BTreeMap<(String, u32), CommittedOffset>) -> Vec<Told> {
+    let mut topics: Vec<Told> = Vec::new();
+    for ((name, number), row) in rows.into_iter().filter(|(_, row)| row.offset.is_some()) {
+        let row = partition(i32::try_from(number).unwrap_or(i32::MAX), Some(row));
+        match topics.last_mut().filter(|topic| topic.name == name) {
+            Some(topic) => topic.partitions.push(row),
+            None => topics.push(Told { name, partitions: vec![row] }),
+        }
+    }
+    topics
+}
+
+fn partition(number: i32, row: Option<CommittedOffset>) -> offset_fetch::ResponsePartitions {
+    let offset = row.as_ref().and_then(|row| row.offset);
+    offset_fetch::ResponsePartitions {
+        partition_index: number,
+        committed_offset: offset.map_or(-1, lookup::offset),
+        committed_leader_epoch: row
+            .as_ref()
+            .and_then(|row| row.leader_epoch)
+            .map_or(-1, lookup::epoch),
+        metadata: Some(row.map_or_else(String::new, |row| row.metadata)),
+        error_code: 0,
+    }
+}
+
+/// Handles an `OffsetDelete` request.
+pub(in crate::kafka) async fn delete(
+    client: &Client,
+    _: i16,
+    request: offset_delete::Request,
+) -> offset_delete::Response {
+    use offset_delete::{Response, ResponsePartition, ResponseTopic};
+    let name = match client.group(&request.group_id, Operation::Delete) {
+        Ok(name) => name,
+        Err(error) => return Response { error_code: error.0, ..Response::default() },
+    };
+    let image = client.broker().cluster().metadata();
+    let mut topics = Vec::new();
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for row in topic.partitions {
+            let partition = lookup::partition(row.partition_index);
+            let named = client.topic(&image, (&topic.name, Uuid::nil()), Operation::Read);
+            let named = named.and_then(|named| match named.topic.partition(partition) {
+                Some(_) => Ok(named.name),
+                None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            });
+            let deleted = match named {
+                Ok(topic) => {
+                    let at = TopicPartition::new(topic, partition);
+                    let deadline = Instant::now() + PATIENCE;
+                    client
+                        .broker()
+                        .groups()
+                        .delete_offsets(&name, vec![at], deadline)
+                        .await
+                        .map_err(|error| {
+                            if error.kind == ErrorKind::GroupNotEmpty {
+                                return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
+                            }
+                            errors::of_coordinator(&error)
+                        })
+                }
+                Err(error) => Err(error),
+            };
+            if deleted == Err(ErrorCode::GROUP_ID_NOT_FOUND) {
+                let error_code = ErrorCode::GROUP_ID_NOT_FOUND.0;
+                return Response { error_code, ..Response::default() };
+            }
+            let error_code = deleted.err().map_or(0, |error| error.0);
+            partitions.push(ResponsePartition { partition_index: row.partition_index, error_code });
+        }
+        topics.push(ResponseTopic { name: topic.name, partitions });
+    }
+    Response { topics, ..Response::default() }
+}

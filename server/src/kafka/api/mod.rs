@@ -1,0 +1,17 @@
+//! The request handlers, one module per family of Kafka APIs.
+
+pub(super) mod acls;
+pub(super) mod cluster;
+pub(super) mod config_resources;
+pub(super) mod configs;
+pub(super) mod fetch;
+pub(super) mod groups;
+pub(super) mod metadata;
+pub(super) mod offsets;
+pub(super) mod produce;
+pub(super) mod quotas;
+pub(super) mod reassignments;
+pub(super) mod record_errors;
+pub(super) mod sasl;
+pub(super) mod topics;
+pub(super) mod versions;

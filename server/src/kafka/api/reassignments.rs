@@ -1,0 +1,172 @@
+//! The APIs for partition reassignment (KIP-455) and for unregistering brokers (KIP-500).
+
+use super::topics::deadline;
+use crate::broker::{MoveRequest, PartitionMove};
+use crate::error::{Error, ErrorKind};
+use crate::kafka::errors;
+use crate::kafka::lookup::node_id;
+use crate::kafka::state::Client;
+use crate::security::Operation;
+use protocol::TopicName;
+use protocol::api::MoveView;
+use protocol::kafka::{
+    ErrorCode, alter_partition_reassignments, list_partition_reassignments, unregister_broker,
+};
+use raft::NodeId;
+use std::collections::BTreeMap;
+
+/// The timeout for unregistering a broker.
+const UNREGISTER_TIMEOUT_MS: i32 = 30_000;
+
+/// Handles a `ListPartitionReassignments` request.
+pub(in crate::kafka) async fn list(
+    client: &Client,
+    _: i16,
+    request: list_partition_reassignments::Request,
+) -> list_partition_reassignments::Response {
+    use list_partition_reassignments::{
+        OngoingPartitionReassignment, OngoingTopicReassignment, Response,
+    };
+    if let Err(error) = client.check_cluster(Operation::Describe) {
+        return Response { error_code: error.0, ..Response::default() };
+    }
+    let asked: Option<BTreeMap<String, Vec<i32>>> = request
+        .topics
+        .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
+    let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
+    for moving in client.broker().cluster().moves().await {
+        let MoveView { topic: Some(topic), partition: Some(partition), from, to, .. } = moving
+        else {
+            // Skip moves of group coordinators, which are not topic partitions.
+            continue;
+        };
+        let partition_index = i32::try_from(partition).unwrap_or(i32::MAX);
+        let is_asked = |asked: &BTreeMap<String, Vec<i32>>| {
+            asked.get(&topic).is_some_and(|partitions| partitions.contains(&partition_index))
+        };
+        if !asked.as_ref().is_none_or(is_asked) {
+            continue;
+        }
+        let ids = |brokers: &[u64]| brokers.iter().map(|id| node_id(NodeId(*id))).collect();
+        let without = |brokers: &[u64], others: &[u64]| -> Vec<u64> {
+            brokers.iter().filter(|id| !others.contains(id)).copied().collect()
+        };
+        let (adding, removing) = (without(&to, &from), without(&from, &to));
+        topics.entry(topic).or_default().push(OngoingPartitionReassignment {
+            partition_index,
+            replicas: ids(&[to, removing.clone()].concat()),
+            adding_replicas: ids(&adding),
+            removing_replicas: ids(&removing),
+        });
+    }
+    let topic = |(name, partitions)| OngoingTopicReassignment { name, partitions };
+    Response { topics: topics.into_iter().map(topic).collect(), ..Response::default() }
+}
+
+/// Handles an `AlterPartitionReassignments` request. Partitions are validated individually, and the valid ones are
+/// submitted together.
+pub(in crate::kafka) async fn alter(
+    client: &Client,
+    _: i16,
+    request: alter_partition_reassignments::Request,
+) -> alter_partition_reassignments::Response {
+    use alter_partition_reassignments::{
+        ReassignablePartitionResponse, ReassignableTopicResponse, Response,
+    };
+    if let Err(error) = client.check_cluster(Operation::Alter) {
+        return Response { error_code: error.0, ..Response::default() };
+    }
+    let (cluster, deadline) = (client.broker().cluster(), deadline(request.timeout_ms));
+    let (mut moves, mut stay) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    for topic in request.topics {
+        let mut partitions = Vec::new();
+        for partition in topic.partitions {
+            let index = partition.partition_index;
+            let checked = wanted(&topic.name, index, partition.replicas).and_then(|wanted| {
+                cluster.plan_moves(&wanted)?;
+                Ok(wanted)
+            });
+            let (error_code, error_message) = match checked {
+                Ok(MoveRequest::Partitions(more)) => {
+                    moves.extend(more);
+                    (ErrorCode::NONE.0, None)
+                }
+                Ok(MoveRequest::CallOff(more)) => {
+                    stay.extend(more);
+                    (ErrorCode::NONE.0, None)
+                }
+                Ok(_) => (ErrorCode::UNKNOWN_SERVER_ERROR.0, None),
+                Err(error) => (code(&error).0, Some(error.message)),
+            };
+            partitions.push(ReassignablePartitionResponse {
+                partition_index: index,
+                error_code,
+                error_message,
+            });
+        }
+        responses.push(ReassignableTopicResponse { name: topic.name, partitions });
+    }
+    let mut response = Response { responses, ..Response::default() };
+    let moves = (!moves.is_empty()).then_some(MoveRequest::Partitions(moves));
+    let stay = (!stay.is_empty()).then_some(MoveRequest::CallOff(stay));
+    for request in moves.into_iter().chain(stay) {
+        if let Err(error) = cluster.move_replicas(request, deadline).await {
+            response.error_code = code(&error).0;
+            response.error_message = Some(error.message);
+        }
+    }
+    response
+}
+
+/// Converts a request entry into a reassignment, or into a cancellation if it has no replicas.
+fn wanted(topic: &str, partition: i32, replicas: Option<Vec<i32>>) -> Result<MoveRequest, Error> {
+    let (topic, partition) = (TopicName::new(topic)?, crate::kafka::lookup::partition(partition));
+    let Some(replicas) = replicas else {
+        return Ok(MoveRequest::CallOff(vec![(topic, partition)]));
+    };
+    let replicas = replicas.into_iter().map(broker).collect();
+    Ok(MoveRequest::Partitions(vec![PartitionMove { topic, partition, replicas }]))
+}
+
+/// Converts a wire broker id. A negative id maps to an id that no broker has.
+fn broker(number: i32) -> NodeId {
+    NodeId(u64::try_from(number).unwrap_or(u64::MAX))
+}
+
+fn code(error: &Error) -> ErrorCode {
+    use ErrorKind::{NotFound, UnknownPartition, UnknownTopic};
+    if matches!(error.kind, UnknownTopic | UnknownPartition) {
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    } else if error.kind == NotFound {
+        ErrorCode::NO_REASSIGNMENT_IN_PROGRESS
+    } else if errors::is_temporary(error.kind) {
+        errors::of_controller(error)
+    } else {
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT
+    }
+}
+
+/// Handles an `UnregisterBroker` request, which permanently removes a broker that has no replicas.
+pub(in crate::kafka) async fn unregister(
+    client: &Client,
+    _: i16,
+    request: unregister_broker::Request,
+) -> unregister_broker::Response {
+    if let Err(error) = client.check_cluster(Operation::Alter) {
+        return unregister_broker::Response { error_code: error.0, ..Default::default() };
+    }
+    let (cluster, id) = (client.broker().cluster(), broker(request.broker_id));
+    let (error_code, error_message) = if cluster.metadata().broker(id).is_none() {
+        (ErrorCode::BROKER_ID_NOT_REGISTERED, Some(format!("there is no broker {id}")))
+    } else {
+        match cluster.remove_broker(id, deadline(UNREGISTER_TIMEOUT_MS)).await {
+            Ok(()) => (ErrorCode::NONE, None),
+            Err(error) if errors::is_temporary(error.kind) => {
+                (errors::of_controller(&error), Some(error.message))
+            }
+            Err(error) => (ErrorCode::INVALID_REQUEST, Some(error.message)),
+        }
+    };
+    unregister_broker::Response { error_code: error_code.0, error_message, ..Default::default() }
+}

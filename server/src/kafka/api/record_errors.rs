@@ -1,0 +1,27 @@
+//! The records that made a partition reject a produced batch (KIP-467).
+
+use crate::broker::{NotServed, PartitionHere};
+use crate::kafka::state::Client;
+use bytes::Bytes;
+use protocol::kafka::produce::BatchIndexAndErrorMessage;
+
+/// Returns the invalid records of `batch`, which failed with `why`. It is empty if no particular record was at fault.
+pub(in crate::kafka) async fn record_errors(
+    client: &Client,
+    at: Option<&PartitionHere>,
+    batch: Option<Bytes>,
+    why: &NotServed,
+) -> Vec<BatchIndexAndErrorMessage> {
+    let (Some(at), Some(batch), NotServed::Failed(error)) = (at, batch, why) else {
+        return Vec::new();
+    };
+    let (group, settings) = (at.placement().group, &at.topic().settings);
+    let invalid = client.broker().replicas().invalid_records(group, settings, batch, error).await;
+    invalid
+        .into_iter()
+        .map(|(index, error)| BatchIndexAndErrorMessage {
+            batch_index: i32::try_from(index).unwrap_or(i32::MAX),
+            batch_index_error_message: Some(error.message),
+        })
+        .collect()
+}

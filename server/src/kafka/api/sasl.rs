@@ -1,0 +1,276 @@
+//! SASL authentication. `SaslHandshake` selects the mechanism, and `SaslAuthenticate` carries its messages. Until
+//! authentication completes, the only other request served is `ApiVersions`. The reason for a failure is logged but not
+//! sent to the client.
+//!
+//! Clients treat `SASL_AUTHENTICATION_FAILED` as fatal, so only wrong credentials get it. A login that is throttled, or whose
+//! identity provider is unavailable, waits; if that takes too long, the connection closes and the client retries.
+
+use crate::broker::{Identity, LoginPolicy, Proof};
+use crate::error::{Error, ErrorKind};
+use crate::kafka::close_reason::Closed;
+use crate::kafka::login::Step;
+use crate::kafka::state::Client;
+use crate::security::scram::{Exchange, FirstMessage};
+use crate::security::{Mechanism, Password, UserName};
+use bytes::Bytes;
+use protocol::kafka::{ErrorCode, Request, api_versions, sasl_authenticate, sasl_handshake};
+use std::future::{pending, ready};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const PLAIN: &str = "PLAIN";
+const BEARER: &str = "OAUTHBEARER";
+/// The delay before responding to a failed login, which slows down password guessing.
+const FAILED_AFTER: Duration = Duration::from_millis(100);
+/// The time for which a login is retried after temporary errors. Java clients allow 10 s to set up a connection.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
+/// The maximum backoff between retries. The backoff is random, so that waiting logins do not retry in lockstep.
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(200);
+
+impl Client {
+    /// Rejects requests that require authentication before the client has logged in, and all requests after a failed
+    /// login.
+    ///
+    /// A client whose session has expired may still re-authenticate: Java clients do so only when they next send (KIP-368).
+    pub(in crate::kafka) fn check_login(&self, api: i16) -> Result<(), Closed> {
+        const BEFORE: [i16; 3] = [
+            api_versions::Request::KEY,
+            sasl_handshake::Request::KEY,
+            sasl_authenticate::Request::KEY,
+        ];
+        let access = self.broker().access();
+        access.check_current().map_err(|_not_yet| Closed::Starting)?;
+        if self.login.has_failed() {
+            return Err(Closed::NotLoggedIn);
+        }
+        let is_required = access.policy() == LoginPolicy::Required;
+        let checked = self.login.with_identity(|identity| {
+            (identity.user.is_anonymous(), identity.counts(&access.table()))
+        });
+        match checked {
+            _ if BEFORE.contains(&api) => Ok(()),
+            Some((_, false)) => Err(Closed::Revoked),
+            Some((true, _)) | None if is_required => Err(Closed::NotLoggedIn),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Waits until the client's user or token is deleted, or its password changes.
+    pub(in crate::kafka) async fn until_revoked(&self) {
+        let access = self.broker().access();
+        let mut table = access.table();
+        while access.policy() != LoginPolicy::Open
+            && let Some(changed) = access.changed(&table).await
+        {
+            if self.login.with_identity(|identity| identity.is_revoked(&changed)) == Some(true) {
+                return;
+            }
+            table = changed;
+        }
+        pending::<()>().await;
+    }
+
+    /// Returns the time until the client's token expires, if it has one that does.
+    pub(in crate::kafka) fn session_left(&self) -> Option<Duration> {
+        self.login.with_identity(|identity| identity.ends_in(&self.broker().access().table()))?
+    }
+
+    /// Returns the offered mechanisms. Those that send a password or token in plain text are offered only on a
+    /// confidential connection.
+    fn mechanisms(&self) -> Vec<String> {
+        let plain: &[&str] = if self.is_private { &[PLAIN, BEARER] } else { &[] };
+        let scram = Mechanism::ALL.map(Mechanism::name);
+        plain.iter().copied().chain(scram).map(str::to_owned).collect()
+    }
+}
+
+/// Handles a `SaslHandshake` request.
+pub(in crate::kafka) async fn handshake(
+    client: &Client,
+    version: i16,
+    request: sasl_handshake::Request,
+) -> sasl_handshake::Response {
+    let mechanisms = client.mechanisms();
+    let answer =
+        |error: ErrorCode, mechanisms| sasl_handshake::Response { error_code: error.0, mechanisms };
+    if client.broker().access().policy() == LoginPolicy::Open {
+        return answer(ErrorCode::ILLEGAL_SASL_STATE, Vec::new());
+    }
+    if !mechanisms.contains(&request.mechanism) {
+        return answer(ErrorCode::UNSUPPORTED_SASL_MECHANISM, mechanisms);
+    }
+    let scram = Mechanism::ALL.into_iter().find(|it| it.name() == request.mechanism);
+    let plain = if request.mechanism == BEARER { Step::Bearer } else { Step::Plain };
+    client.login.turn(scram.map_or(plain, Step::Scram));
+    client.login.set_unframed(version == 0);
+    answer(ErrorCode::NONE, mechanisms)
+}
+
+/// Handles a `SaslAuthenticate` request.
+pub(in crate::kafka) async fn authenticate(
+    client: &Client,
+    _: i16,
+    request: sasl_authenticate::Request,
+) -> sasl_authenticate::Response {
+    let failed = |error: ErrorCode, message: &str| sasl_authenticate::Response {
+        error_code: error.0,
+        error_message: Some(message.to_owned()),
+        ..Default::default()
+    };
+    let step = client.login.turn(Step::Idle);
+    if matches!(step, Step::Idle | Step::Failed | Step::Postponed) {
+        return failed(ErrorCode::ILLEGAL_SASL_STATE, "SaslHandshake must come first");
+    }
+    let Some(auth_bytes) = exchange(client, step, &request.auth_bytes).await else {
+        return failed(ErrorCode::SASL_AUTHENTICATION_FAILED, "authentication failed");
+    };
+    // The client re-authenticates before the session expires (KIP-368). Zero would mean that it never expires.
+    let session_lifetime_ms = client
+        .session_left()
+        .map_or(0, |left| i64::try_from(left.as_millis()).unwrap_or(i64::MAX).max(1));
+    sasl_authenticate::Response { auth_bytes, session_lifetime_ms, ..Default::default() }
+}
+
+/// Handles a SASL message that follows `SaslHandshake` version 0, and returns the length-prefixed response.
+///
+/// This format has no error codes, so a failure closes the connection.
+pub(in crate::kafka) async fn authenticate_unframed(
+    client: &Client,
+    message: &[u8],
+) -> Result<Vec<Bytes>, Closed> {
+    let response = exchange(client, client.login.turn(Step::Idle), message).await;
+    if client.login.is_postponed() {
+        return Err(Closed::LoginPostponed);
+    }
+    client.audit_login();
+    let response = response.ok_or(Closed::NotLoggedIn)?;
+    let length = u32::try_from(response.len()).expect("a SASL response is short");
+    Ok(vec![Bytes::copy_from_slice(&length.to_be_bytes()), response])
+}
+
+/// Advances the SASL exchange by one client message. Returns the server's message, or `None` if the login cannot continue.
+async fn exchange(client: &Client, step: Step, message: &[u8]) -> Option<Bytes> {
+    let access = client.broker().access();
+    let verified = match step {
+        Step::Idle | Step::Failed | Step::Postponed => Err(rejected(client, "no SASL handshake")),
+        Step::Plain => retrying(|| plain(client, message)).await.map(|it| (it, String::new())),
+        Step::Bearer => retrying(|| bearer(client, message)).await.map(|it| (it, String::new())),
+        Step::Scram(mechanism) => match begin(client, mechanism, message) {
+            Some(begun) => {
+                let challenge = Bytes::copy_from_slice(begun.0.challenge().as_bytes());
+                client.login.turn(Step::Challenged(Box::new(begun)));
+                return Some(challenge);
+            }
+            None => Err(rejected(client, "the SCRAM message is malformed")),
+        },
+        Step::Challenged(begun) => {
+            let allowed = retrying(|| ready(access.check_patience(client.ip))).await;
+            allowed.and_then(|()| finish(client, *begun, message))
+        }
+    };
+    let error = match verified {
+        Ok((identity, _)) if identity.is_revoked(&access.table()) => {
+            rejected(client, "the credentials were revoked during the login")
+        }
+        Ok((identity, last)) if client.login.take(&identity) => {
+            client.caller.admit();
+            return Some(last.into());
+        }
+        Ok(_) => rejected(client, "re-authentication cannot change the user"),
+        Err(error) => error,
+    };
+    if client.state.callers.may_tell() {
+        tracing::warn!(from = %client.ip, "a Kafka login failed: {error}");
+    }
+    if error.row().retriable {
+        client.login.turn(Step::Postponed);
+    } else {
+        client.login.turn(Step::Failed);
+        sleep(FAILED_AFTER).await;
+    }
+    None
+}
+
+/// Repeats `attempt` while it fails with a retriable error, for up to [`LOGIN_TIMEOUT`].
+async fn retrying<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut last = Error::new(ErrorKind::NotReady, "the credentials were not checked in time");
+    let attempts = async {
+        loop {
+            match attempt().await {
+                Err(error) if error.row().retriable => last = error,
+                result => return result,
+            }
+            sleep(RETRY_AFTER_MAX.mul_f64(rand::random())).await;
+        }
+    };
+    let result = timeout(LOGIN_TIMEOUT, attempts).await;
+    result.unwrap_or(Err(last))
+}
+
+/// Counts a failed login against the client's address, and returns its error.
+fn rejected(client: &Client, why: &str) -> Error {
+    client.broker().access().note_failure(client.ip);
+    Error::new(ErrorKind::Unauthenticated, why)
+}
+
+async fn plain(client: &Client, message: &[u8]) -> Result<Identity, Error> {
+    let (name, password) =
+        read_plain(message).ok_or_else(|| rejected(client, "the PLAIN message is malformed"))?;
+    client.broker().access().log_in(name, password.to_owned(), client.ip).await
+}
+
+/// Parses `[authzid] NUL name NUL password` (RFC 4616) into name and password. Impersonation is rejected.
+pub(in crate::kafka) fn read_plain(message: &[u8]) -> Option<(&str, &str)> {
+    let mut fields = std::str::from_utf8(message).ok()?.split('\0');
+    let (acts_as, name, password) = (fields.next()?, fields.next()?, fields.next()?);
+    let is_himself = acts_as.is_empty() || acts_as == name;
+    (fields.next().is_none() && is_himself).then_some((name, password))
+}
+
+async fn bearer(client: &Client, message: &[u8]) -> Result<Identity, Error> {
+    let (acts_as, token) = read_bearer(message)
+        .ok_or_else(|| rejected(client, "the OAUTHBEARER message is malformed"))?;
+    let identity = client.broker().access().bearer(token, client.ip).await?;
+    if acts_as.is_empty() || acts_as == format!("a={}", identity.user) {
+        return Ok(identity);
+    }
+    Err(rejected(client, "the authorization id is not the token's user"))
+}
+
+/// Parses an `OAUTHBEARER` message (RFC 7628) into authorization id and token. The format is `n,[a=authzid],` followed
+/// by `key=value` fields delimited by the byte `0x01`.
+pub(in crate::kafka) fn read_bearer(message: &[u8]) -> Option<(&str, &str)> {
+    let (begin, fields) = std::str::from_utf8(message).ok()?.split_once('\u{1}')?;
+    let acts_as = begin.strip_prefix("n,")?.strip_suffix(',')?;
+    let mut fields = fields.split('\u{1}').filter_map(|field| field.split_once('='));
+    let (_, value) = fields.find(|(key, _)| *key == "auth")?;
+    let (scheme, token) = value.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| (acts_as, token.trim()))
+}
+
+/// Starts a SCRAM exchange. The session is bound to the password as it is now, in case it changes before the exchange ends.
+fn begin(client: &Client, mechanism: Mechanism, message: &[u8]) -> Option<(Exchange, Password)> {
+    let access = client.broker().access();
+    let first = FirstMessage::read(message)?;
+    let table = access.table();
+    let user = UserName::new(&first.name).ok().and_then(|name| table.user(&name));
+    let password = user.map(|user| user.password.clone()).unwrap_or_default();
+    let verifier = password.verifier(mechanism).cloned();
+    let verifier = verifier.unwrap_or_else(|| access.verifier(mechanism, &first.name));
+    Some((Exchange::begin(mechanism, first, verifier), password))
+}
+
+fn finish(
+    client: &Client,
+    (exchange, password): (Exchange, Password),
+    message: &[u8],
+) -> Result<(Identity, String), Error> {
+    let verified =
+        exchange.finish(message, client.is_private).zip(UserName::new(exchange.name()).ok());
+    let (last, user) =
+        verified.ok_or_else(|| rejected(client, "the name or the password is wrong"))?;
+    Ok((Identity { user, proof: Proof::Password(password) }, last))
+}

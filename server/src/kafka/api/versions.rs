@@ -1,0 +1,77 @@
+//! `ApiVersions`: reports the supported APIs and versions. It is the first request of every client.
+
+use crate::kafka::close_reason::Closed;
+use crate::kafka::state::Client;
+use bytes::Bytes;
+use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
+
+/// The keys of the supported APIs.
+pub(in crate::kafka) const SERVED: &[i16] = &[
+    0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33,
+    34, 35, 36, 37, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 55, 60, 61, 64, 68, 69, 74, 75,
+];
+
+/// Handles an `ApiVersions` request of any version. For an unsupported version, the response uses version 0 and lists
+/// the supported `ApiVersions` range, so that the client can retry (KIP-511).
+pub(in crate::kafka) fn versions(
+    client: &Client,
+    header: &RequestHeader,
+    body: Bytes,
+) -> Result<Vec<Bytes>, Closed> {
+    let own = |key: &i16| {
+        let api = find_api(*key)?;
+        // Old librdkafka versions enable compression only if the minimum `Produce` version is 0.
+        let min = if api.key == produce::Request::KEY { 0 } else { api.min };
+        Some(api_versions::ApiVersion { api_key: api.key, min_version: min, max_version: api.max })
+    };
+    if !api_versions::Request::VERSIONS.contains(&header.version) {
+        let response = api_versions::Response {
+            error_code: ErrorCode::UNSUPPORTED_VERSION.0,
+            api_keys: own(&api_versions::Request::KEY).into_iter().collect(),
+            ..api_versions::Response::default()
+        };
+        return Ok(encode(&response, 0, false));
+    }
+    let request = api_versions::Request::decode(body, header.version)?;
+    let mut response = api_versions::Response::default();
+    if header.version >= 3 {
+        let (name, version) = (&request.client_software_name, &request.client_software_version);
+        if is_name(name) && is_name(version) {
+            client.introduce(name, version);
+        } else {
+            response.error_code = ErrorCode::INVALID_REQUEST.0;
+        }
+    }
+    if response.error_code == 0 {
+        response.api_keys = SERVED.iter().filter_map(own).collect();
+    }
+    Ok(encode(&response, header.version, header.version >= api_versions::Request::FLEXIBLE))
+}
+
+/// Returns whether a client software name or version is valid: ASCII letters and digits, with dots and hyphens only
+/// between them.
+fn is_name(name: &str) -> bool {
+    let is_end = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    is_end(name.chars().next())
+        && is_end(name.chars().next_back())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_api_that_is_served_is_known() {
+        assert!(SERVED.iter().all(|key| find_api(*key).is_some()));
+        assert!(SERVED.is_sorted());
+    }
+
+    #[test]
+    fn a_name_has_no_other_characters() {
+        assert!(is_name("apache-kafka-java") && is_name("4.1.1"));
+        for wrong in ["", "-a", "a-", "a b", "!!"] {
+            assert!(!is_name(wrong), "{wrong}");
+        }
+    }
+}

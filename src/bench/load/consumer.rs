@@ -1,0 +1,178 @@
+//! The benchmark's consumers. A [`Tail`] follows the ends of its partitions and reads records as they arrive. A
+//! [`Scan`] repeatedly reads preloaded records from start to end.
+
+use super::recorder::Recorder;
+use super::schedule::Schedule;
+use crate::bench::options::Path;
+use crate::bench::verify::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest, Sum};
+use crate::bench::wire::fetcher::Fetcher;
+use crate::bench::wire::record::{self, Tally};
+use crate::bench::wire::target::Target;
+use crate::cli::failure::Failure;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long a broker may wait for a record. The consumer then checks the final end offsets again.
+const WAIT: Duration = Duration::from_millis(500);
+/// The memory budget for pages across all partitions. Each partition's page gets an equal share.
+const TAILS_BYTES_MAX: u64 = 512 << 20;
+/// A scan verifies the checksums of one page in this many. For the other pages it compares only the batch headers and
+/// their stored checksums. The final read-back verifies every byte.
+const SUMMED_EVERY: usize = 16;
+
+/// The final end offset of each partition, available once all producers have stopped.
+pub(in crate::bench) type Ends = watch::Receiver<Option<Arc<[u64]>>>;
+
+/// A consumer that reads records as they arrive, with one long poll per partition.
+#[derive(Debug)]
+pub(in crate::bench) struct Tail {
+    pub(in crate::bench) target: Arc<Target>,
+    pub(in crate::bench) partitions: Vec<u32>,
+    pub(in crate::bench) path: Path,
+    pub(in crate::bench) schedule: Schedule,
+    pub(in crate::bench) ends: Ends,
+    pub(in crate::bench) recorder: Arc<Recorder>,
+}
+
+/// A consumer that repeatedly reads the preloaded records, one page at a time.
+#[derive(Debug)]
+pub(in crate::bench) struct Scan {
+    pub(in crate::bench) target: Arc<Target>,
+    pub(in crate::bench) partitions: Vec<u32>,
+    pub(in crate::bench) path: Path,
+    pub(in crate::bench) schedule: Schedule,
+    /// The expected contents of each partition.
+    pub(in crate::bench) shelves: Arc<[PartitionDigest]>,
+    pub(in crate::bench) recorder: Arc<Recorder>,
+}
+
+/// The totals of a scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::bench) struct Scanned {
+    pub(in crate::bench) records: u64,
+    /// The number of complete passes over a partition, and how many of them found unexpected contents.
+    pub(in crate::bench) whole: u64,
+    pub(in crate::bench) different: u64,
+    pages: usize,
+}
+
+impl Scanned {
+    /// Adds the totals of another consumer's scan.
+    pub(in crate::bench) fn add(&mut self, other: Self) {
+        self.records += other.records;
+        self.whole += other.whole;
+        self.different += other.different;
+        self.pages += other.pages;
+    }
+}
+
+impl Tail {
+    /// Reads until the final end offsets are known and reached. Returns the tally of the records read.
+    pub(in crate::bench) async fn run(self) -> Result<Tally, Failure> {
+        let partitions = self.partitions.iter().map(|&partition| self.partition(partition));
+        let mut partitions: FuturesUnordered<_> = partitions.collect();
+        let mut sum = Tally::default();
+        while let Some(tally) = partitions.next().await {
+            sum += tally?;
+        }
+        Ok(sum)
+    }
+
+    async fn partition(&self, partition: u32) -> Result<Tally, Failure> {
+        let (mut next, mut sum) = (0, Tally::default());
+        let all = u64::try_from(self.target.http.leaders.len()).unwrap_or(u64::MAX).max(1);
+        let bytes_max = PAGE_BYTES_MAX.min(TAILS_BYTES_MAX / all);
+        let mut fetcher = Fetcher::new(&self.target, bytes_max).like_writers(self.path);
+        while self.end(partition).is_none_or(|end| next < end) {
+            let page = fetcher.page(partition, next, WAIT).await?;
+            let (came, end) = (Instant::now(), page.next);
+            let damaged = |error| fetcher.damaged(partition, next, &error);
+            let (mut tally, mut latencies) = (Tally::default(), Vec::new());
+            for batch in page.checked().map_err(damaged)? {
+                let records = batch.decode(INFLATED_BYTES_MAX).map_err(damaged)?;
+                for record in &records {
+                    let value = record.map_err(damaged)?.value.unwrap_or_default();
+                    tally += Tally::of(value);
+                    let due = Duration::from_micros(record::due_us(value).unwrap_or_default());
+                    latencies.push(came.saturating_duration_since(self.schedule.began + due));
+                }
+            }
+            if tally.records > 0 {
+                self.recorder.page(tally.bytes, latencies);
+                sum += tally;
+            }
+            next = end;
+        }
+        Ok(sum)
+    }
+
+    fn end(&self, partition: u32) -> Option<u64> {
+        let ends = self.ends.borrow();
+        ends.as_ref()?.get(usize::try_from(partition).ok()?).copied()
+    }
+}
+
+impl Scan {
+    /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded records.
+    pub(in crate::bench) async fn run(self) -> Result<Scanned, Failure> {
+        let mut scanned = Scanned::default();
+        let held = |&partition: &u32| {
+            let held = self.shelves.get(usize::try_from(partition).ok()?)?;
+            (held.end > 0).then_some((partition, *held))
+        };
+        let shelves: Vec<(u32, PartitionDigest)> =
+            self.partitions.iter().filter_map(held).collect();
+        let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX).like_writers(self.path);
+        for &(partition, held) in shelves.iter().cycle() {
+            if Instant::now() >= self.schedule.until {
+                break;
+            }
+            self.partition((partition, held), &mut fetcher, &mut scanned).await?;
+        }
+        Ok(scanned)
+    }
+
+    async fn partition(
+        &self,
+        (partition, held): (u32, PartitionDigest),
+        fetcher: &mut Fetcher<'_>,
+        scanned: &mut Scanned,
+    ) -> Result<(), Failure> {
+        let (mut next, mut sum) = (0, Sum::default());
+        while next < held.end {
+            let asked = Instant::now();
+            if asked >= self.schedule.until {
+                return Ok(());
+            }
+            let page = fetcher.page(partition, next, Duration::ZERO).await?;
+            let took = asked.elapsed();
+            let damaged = |error| fetcher.damaged(partition, next, &error);
+            let (end, bytes) = (page.next, u64::try_from(page.batches.len()).unwrap_or(u64::MAX));
+            if scanned.pages.is_multiple_of(SUMMED_EVERY) {
+                page.clone().checked().map_err(damaged)?;
+            }
+            let mut records = 0;
+            for batch in page.heads() {
+                let batch = batch.map_err(damaged)?;
+                // Records written after the preload are not part of the digest.
+                if batch.base_offset() < held.end.cast_signed() {
+                    sum.add(&batch);
+                }
+                records += u64::from(batch.record_count());
+            }
+            self.recorder.request(took, records, bytes);
+            scanned.records += records;
+            scanned.pages += 1;
+            if end <= next {
+                break;
+            }
+            next = end;
+        }
+        scanned.whole += 1;
+        scanned.different += u64::from(sum != held.sum);
+        Ok(())
+    }
+}

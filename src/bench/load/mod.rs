@@ -1,0 +1,10 @@
+//! The producers and consumers that generate the load.
+
+pub(super) mod auditor;
+pub(super) mod consumer;
+pub(super) mod producer;
+pub(super) mod recorder;
+pub(super) mod schedule;
+pub(super) mod steady;
+pub(super) mod subscriber;
+pub(super) mod workers;

@@ -1,0 +1,238 @@
+//! A benchmark producer. It has one request in flight, and sends the next one at its scheduled time.
+//!
+//! | response | action |
+//! |---|---|
+//! | 200, 202 | count the records as acknowledged |
+//! | 207, outcome `unknown`, timeout, or broken connection | count them as unknown and continue with the next records |
+//! | retriable, `not_appended` | retry shortly; the latency includes the retries |
+//! | any other error | fail the run |
+
+use super::recorder::Recorder;
+use super::schedule::{Pace, Schedule};
+use crate::bench::options::Path;
+use crate::bench::verify::ledger::Ledger;
+use crate::bench::wire::connection::{Answer, Connection};
+use crate::bench::wire::kafka;
+use crate::bench::wire::request::{Request, Writer};
+use crate::bench::wire::target::Target;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::ErrorBody;
+use protocol::kafka::ErrorCode;
+use protocol::kafka::produce::PartitionProduceResponse;
+use server::error::WriteOutcome;
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// The delay before retrying a rejected request.
+const TURNED_AWAY: Duration = Duration::from_millis(5);
+/// The delay before trying the next broker after a failed connection attempt.
+const NEXT_BROKER: Duration = Duration::from_millis(10);
+/// The interval at which a producer that is too far ahead of verification checks again.
+const FAR_AHEAD: Duration = Duration::from_millis(20);
+/// How much longer than the broker's timeout the producer waits, so that it receives the broker's error.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// The condition under which a producer stops.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::bench) enum Goal {
+    /// Start no request after the end of the schedule.
+    Time,
+    /// Stop after this many requests.
+    Requests(u64),
+}
+
+/// The configuration and state of one producer.
+#[derive(Debug)]
+pub(in crate::bench) struct Producer {
+    /// The number of the producer, from 0.
+    pub(in crate::bench) number: u32,
+    pub(in crate::bench) target: Arc<Target>,
+    pub(in crate::bench) path: Path,
+    pub(in crate::bench) writer: Writer,
+    pub(in crate::bench) pace: Pace,
+    pub(in crate::bench) schedule: Schedule,
+    pub(in crate::bench) goal: Goal,
+    /// The producer pauses while more than this many bytes are acknowledged but not yet verified.
+    pub(in crate::bench) ahead_bytes_max: Option<u64>,
+    /// The partitions that the producer writes to, in round-robin order.
+    pub(in crate::bench) partitions: Vec<u32>,
+    pub(in crate::bench) ledger: Arc<Ledger>,
+    pub(in crate::bench) recorder: Arc<Recorder>,
+}
+
+/// The outcome of a write request.
+pub(in crate::bench) enum RequestOutcome {
+    /// The records were acknowledged.
+    Acknowledged,
+    /// Whether the records were appended is not known.
+    Unknown,
+    /// The records were certainly not appended, and the request may be retried.
+    Refused,
+}
+
+impl Producer {
+    /// Sends requests until the goal is reached. Returns the number of records that were scheduled but not sent.
+    pub(in crate::bench) async fn run(mut self) -> Result<u64, Failure> {
+        let mut connections = HashMap::new();
+        let mut sent = 0;
+        let turns = self.partitions.clone();
+        let mut records = 0;
+        for partition in turns.into_iter().cycle() {
+            self.wait_for_comparison().await;
+            let due = match self.pace.due(sent) {
+                Some(after) => self.schedule.began + after,
+                None => Instant::now(),
+            };
+            let is_over = match self.goal {
+                Goal::Time => due.max(Instant::now()) >= self.schedule.until,
+                Goal::Requests(requests) => sent >= requests,
+            };
+            if is_over {
+                break;
+            }
+            // Skip the sleep if the time has passed, because even an expired timer can take up to a millisecond.
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            let request = self.writer.request(partition, self.schedule.us(due));
+            records = request.tally.records;
+            self.send(&request, partition, due, &mut connections).await?;
+            sent += 1;
+        }
+        let due = self
+            .pace
+            .due_within(self.schedule.until.saturating_duration_since(self.schedule.began));
+        Ok(due.saturating_sub(sent) * records)
+    }
+
+    async fn wait_for_comparison(&self) {
+        let Some(most) = self.ahead_bytes_max else { return };
+        while self.ledger.ahead_bytes() > most && Instant::now() < self.schedule.until {
+            self.recorder.held_back(FAR_AHEAD);
+            sleep(FAR_AHEAD).await;
+        }
+    }
+
+    async fn send(
+        &self,
+        request: &Request,
+        partition: u32,
+        due: Instant,
+        connections: &mut HashMap<String, Connection>,
+    ) -> Result<(), Failure> {
+        let deadline = Instant::now() + self.target.client.timeout();
+        let mut turn = usize::try_from(self.number).unwrap_or_default();
+        let addresses = self.target.addresses(self.path);
+        let mut broker = match self.path {
+            Path::Raw | Path::Kafka => addresses.leader(partition),
+            Path::Json | Path::Ndjson | Path::Single | Path::Keyless => addresses.broker(turn),
+        };
+        while Instant::now() < deadline {
+            let kept = connections.remove(broker);
+            let opened = async { self.target.connect(broker, self.path).await.ok() };
+            let Some(connection) = (match kept {
+                Some(kept) => Some(kept),
+                None => opened.await,
+            }) else {
+                turn += 1;
+                broker = addresses.broker(turn);
+                sleep(NEXT_BROKER).await;
+                continue;
+            };
+            let left = deadline.saturating_duration_since(Instant::now()) + SLACK;
+            let answer = timeout(left, self.exchange(connection, &request.bytes)).await;
+            let fate = match answer {
+                Ok(Ok((fate, connection))) => {
+                    connections.extend(connection.map(|kept| (broker.to_owned(), kept)));
+                    fate.map_err(|why| refused(broker, &why))?
+                }
+                Ok(Err(_)) | Err(_) => RequestOutcome::Unknown,
+            };
+            match fate {
+                RequestOutcome::Acknowledged => {
+                    self.ledger.acknowledged(request.tally, &request.numbers);
+                    let tally = request.tally;
+                    self.recorder.request(due.elapsed(), tally.records, tally.bytes);
+                    return Ok(());
+                }
+                RequestOutcome::Unknown => return self.ledger.unknown(&request.numbers),
+                RequestOutcome::Refused => {
+                    self.recorder.refusal();
+                    sleep(TURNED_AWAY).await;
+                    if self.path == Path::Kafka {
+                        // Another broker is the leader, and brokers do not forward Kafka protocol requests.
+                        turn += 1;
+                        broker = addresses.broker(turn);
+                    }
+                }
+            }
+        }
+        let seconds = self.target.client.timeout().as_secs();
+        let why = format!("producer {}: no broker accepted a request for {seconds} s", self.number);
+        Err(Failure::new(Exit::Unavailable, why))
+    }
+
+    /// Sends a request. Returns its outcome or a fatal error message, and the connection if it can be reused.
+    async fn exchange(
+        &self,
+        connection: Connection,
+        request: &[u8],
+    ) -> io::Result<(Result<RequestOutcome, String>, Option<Connection>)> {
+        if self.path == Path::Kafka {
+            let (answer, connection) = kafka::send(connection, request).await?;
+            return Ok((judge_partition(&answer), Some(connection)));
+        }
+        let (answer, connection) = connection.exchange(request).await?;
+        Ok((judge(&answer), connection))
+    }
+
+    /// Returns the request timeout to pass to the broker, given the client's timeout.
+    pub(in crate::bench) fn broker_timeout(patience: Duration) -> Duration {
+        patience.min(Duration::from_mins(2)).max(SLACK)
+    }
+}
+
+/// Classifies an HTTP response according to the table in the module documentation. A fatal error is returned as its
+/// message.
+pub(in crate::bench) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
+    match answer.status {
+        200 | 202 => return Ok(RequestOutcome::Acknowledged),
+        207 => return Ok(RequestOutcome::Unknown),
+        _ => {}
+    }
+    let status = answer.status;
+    let error: ErrorBody = serde_json::from_slice(&answer.body).map_err(|error| {
+        let start: String = String::from_utf8_lossy(&answer.body).chars().take(80).collect();
+        format!("HTTP {status}: {error}: {start:?}")
+    })?;
+    match (error.outcome, error.retriable) {
+        (Some(WriteOutcome::Unknown), _) => Ok(RequestOutcome::Unknown),
+        (_, true) => Ok(RequestOutcome::Refused),
+        (_, false) => Err(format!("HTTP {status}: {}", error.message)),
+    }
+}
+
+/// Classifies a Kafka protocol produce response. A fatal error is returned as its message.
+fn judge_partition(answer: &PartitionProduceResponse) -> Result<RequestOutcome, String> {
+    match ErrorCode(answer.error_code) {
+        ErrorCode::NONE => Ok(RequestOutcome::Acknowledged),
+        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::UNKNOWN_SERVER_ERROR => {
+            Ok(RequestOutcome::Unknown)
+        }
+        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS => {
+            Ok(RequestOutcome::Refused)
+        }
+        error => {
+            let message = answer.error_message.as_deref().unwrap_or_default();
+            Err(format!("{}: {message}", error.name().unwrap_or("an unknown error")))
+        }
+    }
+}
+
+fn refused(broker: &str, why: &str) -> Failure {
+    Failure::new(Exit::Failed, format!("{broker}: {why}"))
+}

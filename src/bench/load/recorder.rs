@@ -1,0 +1,168 @@
+//! Live counters for records and bytes, and a latency histogram of requests or records.
+
+use hdrhistogram::Histogram;
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::time::Duration;
+
+/// The largest latency in the histogram, in µs. With three significant digits, a histogram takes about 200 KiB.
+const LATENCY_US_MAX: u64 = 3_600_000_000;
+const DIGITS: u8 = 3;
+
+/// The counters shared by all producers or by all consumers. The reporting task periodically takes and resets them.
+#[derive(Debug, Default)]
+pub(in crate::bench) struct Recorder(Mutex<Interval>);
+
+/// The counts accumulated since the recorder was last reset.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Interval {
+    pub(in crate::bench) records: u64,
+    pub(in crate::bench) bytes: u64,
+    pub(in crate::bench) requests: u64,
+    /// The number of requests that were rejected without being appended, and then retried.
+    pub(in crate::bench) refused: u64,
+    /// The total time that all producers waited for verification.
+    pub(in crate::bench) held_back: Duration,
+    latency_us: Histogram<u64>,
+}
+
+/// A summary of a latency distribution, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub(in crate::bench) struct Latency {
+    pub(in crate::bench) mean: f64,
+    pub(in crate::bench) p50: f64,
+    pub(in crate::bench) p90: f64,
+    pub(in crate::bench) p99: f64,
+    pub(in crate::bench) p999: f64,
+    pub(in crate::bench) max: f64,
+}
+
+impl Recorder {
+    /// Records a completed request with its latency, record count and size.
+    pub(in crate::bench) fn request(&self, latency: Duration, records: u64, bytes: u64) {
+        self.with(|interval| {
+            interval.requests += 1;
+            interval.records += records;
+            interval.bytes += bytes;
+            interval.latency_us.saturating_record(micros(latency));
+        });
+    }
+
+    /// Records a received page, with the latency of each of its records.
+    pub(in crate::bench) fn page(&self, bytes: u64, latencies: impl IntoIterator<Item = Duration>) {
+        self.with(|interval| {
+            interval.requests += 1;
+            interval.bytes += bytes;
+            for latency in latencies {
+                interval.records += 1;
+                interval.latency_us.saturating_record(micros(latency));
+            }
+        });
+    }
+
+    /// Counts a rejected request that will be retried.
+    pub(in crate::bench) fn refusal(&self) {
+        self.with(|interval| interval.refused += 1);
+    }
+
+    /// Adds time that a producer spent waiting for verification.
+    pub(in crate::bench) fn held_back(&self, time: Duration) {
+        self.with(|interval| interval.held_back += time);
+    }
+
+    /// Returns the counts since the previous call, and resets them.
+    pub(in crate::bench) fn take(&self) -> Interval {
+        self.with(std::mem::take)
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut Interval) -> T) -> T {
+        change(&mut self.0.lock())
+    }
+}
+
+impl Interval {
+    /// Adds the counts and latencies of another interval.
+    pub(in crate::bench) fn add(&mut self, other: &Self) {
+        self.records += other.records;
+        self.bytes += other.bytes;
+        self.requests += other.requests;
+        self.refused += other.refused;
+        self.held_back += other.held_back;
+        self.latency_us.add(&other.latency_us).expect("both have the same bounds");
+    }
+
+    /// Returns the latency summary, or `None` if nothing was recorded.
+    pub(in crate::bench) fn latency(&self) -> Option<Latency> {
+        let us = &self.latency_us;
+        if us.is_empty() {
+            return None;
+        }
+        let at = |part| ms(us.value_at_quantile(part));
+        Some(Latency {
+            mean: us.mean() / 1e3,
+            p50: at(0.5),
+            p90: at(0.9),
+            p99: at(0.99),
+            p999: at(0.999),
+            max: ms(us.max()),
+        })
+    }
+
+    /// Returns pairs of percentile and latency in milliseconds for plotting, with more points towards the tail.
+    pub(in crate::bench) fn percentiles(&self) -> Vec<(f64, f64)> {
+        let quantiles = self.latency_us.iter_quantiles(5);
+        quantiles
+            .map(|at| (at.quantile_iterated_to() * 100.0, ms(at.value_iterated_to())))
+            .collect()
+    }
+}
+
+impl Default for Interval {
+    fn default() -> Self {
+        let latency_us = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS);
+        let latency_us = latency_us.expect("these bounds are fixed and valid");
+        let held_back = Duration::ZERO;
+        Self { records: 0, bytes: 0, requests: 0, refused: 0, held_back, latency_us }
+    }
+}
+
+impl Latency {
+    /// Formats the latencies for display, as in `p50 1.2  p99 3.4  p99.9 5.6 ms`.
+    pub(in crate::bench) fn shown(&self) -> String {
+        let Self { p50, p99, p999, .. } = self;
+        format!("p50 {p50:.2}  p99 {p99:.2}  p99.9 {p999:.2} ms")
+    }
+}
+
+fn micros(latency: Duration) -> u64 {
+    u64::try_from(latency.as_micros()).unwrap_or(LATENCY_US_MAX)
+}
+
+fn ms(us: u64) -> f64 {
+    crate::cli::size::rounded(us) / 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_taken_is_counted_once() {
+        let recorder = Recorder::default();
+        recorder.request(Duration::from_millis(2), 10, 1000);
+        recorder.page(500, [Duration::from_millis(4), Duration::from_hours(2)]);
+        let mut all = recorder.take();
+        assert_eq!((all.requests, all.records, all.bytes), (2, 12, 1500));
+        assert_eq!(recorder.take().records, 0);
+        recorder.refusal();
+        all.add(&recorder.take());
+        assert_eq!((all.records, all.refused), (12, 1));
+        let latency = all.latency().unwrap();
+        assert!((3.9..4.1).contains(&latency.p50), "{latency:?}");
+        assert!(
+            latency.max >= 3.5e6,
+            "an excessive latency is clamped to the maximum: {latency:?}"
+        );
+        assert_eq!(recorder.take().latency(), None);
+    }
+}

@@ -1,0 +1,122 @@
+//! A subscriber that receives every record of the topic as a server-sent event, over one long-lived connection.
+
+use super::consumer::Ends;
+use super::recorder::Recorder;
+use super::schedule::Schedule;
+use crate::bench::wire::connection::Connection;
+use crate::bench::wire::record::{self, Tally};
+use crate::bench::wire::request;
+use crate::bench::wire::target::Target;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use bytes::Bytes;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const EVENTS: &str = "text/event-stream";
+/// The text that precedes a record's value in its event. Benchmark values contain only letters and digits, which JSON
+/// does not escape.
+const VALUE: &str = "\"value\":\"";
+const FAILED: &str = "event: error\n";
+
+/// The configuration and state of one subscriber.
+#[derive(Debug)]
+pub(in crate::bench) struct Subscriber {
+    /// The number of the subscriber, which assigns it to a broker in round-robin order.
+    pub(in crate::bench) number: u32,
+    pub(in crate::bench) target: Arc<Target>,
+    pub(in crate::bench) record_bytes: usize,
+    pub(in crate::bench) schedule: Schedule,
+    pub(in crate::bench) ends: Ends,
+    pub(in crate::bench) recorder: Arc<Recorder>,
+}
+
+impl Subscriber {
+    /// Reads until the final record count is known and reached. Returns the tally of the records received.
+    pub(in crate::bench) async fn run(mut self) -> Result<Tally, Failure> {
+        let broker = usize::try_from(self.number).unwrap_or_default();
+        let broker = self.target.http.broker(broker).to_owned();
+        let failed = |sum: Tally, why: &str| {
+            let (number, records) = (self.number, sum.records);
+            let why = format!("subscriber {number} at {broker}, after {records} records: {why}");
+            Failure::new(Exit::Unavailable, why)
+        };
+        let (mut sum, patience) = (Tally::default(), self.target.client.timeout());
+        let mut connection =
+            self.open(&broker).await.map_err(|error| failed(sum, &error.to_string()))?;
+        let mut last = Instant::now();
+        loop {
+            let has_all = |ends: &Option<Arc<[u64]>>| {
+                ends.as_ref().is_some_and(|ends| ends.iter().sum::<u64>() <= sum.records)
+            };
+            let chunk = tokio::select! {
+                chunk = connection.chunk() => chunk,
+                _all_or_ended = self.ends.wait_for(has_all) => return Ok(sum),
+            };
+            let chunk = match chunk {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) => return Err(failed(sum, "the stream ended")),
+                Err(error) => return Err(failed(sum, &error.to_string())),
+            };
+            let got = self.take(&chunk).map_err(|why| failed(sum, &why))?;
+            sum += got;
+            if got.records > 0 {
+                last = Instant::now();
+            } else if self.ends.borrow().is_some() && last.elapsed() > patience {
+                return Err(failed(sum, "timed out waiting for the remaining records"));
+            }
+        }
+    }
+
+    async fn open(&self, broker: &str) -> io::Result<Connection> {
+        let target = format!("/v1/topics/{}/records?offset=earliest", self.target.topic);
+        let request = request::get(&target, EVENTS, &self.target.login.header());
+        let opening = async {
+            let mut connection = Connection::open(broker, &self.target.login).await?;
+            connection.subscribe(&request).await?;
+            Ok(connection)
+        };
+        timeout(self.target.client.timeout(), opening).await?
+    }
+
+    /// Counts the records in a chunk. A broker writes only complete events into each chunk.
+    fn take(&self, events: &Bytes) -> Result<Tally, String> {
+        let came = Instant::now();
+        let text = str::from_utf8(events).map_err(|error| error.to_string())?;
+        if let Some((_, why)) = text.split_once(FAILED) {
+            return Err(why.trim().to_owned());
+        }
+        let (mut sum, mut latencies) = (Tally::default(), Vec::new());
+        for value in values(text, self.record_bytes) {
+            sum += Tally::of(value);
+            let due = Duration::from_micros(record::due_us(value).unwrap_or_default());
+            latencies.push(came.saturating_duration_since(self.schedule.began + due));
+        }
+        if sum.records > 0 {
+            self.recorder.page(sum.bytes, latencies);
+        }
+        Ok(sum)
+    }
+}
+
+/// Extracts the record values from a sequence of events. A truncated value is returned as is, and so fails
+/// verification.
+fn values(events: &str, record_bytes: usize) -> impl Iterator<Item = &[u8]> {
+    let after = events.split(VALUE).skip(1).map(str::as_bytes);
+    after.map(move |rest| rest.get(..record_bytes).unwrap_or(rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_event_has_its_value() {
+        let events = "id: 0:7\ndata: {\"partition\":0,\"value\":\"abcd\",\"headers\":[]}\n\n: hb\n\n\
+                      id: 0:8\ndata: {\"partition\":0,\"value\":\"efgh\",\"headers\":[]}\n\n";
+        assert_eq!(values(events, 4).collect::<Vec<_>>(), [b"abcd", b"efgh"]);
+        assert_eq!(values(": hb\n\n", 4).count(), 0);
+    }
+}

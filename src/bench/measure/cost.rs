@@ -1,0 +1,191 @@
+//! The resource usage of a run: CPU, disk writes, flushes and memory. On a shared machine, these are more informative
+//! than throughput.
+//!
+//! The CPU, disk and memory usage of brokers is read from `/proc`, so it is available only for nodes that the run
+//! started. Flush counts come from each broker's metrics. One sample per second shows whether memory usage is stable.
+
+use super::counts::{FLUSHES, counters};
+use crate::bench::load::recorder::Interval;
+use crate::bench::nodes::Nodes;
+use crate::bench::wire::target::Target;
+use crate::cli::size::rounded;
+use serde::Serialize;
+use server::process;
+use std::time::Duration;
+
+/// A snapshot of the resource counters.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Reading {
+    usage: Usage,
+    flushes: Option<u64>,
+}
+
+/// The cumulative resource usage of the processes, which is cheap to read.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Usage {
+    own: Option<Own>,
+    client_cpu: Duration,
+}
+
+/// The combined usage of the nodes that the benchmark started.
+#[derive(Debug, Clone, Copy)]
+struct Own {
+    cpu: Duration,
+    written: u64,
+}
+
+/// The resource usage during one second of the measurement window.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct Sample {
+    /// The seconds from the start of the window to the end of this sample.
+    pub(in crate::bench) second: f64,
+    /// The CPU usage of all brokers combined and of this process, in percent of one core (200 is two cores).
+    pub(in crate::bench) broker_cpu_percent: Option<f64>,
+    pub(in crate::bench) client_cpu_percent: f64,
+    /// The disk write rate of all brokers combined.
+    pub(in crate::bench) disk_megabytes_per_second: Option<f64>,
+    /// The resident memory of each broker at the time of the sample, not its peak.
+    pub(in crate::bench) broker_resident_bytes: Vec<u64>,
+    pub(in crate::bench) client_resident_bytes: u64,
+}
+
+/// The resources used between two readings. Values that cannot be measured are `null`.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(in crate::bench) struct Cost {
+    /// The CPU seconds of all brokers combined per million records.
+    pub(in crate::bench) broker_cpu_seconds_per_million: Option<f64>,
+    pub(in crate::bench) client_cpu_seconds_per_million: Option<f64>,
+    /// The bytes that all brokers wrote to disk per acknowledged value byte.
+    pub(in crate::bench) disk_bytes_per_payload_byte: Option<f64>,
+    /// The bytes written to disk per acknowledged value byte and per replica. The minimum is 1.
+    pub(in crate::bench) disk_bytes_per_copied_byte: Option<f64>,
+    /// The flush rate of all brokers combined.
+    pub(in crate::bench) flushes_per_second: Option<f64>,
+    /// The peak resident memory of each broker.
+    pub(in crate::bench) broker_resident_bytes_max: Vec<u64>,
+    pub(in crate::bench) client_resident_bytes_max: u64,
+    /// The cost of each second.
+    pub(in crate::bench) timeline: Vec<Sample>,
+}
+
+impl Reading {
+    /// Reads the counters now.
+    pub(in crate::bench) async fn take(target: &Target, nodes: Option<&Nodes>) -> Self {
+        let flushes = counters(target, [FLUSHES]).await.map(|[flushes]| flushes);
+        Self { usage: Usage::take(nodes), flushes }
+    }
+
+    /// Returns the process usage at the time of this reading.
+    pub(in crate::bench) fn usage(&self) -> Usage {
+        self.usage.clone()
+    }
+
+    /// Returns the resources used since `before`, relative to the work in `done`.
+    pub(in crate::bench) fn since(
+        &self,
+        before: &Self,
+        (done, window, replicas): (&Interval, Duration, u32),
+        nodes: Option<&Nodes>,
+        timeline: Vec<Sample>,
+    ) -> Cost {
+        let millions = (done.records > 0).then(|| rounded(done.records) / 1e6);
+        let own = self.usage.own.zip(before.usage.own);
+        let client_cpu = self.usage.client_cpu.saturating_sub(before.usage.client_cpu);
+        let per_million = |cpu: Duration| Some(cpu.as_secs_f64() / millions?);
+        let written = own.map(|(now, before)| now.written.saturating_sub(before.written));
+        let amplified = written
+            .filter(|_| done.bytes > 0)
+            .map(|written| rounded(written) / rounded(done.bytes));
+        let flushes = self.flushes.zip(before.flushes);
+        let pids = nodes.map(Nodes::pids).unwrap_or_default();
+        // The kernel's peak value can lag slightly behind the current values that it reports.
+        let most = |at: usize, pid| {
+            let seen = timeline.iter().filter_map(|sample| sample.broker_resident_bytes.get(at));
+            seen.copied().max().unwrap_or(0).max(process::resident_bytes_max(pid))
+        };
+        Cost {
+            broker_cpu_seconds_per_million: own
+                .and_then(|(now, before)| per_million(now.cpu.saturating_sub(before.cpu))),
+            client_cpu_seconds_per_million: per_million(client_cpu),
+            disk_bytes_per_payload_byte: amplified,
+            disk_bytes_per_copied_byte: amplified.map(|all| all / f64::from(replicas.max(1))),
+            flushes_per_second: flushes
+                .map(|(now, before)| rounded(now.saturating_sub(before)) / window.as_secs_f64()),
+            broker_resident_bytes_max: (0..).zip(pids).map(|(at, pid)| most(at, pid)).collect(),
+            client_resident_bytes_max: process::resident_bytes_max(std::process::id()),
+            timeline,
+        }
+    }
+}
+
+impl Usage {
+    /// Reads the usage now.
+    pub(in crate::bench) fn take(nodes: Option<&Nodes>) -> Self {
+        let own = nodes.map(|nodes| {
+            let pids = nodes.pids();
+            let cpu = pids.iter().map(|&id| process::cpu(id)).sum();
+            Own { cpu, written: pids.iter().map(|&id| process::written_bytes(id)).sum() }
+        });
+        Self { own, client_cpu: process::cpu(std::process::id()) }
+    }
+
+    /// Returns the CPU and disk usage since `before`, and the current memory usage.
+    pub(in crate::bench) fn sample(
+        &self,
+        before: &Self,
+        (second, took): (Duration, Duration),
+        nodes: Option<&Nodes>,
+    ) -> Sample {
+        let seconds = took.as_secs_f64().max(1e-6);
+        let percent = |now: Duration, before: Duration| {
+            now.saturating_sub(before).as_secs_f64() / seconds * 100.0
+        };
+        let own = self.own.zip(before.own);
+        let megabytes = |bytes: u64| rounded(bytes) / 1e6 / seconds;
+        let pids = nodes.map(Nodes::pids).unwrap_or_default();
+        Sample {
+            second: second.as_secs_f64(),
+            broker_cpu_percent: own.map(|(now, before)| percent(now.cpu, before.cpu)),
+            client_cpu_percent: percent(self.client_cpu, before.client_cpu),
+            disk_megabytes_per_second: own
+                .map(|(now, before)| megabytes(now.written.saturating_sub(before.written))),
+            broker_resident_bytes: pids.into_iter().map(process::resident_bytes).collect(),
+            client_resident_bytes: process::resident_bytes(std::process::id()),
+        }
+    }
+}
+
+impl Cost {
+    /// Removes the write amplification figures, which are meaningless for a read-only run.
+    pub(in crate::bench) fn of_reading(self) -> Self {
+        Self { disk_bytes_per_payload_byte: None, disk_bytes_per_copied_byte: None, ..self }
+    }
+
+    /// Returns the first and last memory samples of the broker that uses the most memory at the end.
+    pub(in crate::bench) fn resident_bytes(&self) -> Option<(u64, u64)> {
+        let (first, last) = (self.timeline.first()?, self.timeline.last()?);
+        let pairs = first.broker_resident_bytes.iter().zip(&last.broker_resident_bytes);
+        pairs.max_by_key(|(_, last)| **last).map(|(&first, &last)| (first, last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_told_of_the_largest_broker() {
+        let sample = |resident: &[u64]| Sample {
+            second: 1.0,
+            broker_cpu_percent: None,
+            client_cpu_percent: 0.0,
+            disk_megabytes_per_second: None,
+            broker_resident_bytes: resident.to_vec(),
+            client_resident_bytes: 1,
+        };
+        let timeline = vec![sample(&[9, 5, 5]), sample(&[8, 8, 8]), sample(&[7, 6, 12])];
+        let cost = Cost { timeline, ..Cost::default() };
+        assert_eq!(cost.resident_bytes(), Some((5, 12)));
+        assert_eq!(Cost::default().resident_bytes(), None);
+    }
+}

@@ -1,0 +1,44 @@
+//! The throughput and latency of a run's writes or reads.
+
+use super::meter::{Meter, Tick};
+use crate::bench::load::recorder::Latency;
+use crate::cli::size::rounded;
+use serde::Serialize;
+use std::time::Duration;
+
+/// The statistics of either the writes or the reads within the measurement window.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(in crate::bench) struct Flow {
+    pub(in crate::bench) records: u64,
+    pub(in crate::bench) bytes: u64,
+    pub(in crate::bench) requests: u64,
+    pub(in crate::bench) refused_requests: u64,
+    /// The total time that all producers waited for verification to catch up (`--keep`).
+    pub(in crate::bench) held_back_seconds: f64,
+    pub(in crate::bench) records_per_second: f64,
+    pub(in crate::bench) megabytes_per_second: f64,
+    pub(in crate::bench) latency_ms: Option<Latency>,
+    /// The latency distribution, as pairs of percentile and milliseconds.
+    pub(in crate::bench) percentiles: Vec<(f64, f64)>,
+    pub(in crate::bench) timeline: Vec<Tick>,
+}
+
+impl Flow {
+    /// Summarizes a meter's counts over the measurement window.
+    pub(in crate::bench) fn of(meter: Meter, window: Duration) -> Self {
+        let Meter { total, ticks, .. } = meter;
+        let seconds = window.as_secs_f64();
+        Self {
+            records: total.records,
+            bytes: total.bytes,
+            requests: total.requests,
+            refused_requests: total.refused,
+            held_back_seconds: total.held_back.as_secs_f64(),
+            records_per_second: rounded(total.records) / seconds,
+            megabytes_per_second: rounded(total.bytes) / 1e6 / seconds,
+            latency_ms: total.latency(),
+            percentiles: total.percentiles(),
+            timeline: ticks,
+        }
+    }
+}

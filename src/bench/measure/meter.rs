@@ -1,0 +1,127 @@
+//! The progress meter of a run: each second it reads the counters, prints them, and keeps them for the plots.
+
+use super::cost::{Cost, Reading, Usage};
+use crate::bench::load::recorder::{Interval, Latency, Recorder};
+use crate::bench::load::schedule::Schedule;
+use crate::bench::nodes::{Nodes, check_disk};
+use crate::bench::wire::target::Target;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{rounded, whole_rate};
+use serde::Serialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The interval between progress lines.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The counters of either the producers or the consumers.
+#[derive(Debug)]
+pub(in crate::bench) struct Meter {
+    pub(in crate::bench) side: Side,
+    pub(in crate::bench) recorder: Arc<Recorder>,
+    /// The totals within the measurement window.
+    pub(in crate::bench) total: Interval,
+    pub(in crate::bench) ticks: Vec<Tick>,
+}
+
+/// Whether a meter counts writes or reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::bench) enum Side {
+    /// Records that producers wrote.
+    Written,
+    /// Records that consumers read.
+    Read,
+}
+
+/// The counts of one second.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct Tick {
+    /// The seconds from the start of the window to the end of this tick.
+    pub(in crate::bench) second: f64,
+    pub(in crate::bench) records_per_second: f64,
+    pub(in crate::bench) megabytes_per_second: f64,
+    pub(in crate::bench) latency_ms: Option<Latency>,
+}
+
+impl Meter {
+    /// Creates a meter with all counters at zero.
+    pub(in crate::bench) fn new(side: Side) -> Self {
+        let (recorder, total) = (Arc::default(), Interval::default());
+        Self { side, recorder, total, ticks: Vec::new() }
+    }
+
+    /// Formats a progress line.
+    fn shown(&self, interval: &Interval, took: Duration) -> String {
+        let rate = whole_rate(interval.records, took);
+        let megabytes = rounded(interval.bytes) / 1e6 / took.as_secs_f64().max(1e-6);
+        let latency = interval.latency().map_or_else(String::new, |latency| latency.shown());
+        let side = match self.side {
+            Side::Written => "written",
+            Side::Read => "read",
+        };
+        format!("{side:7} {rate:>11} records/s {megabytes:>8.1} MB/s  {latency}")
+    }
+
+    fn tick(&mut self, second: Duration, took: Duration) -> String {
+        let interval = self.recorder.take();
+        let seconds = took.as_secs_f64().max(1e-6);
+        self.ticks.push(Tick {
+            second: second.as_secs_f64(),
+            records_per_second: rounded(interval.records) / seconds,
+            megabytes_per_second: rounded(interval.bytes) / 1e6 / seconds,
+            latency_ms: interval.latency(),
+        });
+        self.total.add(&interval);
+        self.shown(&interval, took)
+    }
+}
+
+/// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
+pub(in crate::bench) async fn watch(
+    schedule: &Schedule,
+    (target, nodes): (&Target, Option<&Nodes>),
+    meters: &mut [&mut Meter],
+    output: &Output,
+) -> Result<Cost, Failure> {
+    let mut at = schedule.began;
+    while at < schedule.from {
+        let next = (at + TICK).min(schedule.from);
+        sleep_until(next).await;
+        for meter in &*meters {
+            let interval = meter.recorder.take();
+            output.note(format!("warm-up  {}", meter.shown(&interval, next - at)));
+        }
+        at = next;
+    }
+    let before = Reading::take(target, nodes).await;
+    let (mut usage, mut samples) = (before.usage(), Vec::new());
+    for meter in &*meters {
+        drop(meter.recorder.take());
+    }
+    // The first second is shortened by the time that it took to read the counters.
+    let (from, mut at) = (Instant::now().min(schedule.until), Instant::now());
+    let mut ends = schedule.from;
+    while ends < schedule.until {
+        ends = (ends + TICK).min(schedule.until);
+        sleep_until(ends).await;
+        let (now, second) = (Instant::now(), ends - schedule.from);
+        for meter in &mut *meters {
+            let line = meter.tick(second, now - at);
+            output.note(format!("{:>6.0} s {line}", second.as_secs_f64()));
+        }
+        let next = Usage::take(nodes);
+        samples.push(next.sample(&usage, (second, now - at), nodes));
+        (at, usage) = (now, next);
+        if let Some(nodes) = nodes {
+            check_disk(nodes)?;
+        }
+    }
+    let window = at.saturating_duration_since(from);
+    let after = Reading::take(target, nodes).await;
+    let done = meters.first().map_or_else(Interval::default, |meter| meter.total.clone());
+    let cost = after.since(&before, (&done, window, target.replicas), nodes, samples);
+    let writes = meters.iter().any(|meter| meter.side == Side::Written);
+    Ok(if writes { cost } else { cost.of_reading() })
+}

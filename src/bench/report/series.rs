@@ -1,0 +1,148 @@
+//! The result of a series of runs, with one line per run. All lines use the same units, so that they can be compared.
+
+use super::Report;
+use super::compare::Comparable;
+use crate::bench::load::recorder::Latency;
+use crate::bench::measure::baseline::Baseline;
+use crate::cli::failure::Failure;
+use crate::cli::size::{digits, rounded, whole};
+use crate::cli::table::Table;
+use serde::Serialize;
+
+/// The results of all runs of a series.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct SeriesReport {
+    pub(in crate::bench) bench: &'static str,
+    pub(in crate::bench) version: &'static str,
+    pub(in crate::bench) runs: Vec<Run>,
+}
+
+/// The result of one run of a series.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct Run {
+    /// The unique name of the run.
+    pub(in crate::bench) name: String,
+    /// The write rate as a percentage of the throughput of the preceding run.
+    pub(in crate::bench) percent: Option<u32>,
+    /// The CPU time in µs and the flushes of all brokers combined, per record written, or per record delivered if the
+    /// run reads.
+    broker_cpu_us_per_record: Option<f64>,
+    flushes_per_record: Option<f64>,
+    #[serde(flatten)]
+    pub(in crate::bench) report: Report,
+}
+
+impl Run {
+    /// Wraps a run's report and computes its cost per record.
+    pub(in crate::bench) fn new(name: String, percent: Option<u32>, report: Report) -> Self {
+        let (written, read) = (&report.written, &report.read);
+        let first = written.as_ref().or(read.as_ref()).map_or(0, |flow| flow.records);
+        let last = read.as_ref().or(written.as_ref()).map_or(0, |flow| flow.records);
+        // The report's cost is per record written, if any. Rescale it, because a record may be delivered many times.
+        let each = (last > 0).then(|| rounded(first) / rounded(last));
+        let cpu =
+            report.cost.broker_cpu_seconds_per_million.zip(each).map(|(cpu, each)| cpu * each);
+        let flushes = report.cost.flushes_per_second.filter(|_| last > 0);
+        let flushes = flushes.map(|flushes| flushes * report.seconds / rounded(last));
+        Self { name, percent, broker_cpu_us_per_record: cpu, flushes_per_record: flushes, report }
+    }
+
+    /// Formats the figures of the run as table cells.
+    fn cells(&self) -> [String; 6] {
+        let flow = self.report.read.as_ref().or(self.report.written.as_ref());
+        let latency = flow.and_then(|flow| flow.latency_ms.as_ref());
+        let shown = |value: Option<f64>, form: fn(f64) -> String| {
+            value.map_or_else(|| "-".to_owned(), form)
+        };
+        let ms = |value: fn(&Latency) -> f64| shown(latency.map(value), |ms| format!("{ms:.2}"));
+        [
+            shown(flow.map(|flow| flow.records_per_second), whole),
+            ms(|latency| latency.p50),
+            ms(|latency| latency.p99),
+            ms(|latency| latency.p999),
+            shown(self.broker_cpu_us_per_record, digits),
+            shown(self.flushes_per_record, |flushes| format!("{flushes:.3}")),
+        ]
+    }
+}
+
+impl SeriesReport {
+    /// Fails if any run read records that differ from the acknowledged records.
+    pub(in crate::bench) fn check(&self) -> Result<(), Failure> {
+        self.runs.iter().try_for_each(|run| run.report.check())
+    }
+
+    fn title(&self) -> String {
+        let Some(Run { report, .. }) = self.runs.first() else { return self.bench.to_owned() };
+        let (runs, seconds, place) = (self.runs.len(), report.seconds, report.place());
+        let what = if self.bench == report.bench {
+            report.producers()
+        } else {
+            "100 B per record, acks=quorum, three replicas".to_owned()
+        };
+        format!("{}: {what}\n{runs} runs of {seconds:.0} s, each on {place}", self.bench)
+    }
+
+    /// Describes the machine's baseline, as measured before the first run.
+    fn machine(&self) -> Option<String> {
+        let Baseline { file_megabytes_per_second: file, echo_records_per_second: echo, .. } =
+            self.runs.first()?.report.baseline.as_ref()?;
+        let echo = echo.map_or_else(String::new, |echo| {
+            format!(", and a bare HTTP server echoes {} records/s", whole(echo))
+        });
+        let load = &self.runs.first()?.name;
+        Some(format!(
+            "Baseline of this machine under the load of “{load}”: a file reaches {file:.2} MB/s with fdatasync{echo}."
+        ))
+    }
+}
+
+impl Comparable for SeriesReport {
+    const SETTINGS: &'static [&'static str] = &[
+        "runs[name].engine",
+        "runs[name].brokers",
+        "runs[name].replicas",
+        "runs[name].percent",
+        "runs[name].load.path",
+        "runs[name].load.record_bytes",
+        "runs[name].load.records_per_request",
+        "runs[name].load.partitions",
+        "runs[name].load.producers",
+        "runs[name].load.acks",
+        "runs[name].load.flush",
+        "runs[name].load.compression",
+        "runs[name].consumers",
+        "runs[name].subscribers",
+    ];
+    const FIGURES: &'static [&'static str] = &[
+        "runs[name].written.records_per_second",
+        "runs[name].written.latency_ms.p50",
+        "runs[name].written.latency_ms.p99",
+        "runs[name].read.records_per_second",
+        "runs[name].read.latency_ms.p50",
+        "runs[name].read.latency_ms.p99",
+        "runs[name].broker_cpu_us_per_record",
+        "runs[name].baseline.file_megabytes_per_second",
+        "runs[name].baseline.echo_records_per_second",
+    ];
+
+    fn shown(&self) -> String {
+        let titles =
+            ["RUN", "RECORDS/S", "p50 ms", "p99", "p99.9", "CPU µs/RECORD", "FLUSHES/RECORD"];
+        let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
+        for run in &self.runs {
+            let [records, p50, p99, p999, cpu, flushes] = run.cells();
+            table.row([run.name.clone(), records, p50, p99, p999, cpu, flushes]);
+        }
+        let mut parts = vec![self.title(), table.lines()];
+        parts.push("CPU and flushes are summed over all brokers.".to_owned());
+        parts.extend(self.machine());
+        let same = self.runs.iter().all(|run| run.report.check().is_ok());
+        parts.push(if same {
+            "All acknowledged records were read back and verified.".to_owned()
+        } else {
+            "The records read back differ from the acknowledged records.".to_owned()
+        });
+        parts.join("\n\n")
+    }
+}

@@ -1,0 +1,229 @@
+//! `ottla bench connections`: measures the memory cost of idle connections, and the latency of producers while many new
+//! connections are being opened.
+
+use crate::bench::load::producer::Goal;
+use crate::bench::load::recorder::{Latency, Recorder};
+use crate::bench::load::schedule::Schedule;
+use crate::bench::load::workers::Workers;
+use crate::bench::nodes::{Access, Nodes};
+use crate::bench::options::{ConnectionsArgs, Handshakes, Load};
+use crate::bench::report::compare::Comparable;
+use crate::bench::verify::ledger::Ledger;
+use crate::bench::wire::connection::Connection;
+use crate::bench::wire::request;
+use crate::bench::wire::target::{self, Target};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Size, rate, rounded};
+use crate::cli::table::Table;
+use client::Client;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use serde::Serialize;
+use server::process;
+use server::tasks::in_background;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
+
+/// The number of connections that are opened concurrently.
+const OPENED_AT_ONCE: usize = 32;
+/// How long to let pending work finish before reading memory usage.
+const SETTLE: Duration = Duration::from_secs(3);
+/// The number of measurement pairs. Each pair measures the producers first without, then with new connections.
+const PAIRS: usize = 3;
+/// The warm-up time before each measurement.
+const WARM_UP: Duration = Duration::from_secs(1);
+/// The type of a TLS record that belongs to a handshake (RFC 8446, section 5.1).
+const HANDSHAKE_RECORD: u8 = 22;
+
+/// The result of the connections benchmark.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct ConnectionsReport {
+    bench: &'static str,
+    version: &'static str,
+    /// Whether connections use TLS and producers authenticate.
+    encrypted: bool,
+    handshakes: Handshakes,
+    idle_connections: u32,
+    /// The resident memory of the target node, without and with the idle connections.
+    resident_bytes: [u64; 2],
+    rounds: Vec<Round>,
+}
+
+/// One measurement of the producers, with or without concurrent new connections.
+#[derive(Debug, Clone, Serialize)]
+struct Round {
+    connections_per_second: f64,
+    records_per_second: f64,
+    latency_ms: Option<Latency>,
+}
+
+/// Measures the memory of idle connections, then producer latency alternately without and with new connections.
+pub(in crate::bench) async fn run(
+    args: &ConnectionsArgs,
+    nodes: &Nodes,
+    client: &Client,
+    output: &Output,
+) -> Result<ConnectionsReport, Failure> {
+    let load = Arc::new(Load::single(args.records));
+    let topic = target::name();
+    target::make(client, &topic, &load).await?;
+    let target = Arc::new(Target::open(client, topic).await?);
+    let (count, first) = (args.idle, target.http.broker(0));
+    let resident = || {
+        let of_first = nodes.running().find(|(_, http, _)| *http == first);
+        of_first.map_or(0, |(_, _, pid)| process::resident_bytes(pid))
+    };
+    output.note(format!("opening {count} connections to {first}"));
+    sleep(SETTLE).await;
+    let before = resident();
+    let idle = open(&target, first, count).await;
+    let idle = idle.map_err(|error| Failure::new(Exit::Failed, format!("{first}: {error}")))?;
+    sleep(SETTLE).await;
+    let resident_bytes = [before, resident()];
+    drop(idle);
+    let mut rounds = Vec::new();
+    for each in [0, args.rate].repeat(PAIRS) {
+        output.note(format!(
+            "producing for {:?} with {each} new connections per second",
+            args.duration
+        ));
+        rounds.push(round(&target, &load, each, args).await?);
+    }
+    Ok(ConnectionsReport {
+        bench: "connections",
+        version: env!("CARGO_PKG_VERSION"),
+        encrypted: args.closed.access() == Access::Closed,
+        handshakes: args.handshakes,
+        idle_connections: count,
+        resident_bytes,
+        rounds,
+    })
+}
+
+/// Opens `count` connections and completes one request on each.
+async fn open(target: &Target, broker: &str, count: u32) -> io::Result<Vec<Connection>> {
+    let request = request::get("/livez", "*/*", "");
+    let one = async |_| {
+        let connection = Connection::open(broker, &target.login).await?;
+        let (_answer, kept) = connection.exchange(&request).await?;
+        kept.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+    };
+    stream::iter(0..count).map(one).buffer_unordered(OPENED_AT_ONCE).try_collect().await
+}
+
+/// Runs the producers for the configured duration while opening `connections` new connections per second.
+async fn round(
+    target: &Arc<Target>,
+    load: &Arc<Load>,
+    connections: u32,
+    args: &ConnectionsArgs,
+) -> Result<Round, Failure> {
+    let began = Instant::now();
+    let schedule =
+        Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
+    let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<Ledger>::default());
+    let mut workers = Workers::new(target, load, schedule);
+    workers.produce((0, Goal::Time, None), &ledger, &recorder);
+    let opened = Arc::<AtomicU64>::default();
+    // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
+    let mut opening = Vec::new();
+    for number in 0..OPENED_AT_ONCE.min(usize::try_from(connections).unwrap_or(0)) {
+        opening.push(in_background(open_over_and_over(
+            Arc::clone(target),
+            number,
+            Duration::from_secs(1) * u32::try_from(OPENED_AT_ONCE).unwrap_or(1) / connections,
+            args.handshakes,
+            Arc::clone(&opened),
+        )));
+    }
+    sleep_until(schedule.from).await;
+    drop(recorder.take());
+    let before = opened.load(Ordering::Relaxed);
+    workers.produced().await?;
+    let (done, window) = (recorder.take(), schedule.from.elapsed());
+    Ok(Round {
+        connections_per_second: rate(opened.load(Ordering::Relaxed) - before, window),
+        records_per_second: rate(done.records, window),
+        latency_ms: done.latency(),
+    })
+}
+
+/// Opens and immediately closes a connection once per interval `every`.
+async fn open_over_and_over(
+    target: Arc<Target>,
+    number: usize,
+    every: Duration,
+    handshakes: Handshakes,
+    opened: Arc<AtomicU64>,
+) {
+    let broker = target.http.broker(number);
+    let hello = target.login.client_hello().filter(|_| handshakes == Handshakes::Begun);
+    // Stagger the tasks, so that they do not all connect at the same moment.
+    let [number_of, all] = [number, OPENED_AT_ONCE].map(|it| u32::try_from(it).unwrap_or(1));
+    let mut every = interval_at(Instant::now() + every * number_of / all, every);
+    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        every.tick().await;
+        let is_answered = match &hello {
+            Some(hello) => begin(broker, hello).await.is_ok_and(|first| first == HANDSHAKE_RECORD),
+            None => Connection::open(broker, &target.login).await.is_ok(),
+        };
+        if is_answered {
+            opened.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Sends a `ClientHello` and returns the first byte of the response, which the broker sends together with its
+/// signature.
+async fn begin(broker: &str, hello: &[u8]) -> io::Result<u8> {
+    let mut stream = TcpStream::connect(broker).await?;
+    stream.write_all(hello).await?;
+    stream.read_u8().await
+}
+
+impl Comparable for ConnectionsReport {
+    const SETTINGS: &'static [&'static str] = &["encrypted", "handshakes", "idle_connections"];
+    const FIGURES: &'static [&'static str] = &[
+        "resident_bytes[]",
+        "rounds[].connections_per_second",
+        "rounds[].records_per_second",
+        "rounds[].latency_ms.p50",
+        "rounds[].latency_ms.p99",
+    ];
+
+    fn shown(&self) -> String {
+        let [before, with] = self.resident_bytes;
+        let more = with.saturating_sub(before);
+        let each = rounded(more) / 1024.0 / rounded(u64::from(self.idle_connections).max(1));
+        let titles = ["NEW CONNECTIONS/S", "RECORDS/S", "p50 ms", "p99", "max"];
+        let mut table = Table::new(titles).numbers([0, 1, 2, 3, 4]);
+        for round in &self.rounds {
+            let ms = |value: fn(&Latency) -> f64| {
+                let latency = round.latency_ms.as_ref();
+                latency.map_or_else(|| "-".to_owned(), |latency| format!("{:.2}", value(latency)))
+            };
+            table.row([
+                format!("{:.0}", round.connections_per_second),
+                format!("{:.0}", round.records_per_second),
+                ms(|latency| latency.p50),
+                ms(|latency| latency.p99),
+                ms(|latency| latency.max),
+            ]);
+        }
+        let kind = if self.encrypted { "with TLS" } else { "without TLS" };
+        format!(
+            "connections {kind} to 3 temporary nodes\n\n\
+             {} idle connections use {} of a node's memory, {each:.0} KiB each\n\n{}",
+            self.idle_connections,
+            Size(more),
+            table.lines(),
+        )
+    }
+}

@@ -1,0 +1,250 @@
+//! `ottla bench decommission`: measures how fast a node's replicas move to another node, and the effect on producers.
+//!
+//! ```text
+//!   nodes 1, 2 and 3 hold the data, node 4 is empty ── decommission node 3 ──> node 4 receives its replicas
+//! ```
+
+use crate::bench::load::producer::Goal;
+use crate::bench::load::recorder::{Interval, Latency, Recorder};
+use crate::bench::load::schedule::Schedule;
+use crate::bench::load::workers::Workers;
+use crate::bench::measure::baseline;
+use crate::bench::nodes::{Nodes, check_disk};
+use crate::bench::options::{DecommissionArgs, Leaver, Load};
+use crate::bench::report::compare::Comparable;
+use crate::bench::verify::ledger::{Comparison, Ledger};
+use crate::bench::verify::readback;
+use crate::bench::wire::target::{self, Target};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Size, rounded};
+use client::Client;
+use rustix::process::Signal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, interval_at, sleep};
+
+/// The number of nodes in the cluster.
+pub(in crate::bench) const NODES: u16 = 4;
+/// The node that is decommissioned, and the node that receives its replicas.
+const LEAVES: u64 = 3;
+const EMPTY: u64 = 4;
+/// The number of records per request when preloading the data.
+const RECORDS: usize = 32;
+const RECORD_BYTES: usize = 16 << 10;
+const PRODUCERS: u32 = 8;
+/// The partition count of the separate topic that receives the concurrent writes.
+const LIVE_PARTITIONS: u32 = 8;
+const LIVE_PRODUCERS: u32 = 32;
+/// How long to let pending work finish before a measurement.
+const SETTLE: Duration = Duration::from_secs(5);
+/// The interval between progress and disk space checks.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A schedule length that is effectively unlimited, because the producers are stopped much earlier.
+const FAR: Duration = Duration::from_hours(24);
+
+/// The result of the decommission benchmark.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct DecommissionReport {
+    bench: &'static str,
+    version: &'static str,
+    engine: String,
+    node: Leaver,
+    /// The total size of the record values on the decommissioned node.
+    bytes: u64,
+    /// The time from the decommission request until the node is removed and the cluster is healthy.
+    seconds: f64,
+    megabytes_per_second: f64,
+    /// The replica move throttle, and the throughput of one file with `fdatasync` on the disk that all nodes share.
+    limit_megabytes_per_second: f64,
+    file_megabytes_per_second: f64,
+    /// The rate of the concurrent single-record writes.
+    writes_per_second: u64,
+    before_ms: Option<Latency>,
+    meanwhile_ms: Option<Latency>,
+    pub(in crate::bench) comparison: Comparison,
+}
+
+/// Preloads three nodes, decommissions one of them, and reads all records back.
+pub(in crate::bench) async fn run(
+    args: &DecommissionArgs,
+    nodes: &Nodes,
+    client: &Client,
+    output: &Output,
+) -> Result<DecommissionReport, Failure> {
+    let directory = nodes.data().to_owned();
+    let file = move || baseline::file(RECORDS * RECORD_BYTES, &directory);
+    let file = tokio::task::spawn_blocking(file).await.map_err(io::Error::other);
+    let failed = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
+    let file = file.and_then(|file| file).map_err(failed)?;
+    let settings = [("balance-every-ms", 0), ("move-bytes-per-second", args.limit)];
+    let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_string())));
+    client.set_cluster_config(&BTreeMap::from(settings)).await?;
+
+    client.set_broker_state(EMPTY, "draining").await?;
+    let ledger: Arc<Ledger> = Arc::default();
+    let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
+    client.set_broker_state(EMPTY, "active").await?;
+    if args.node == Leaver::Dead {
+        nodes.signal(LEAVES, Signal::KILL);
+        sleep(SETTLE).await;
+    }
+    let client = &client.to(&nodes.addresses_but(LEAVES), client.timeout());
+    let measured = measure(args, nodes, client, output).await?;
+
+    output.note("reading everything back");
+    let (acknowledged, unknown) = ledger.close();
+    let moved = Target::open(client, filled.topic).await?;
+    let back = readback::read(&moved, &unknown, output).await?;
+    let seconds = measured.took.as_secs_f64();
+    Ok(DecommissionReport {
+        bench: "decommission",
+        version: env!("CARGO_PKG_VERSION"),
+        engine: nodes.engine().to_owned(),
+        node: args.node,
+        bytes: acknowledged.bytes,
+        seconds,
+        megabytes_per_second: rounded(acknowledged.bytes) / 1e6 / seconds.max(1e-6),
+        limit_megabytes_per_second: rounded(args.limit) / 1e6,
+        file_megabytes_per_second: file / 1e6,
+        writes_per_second: args.rate,
+        before_ms: measured.before.latency(),
+        meanwhile_ms: measured.meanwhile.latency(),
+        comparison: Comparison::new(acknowledged, &unknown, &back.consumed),
+    })
+}
+
+/// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
+async fn fill(
+    (bytes, partitions): (u64, u32),
+    ledger: &Arc<Ledger>,
+    (nodes, client): (&Nodes, &Client),
+    output: &Output,
+) -> Result<Target, Failure> {
+    output.note(format!("writing {} to each of three nodes", Size(bytes)));
+    let load = Load {
+        record_bytes: RECORD_BYTES,
+        records_per_request: RECORDS,
+        partitions,
+        producers: PRODUCERS,
+        ..Load::one_record()
+    };
+    let topic = target::name();
+    target::make(client, &topic, &load).await?;
+    let target = Arc::new(Target::open(client, topic).await?);
+    let request = u64::try_from(load.request_bytes()).unwrap_or(u64::MAX);
+    let requests = bytes.div_ceil(request * u64::from(PRODUCERS));
+    let mut workers = Workers::new(&target, &Arc::new(load), Schedule::now());
+    let recorder: Arc<Recorder> = Arc::default();
+    workers.produce((0, Goal::Requests(requests), None), ledger, &recorder);
+    let mut ended = pin!(workers.ended());
+    let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
+    loop {
+        tokio::select! {
+            ended = &mut ended => {
+                ended?;
+                return Ok(Target::clone(&target));
+            }
+            _ = looks.tick() => check_disk(nodes)?,
+        }
+    }
+}
+
+/// The duration of the decommission, and the write statistics before and during it.
+struct Measured {
+    took: Duration,
+    before: Interval,
+    meanwhile: Interval,
+}
+
+/// Measures single-record writes, first on an otherwise idle cluster and then during the decommission.
+async fn measure(
+    args: &DecommissionArgs,
+    nodes: &Nodes,
+    client: &Client,
+    output: &Output,
+) -> Result<Measured, Failure> {
+    let load = Load {
+        partitions: LIVE_PARTITIONS,
+        producers: LIVE_PRODUCERS,
+        records_per_second: Some(args.rate),
+        ..Load::one_record()
+    };
+    let topic = target::name();
+    target::make(client, &topic, &load).await?;
+    let target = Arc::new(Target::open(client, topic).await?);
+    let began = Instant::now();
+    let schedule = Schedule { began, from: began, until: began + FAR };
+    let mut workers = Workers::new(&target, &Arc::new(load), schedule);
+    let recorder: Arc<Recorder> = Arc::default();
+    workers.produce((0, Goal::Time, None), &Arc::default(), &recorder);
+    let leaving = async {
+        sleep(SETTLE).await;
+        drop(recorder.take());
+        output.note(format!("writing {} records per second for {:?}", args.rate, args.duration));
+        sleep(args.duration).await;
+        let before = recorder.take();
+        output.note(format!("decommissioning node {LEAVES}"));
+        let (began, mut meanwhile) = (Instant::now(), Interval::default());
+        client.decommission(LEAVES, None).await?;
+        let mut looks = interval_at(began + LOOK_EVERY, LOOK_EVERY);
+        loop {
+            looks.tick().await;
+            let second = recorder.take();
+            let shown = second.latency().map_or_else(String::new, |latency| latency.shown());
+            meanwhile.add(&second);
+            let brokers = client.cluster().await?.brokers;
+            let has = brokers.iter().find(|view| view.id == LEAVES).map_or(0, |view| view.replicas);
+            let seconds = began.elapsed().as_secs();
+            output.note(format!("{seconds:>6} s {has:>3} replicas remaining  {shown}"));
+            if brokers.iter().all(|view| view.id != LEAVES) && client.health().await?.healthy {
+                return Ok(Measured { took: began.elapsed(), before, meanwhile });
+            }
+            check_disk(nodes)?;
+        }
+    };
+    tokio::select! {
+        measured = leaving => measured,
+        failure = workers.failure() => Err(failure),
+    }
+}
+
+impl Comparable for DecommissionReport {
+    const SETTINGS: &'static [&'static str] =
+        &["engine", "node", "bytes", "limit_megabytes_per_second", "writes_per_second"];
+    const FIGURES: &'static [&'static str] = &[
+        "seconds",
+        "megabytes_per_second",
+        "file_megabytes_per_second",
+        "before_ms.p50",
+        "before_ms.p99",
+        "meanwhile_ms.p50",
+        "meanwhile_ms.p99",
+    ];
+
+    fn shown(&self) -> String {
+        let latency = |of: Option<Latency>| of.map_or_else(String::new, |of| of.shown());
+        format!(
+            "decommission: node {LEAVES} of {NODES} temporary nodes on one disk, engine={}\n\n\
+             {} moved in {:.0} s: {:.1} MB/s; the limit is {:.1} MB/s, and a file on this disk reaches {:.1} MB/s\n\
+             {} writes per second, before the move: {}\n\
+             {} writes per second, during the move: {}\n{}",
+            self.engine,
+            Size(self.bytes),
+            self.seconds,
+            self.megabytes_per_second,
+            self.limit_megabytes_per_second,
+            self.file_megabytes_per_second,
+            self.writes_per_second,
+            latency(self.before_ms),
+            self.writes_per_second,
+            latency(self.meanwhile_ms),
+            self.comparison.shown(),
+        )
+    }
+}

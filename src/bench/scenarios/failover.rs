@@ -1,0 +1,365 @@
+//! `ottla bench failover`: repeatedly fails a partition's leader and measures how long a producer has to wait.
+//!
+//! One idempotent producer writes one record at a time, so retries create no duplicates. A gap is the time from the
+//! last acknowledgement before a fault to the first one after it. When the failed leader returns, the cluster transfers
+//! leadership back to it. The gap of this planned transfer is measured too.
+
+use crate::bench::load::recorder::{Latency, Recorder};
+use crate::bench::load::steady::{Acknowledged, Writing};
+use crate::bench::nodes::Nodes;
+use crate::bench::options::{FailoverArgs, Fault, Load};
+use crate::bench::report::compare::Comparable;
+use crate::bench::verify::readback::{self, Item};
+use crate::bench::wire::record;
+use crate::bench::wire::target::{self, Target};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::Count;
+use crate::cli::table::Table;
+use client::Client;
+use rustix::process::Signal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, timeout};
+
+/// How long writes must be acknowledged before and after each fault.
+const STEADY: Duration = Duration::from_millis(500);
+/// The interval between checks of the partition's leader.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The timeout of one leader check, after which the check is repeated.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time within which another node must become leader after a fault.
+const RECOVERY_MAX: Duration = Duration::from_mins(5);
+/// How long to wait for leadership to return to the original leader.
+const HOME_MAX: Duration = Duration::from_mins(5);
+/// The maximum assumed delay between a leader change and its observation.
+const SEEN_LATE: Duration = Duration::from_millis(100);
+
+/// The result of the failover benchmark.
+#[derive(Debug, Clone, Serialize)]
+pub(in crate::bench) struct FailoverReport {
+    bench: &'static str,
+    version: &'static str,
+    brokers: usize,
+    engine: String,
+    faults: Vec<Distribution>,
+    /// The latency of all requests of the run.
+    steady_ms: Option<Latency>,
+    acknowledged: u64,
+    /// The number of acknowledged records that are missing from the log.
+    pub(in crate::bench) lost: u64,
+    /// The number of extra copies of records in the log.
+    pub(in crate::bench) duplicated: u64,
+}
+
+/// The acknowledgement gaps for one kind of fault, sorted by length.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Distribution {
+    fault: Fault,
+    p50_ms: f64,
+    p90_ms: f64,
+    max_ms: f64,
+    gaps_ms: Vec<f64>,
+}
+
+/// The state shared by all rounds.
+struct Rounds<'a> {
+    nodes: &'a mut Nodes,
+    target: &'a Target,
+    acknowledged: &'a Acknowledged,
+    /// The broker that the producer should write to.
+    aimed_at: watch::Sender<String>,
+    gaps: BTreeMap<Fault, Vec<Duration>>,
+}
+
+/// Injects leader faults while producing, then counts the lost and duplicated records.
+pub(in crate::bench) async fn run(
+    args: &FailoverArgs,
+    nodes: &mut Nodes,
+    client: &Client,
+    output: &Output,
+) -> Result<FailoverReport, Failure> {
+    let topic = target::name();
+    target::make(client, &topic, &Load::one_record()).await?;
+    let target = Target::open(client, topic).await?;
+    let recorder = Arc::new(Recorder::default());
+    let acknowledged = Arc::new(Acknowledged::default());
+    let (aimed_at, targets) = watch::channel(target.http.leader(0).to_owned());
+    let (stop, stopped) = watch::channel(false);
+    let identity = client.new_producer().await?;
+    let writing = Writing {
+        target: target.clone(),
+        identity,
+        targets,
+        stopped,
+        acknowledged: Arc::clone(&acknowledged),
+        recorder: Arc::clone(&recorder),
+    };
+    let mut producer = JoinSet::new();
+    producer.spawn(writing.run());
+    let mut rounds = Rounds {
+        nodes,
+        target: &target,
+        acknowledged: &acknowledged,
+        aimed_at,
+        gaps: BTreeMap::new(),
+    };
+    let all = async {
+        for round in 1..=args.times {
+            for &fault in &args.fault {
+                let told = rounds.round(fault, client).await?;
+                output.note(format!("{round:>4} of {}: {told}", args.times));
+            }
+        }
+        Ok::<(), Failure>(())
+    };
+    tokio::select! {
+        done = all => done?,
+        Some(ended) = producer.join_next() => return Err(failed(ended)),
+    }
+    let (gaps, engine) = (rounds.gaps, rounds.nodes.engine().to_owned());
+    stop.send_replace(true);
+    let sent = match producer.join_next().await {
+        Some(Ok(Ok(sent))) => sent,
+        Some(ended) => return Err(failed(ended)),
+        None => 0,
+    };
+    output.note("reading everything back");
+    let (lost, duplicated) = count(&target, sent).await?;
+    Ok(FailoverReport {
+        bench: "failover",
+        version: env!("CARGO_PKG_VERSION"),
+        brokers: target.http.brokers.len(),
+        engine,
+        faults: gaps.into_iter().map(|(fault, gaps)| Distribution::of(fault, gaps)).collect(),
+        steady_ms: recorder.take().latency(),
+        acknowledged: sent,
+        lost,
+        duplicated,
+    })
+}
+
+/// Converts an unexpected exit of the producer into a failure. It should exit only when it is stopped.
+fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failure {
+    match ended {
+        Ok(Err(failure)) => failure,
+        Ok(Ok(_)) => Failure::new(Exit::Failed, "the producer ended early"),
+        Err(error) => Failure::new(Exit::Failed, format!("the producer ended: {error}")),
+    }
+}
+
+impl Rounds<'_> {
+    /// Injects one fault into the leader, restores the node, and waits for leadership to return. Returns a progress
+    /// line.
+    async fn round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
+        let leader =
+            leader(client, self.target).await.ok_or_else(|| no_leader("before a fault"))?;
+        let address = self.nodes.address(leader).unwrap_or_default();
+        self.aimed_at.send_replace(address.clone());
+        self.acknowledged.clear();
+        self.acknowledged.after(Instant::now() + STEADY, RECOVERY_MAX).await?;
+        let others: Vec<String> =
+            self.nodes.addresses().into_iter().filter(|other| *other != address).collect();
+        // Query only the healthy nodes, because a paused node would not respond.
+        let others = Client::new(&others, LOOK_TIMEOUT);
+        let at = Instant::now();
+        self.nodes.signal(leader, fault.signal());
+        let changed = async {
+            let mut every = interval(LOOK_EVERY);
+            loop {
+                every.tick().await;
+                if self::leader(&others, self.target).await.is_some_and(|now| now != leader) {
+                    return;
+                }
+            }
+        };
+        let in_time = timeout(RECOVERY_MAX, changed).await;
+        in_time.map_err(|_elapsed| no_leader("after a fault"))?;
+        self.acknowledged.after(Instant::now() + STEADY, RECOVERY_MAX).await?;
+        let gap =
+            self.acknowledged.gap(at, Instant::now()).ok_or_else(|| no_leader("after a fault"))?;
+        if fault != Fault::Transfer {
+            self.gaps.entry(fault).or_default().push(gap);
+        }
+        match fault {
+            Fault::Kill | Fault::Terminate | Fault::Transfer => self.nodes.restart(leader).await?,
+            Fault::Pause => self.nodes.signal(leader, Signal::CONT),
+        }
+        let home = self.home(leader, &others).await?;
+        self.nodes.healthy(client).await?;
+        let home = match home {
+            Some(gap) => {
+                self.gaps.entry(Fault::Transfer).or_default().push(gap);
+                format!("; transfer back: {:.0} ms", ms(gap))
+            }
+            None => String::new(),
+        };
+        let what = match fault {
+            Fault::Transfer => Fault::Terminate.name(),
+            Fault::Kill | Fault::Terminate | Fault::Pause => fault.name(),
+        };
+        Ok(format!("{what} of node {leader}: {:.0} ms{home}", ms(gap)))
+    }
+
+    /// Waits until the other nodes report `home` as the leader again, and returns the gap that the transfer caused.
+    async fn home(&self, home: u64, others: &Client) -> Result<Option<Duration>, Failure> {
+        self.acknowledged.clear();
+        let mut every = interval(LOOK_EVERY);
+        let (began, mut elsewhere) = (Instant::now(), None);
+        loop {
+            every.tick().await;
+            let asked = Instant::now();
+            if leader(others, self.target).await == Some(home) {
+                break;
+            }
+            elsewhere = Some(asked);
+            if began.elapsed() > HOME_MAX {
+                return Ok(None);
+            }
+        }
+        let seen = Instant::now();
+        self.acknowledged.after(seen + STEADY, RECOVERY_MAX).await?;
+        Ok(elsewhere.and_then(|last| self.acknowledged.gap(last, seen + SEEN_LATE)))
+    }
+}
+
+/// Returns the ID of the partition's current leader.
+async fn leader(client: &Client, target: &Target) -> Option<u64> {
+    client.describe(&target.topic).await.ok()?.partitions.first()?.leader
+}
+
+fn no_leader(when: &str) -> Failure {
+    Failure::new(Exit::Unavailable, format!("no other leader within {RECOVERY_MAX:?} {when}"))
+}
+
+/// Returns how many of the first `sent` records are missing, and the number of duplicates.
+async fn count(target: &Target, sent: u64) -> Result<(u64, u64), Failure> {
+    let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
+    readback::walk(target, 0, |item| {
+        if let Item::Record(value) = item {
+            *seen.entry(record::number(value).unwrap_or(u64::MAX)).or_default() += 1;
+        }
+    })
+    .await?;
+    let lost = (0..sent).filter(|number| !seen.contains_key(number)).count();
+    let duplicated: u64 = seen.values().map(|copies| copies - 1).sum();
+    Ok((u64::try_from(lost).unwrap_or(u64::MAX), duplicated))
+}
+
+impl Fault {
+    const fn signal(self) -> Signal {
+        match self {
+            Self::Kill => Signal::KILL,
+            Self::Terminate | Self::Transfer => Signal::TERM,
+            Self::Pause => Signal::STOP,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill -9",
+            Self::Terminate => "SIGTERM",
+            Self::Pause => "pause (SIGSTOP)",
+            Self::Transfer => "planned transfer",
+        }
+    }
+}
+
+impl Distribution {
+    fn of(fault: Fault, mut gaps: Vec<Duration>) -> Self {
+        gaps.sort_unstable();
+        let at = |percent: usize| {
+            let rank = (gaps.len() * percent).div_ceil(100).max(1) - 1;
+            gaps.get(rank).copied().map_or(0.0, ms)
+        };
+        let (p50_ms, p90_ms, max_ms) = (at(50), at(90), at(100));
+        Self { fault, p50_ms, p90_ms, max_ms, gaps_ms: gaps.into_iter().map(ms).collect() }
+    }
+}
+
+impl Comparable for FailoverReport {
+    const SETTINGS: &'static [&'static str] = &["engine", "brokers"];
+    const FIGURES: &'static [&'static str] = &[
+        "faults[fault].p50_ms",
+        "faults[fault].p90_ms",
+        "faults[fault].max_ms",
+        "steady_ms.p50",
+        "steady_ms.p99",
+    ];
+
+    fn shown(&self) -> String {
+        format!("{}\n\n{}", self.title(), self.figures())
+    }
+}
+
+impl FailoverReport {
+    /// Returns a two-line description of the load and the cluster.
+    pub(in crate::bench) fn title(&self) -> String {
+        format!(
+            "failover: one partition, one producer, one record per request; time from the last \
+             acknowledgement before a fault to the first after it\n{} temporary nodes, engine={}",
+            self.brokers, self.engine,
+        )
+    }
+
+    /// Returns the result table and its notes.
+    pub(in crate::bench) fn figures(&self) -> String {
+        let titles = ["THE LEADER GOES BY", "TIMES", "p50 ms", "p90", "max"];
+        let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
+        for Distribution { fault, p50_ms, p90_ms, max_ms, gaps_ms } in &self.faults {
+            let times = gaps_ms.len().to_string();
+            let [p50, p90, max] = [p50_ms, p90_ms, max_ms].map(|gap| format!("{gap:.0}"));
+            table.row([fault.name().to_owned(), times, p50, p90, max]);
+        }
+        let steady = self.steady_ms.map_or_else(String::new, |steady| steady.shown());
+        format!(
+            "{}\n\nplanned transfer: the cluster transfers leadership back to a recovered node\n\
+             all requests: {steady}\n{} acknowledged, {} lost, {} duplicated",
+            table.lines(),
+            Count(self.acknowledged),
+            self.lost,
+            self.duplicated,
+        )
+    }
+
+    /// Fails if any record was lost or duplicated.
+    pub(in crate::bench) fn check(&self) -> Result<(), Failure> {
+        if self.lost == 0 && self.duplicated == 0 {
+            return Ok(());
+        }
+        let Self { acknowledged, lost, duplicated, .. } = self;
+        let why = format!(
+            "of {acknowledged} acknowledged records, {lost} were lost and {duplicated} were duplicated"
+        );
+        Err(Failure::new(Exit::Failed, why))
+    }
+
+    /// Returns the name and the gaps of each kind of fault, for a bar chart.
+    pub(in crate::bench) fn bars(&self) -> impl Iterator<Item = (&'static str, &[f64])> {
+        self.faults.iter().map(|gaps| (gaps.fault.name(), gaps.gaps_ms.as_slice()))
+    }
+}
+
+fn ms(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_are_told_by_rank() {
+        let gaps = (1..=10).rev().map(Duration::from_millis).collect();
+        let gaps = Distribution::of(Fault::Kill, gaps);
+        let whole = |ms: f64| format!("{ms:.0}");
+        assert_eq!([gaps.p50_ms, gaps.p90_ms, gaps.max_ms].map(whole), ["5", "9", "10"]);
+        let one = Distribution::of(Fault::Pause, vec![Duration::from_millis(7)]);
+        assert_eq!([one.p50_ms, one.max_ms].map(whole), ["7", "7"]);
+    }
+}

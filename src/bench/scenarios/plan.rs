@@ -1,0 +1,121 @@
+//! Expands a command into its runs: a single run, or a series with one run for each partition count and rate.
+
+use super::run::{Job, Kind};
+use crate::bench::nodes::NodesArgs;
+use crate::bench::options::rate::Rate;
+use crate::bench::options::{EndToEndArgs, Load, ProduceArgs, ScanArgs, WriteArgs};
+use crate::bench::report::Report;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::size::counted;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// The runs of a command and the cluster that they use.
+#[derive(Debug)]
+pub(in crate::bench) struct Plan {
+    /// The name of the benchmark's subcommand.
+    pub(in crate::bench) bench: &'static str,
+    pub(in crate::bench) nodes: NodesArgs,
+    pub(in crate::bench) steps: Vec<Step>,
+    /// Whether the result is a summary table with one line per run, instead of the full report of a single run.
+    pub(in crate::bench) is_series: bool,
+    /// The path of the HTML report of a single run.
+    pub(in crate::bench) html: Option<PathBuf>,
+}
+
+/// One run of a plan.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Step {
+    /// The unique name of the run, which also matches it with runs in earlier results.
+    pub(in crate::bench) name: String,
+    pub(in crate::bench) job: Job,
+    /// The write rate as a percentage of the throughput of the preceding run.
+    pub(in crate::bench) percent: Option<u32>,
+}
+
+impl Plan {
+    /// Builds the plan for `produce`.
+    pub(in crate::bench) fn produce(args: &ProduceArgs) -> Result<Self, Failure> {
+        Self::of(&args.write, Kind::Produce { keep: args.keep }, 0)
+    }
+
+    /// Builds the plan for `e2e`.
+    pub(in crate::bench) fn end_to_end(args: &EndToEndArgs) -> Result<Self, Failure> {
+        let EndToEndArgs { read, subscribers } = args;
+        match subscribers {
+            Some(subscribers) => Self::of(&read.write, Kind::Subscribe, *subscribers),
+            None => Self::of(&read.write, Kind::EndToEnd, read.consumers),
+        }
+    }
+
+    /// Builds the plan for `consume` or `mixed`.
+    pub(in crate::bench) fn scan(args: &ScanArgs, kind: fn(u64) -> Kind) -> Result<Self, Failure> {
+        Self::of(&args.read.write, kind(args.records), args.read.consumers)
+    }
+
+    fn of(args: &WriteArgs, kind: Kind, readers: u32) -> Result<Self, Failure> {
+        let refuse = |why: &str| Err(Failure::new(Exit::Usage, why));
+        let load = args.load.check()?;
+        args.span.check()?;
+        let partitions = &args.load.partitions;
+        if partitions.iter().collect::<BTreeSet<_>>().len() < partitions.len() {
+            return refuse("--partitions: each number may appear only once");
+        }
+        let percent = match args.load.rate {
+            Some(Rate::Percent(percent)) => Some(percent),
+            Some(Rate::Records(_)) | None => None,
+        };
+        if let (Some(_), Kind::Consume(_) | Kind::Subscribe) = (percent, kind) {
+            return refuse(
+                "--rate N% is not supported by consume or with --subscribers; specify records per second",
+            );
+        }
+        let is_series = partitions.len() > 1 || percent.is_some();
+        if is_series && args.result.html.is_some() {
+            return refuse("--html requires a single run, but these options specify several");
+        }
+        let mut steps = Vec::new();
+        for &partitions in partitions {
+            let job = Job {
+                kind,
+                load: Load { partitions, ..load.clone() },
+                readers,
+                span: args.span,
+                // The machine's baseline needs to be measured only once.
+                baseline: !args.result.no_baseline && steps.is_empty(),
+            };
+            let step = Step { name: counted(partitions, "partition"), job, percent: None };
+            steps.push(step.clone());
+            steps.extend(percent.map(|percent| step.at(percent)));
+        }
+        let html = args.result.html.clone();
+        Ok(Self { bench: kind.name(), nodes: args.nodes.clone(), steps, is_series, html })
+    }
+}
+
+impl Step {
+    /// Returns a step with the same load at `percent` of the throughput that this step reaches.
+    pub(in crate::bench) fn at(&self, percent: u32) -> Self {
+        let job = Job { baseline: false, ..self.job.clone() };
+        Self { name: format!("{}, at {percent} %", self.name), job, percent: Some(percent) }
+    }
+
+    /// Returns the job to run, resolving a percentage rate against the report of the preceding run.
+    pub(in crate::bench) fn job(&self, before: Option<&Report>) -> Result<Job, Failure> {
+        let Some(percent) = self.percent else { return Ok(self.job.clone()) };
+        let reached = before.and_then(|report| report.written.as_ref());
+        let reached = reached.map_or(0, |written| u128::from(written.records));
+        let each_second = reached * u128::from(percent) * 10 / self.job.span.duration.as_millis();
+        let records = u64::try_from(each_second).unwrap_or(u64::MAX);
+        if records == 0 {
+            let why = format!(
+                "{}: the preceding run wrote {reached} records, too few to derive a rate",
+                self.name
+            );
+            return Err(Failure::new(Exit::Failed, why));
+        }
+        let load = Load { records_per_second: Some(records), ..self.job.load.clone() };
+        Ok(Job { load, ..self.job.clone() })
+    }
+}

@@ -1,0 +1,145 @@
+//! Reads an entire topic back, record by record, for comparison with the acknowledged records.
+
+use super::ledger::{Consumed, Unknown};
+use crate::bench::wire::fetcher::Fetcher;
+use crate::bench::wire::target::Target;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::Count;
+use futures::stream::{StreamExt, TryStreamExt};
+use protocol::PartitionId;
+use protocol::batch::RecordBatch;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, interval_at};
+
+/// The interval between progress lines.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+/// The number of partitions that are read concurrently, each with one page in memory.
+const AT_ONCE: usize = 4;
+/// The maximum size of a fetched page.
+pub(in crate::bench) const PAGE_BYTES_MAX: u64 = 4 << 20;
+/// The maximum decompressed size of a batch. A batch holds at most 4 MiB of values.
+pub(in crate::bench) const INFLATED_BYTES_MAX: usize = 16 << 20;
+/// The position of the checksum in a batch.
+const CRC: std::ops::Range<usize> = 17..21;
+
+/// A digest of a partition's contents at the time it was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::bench) struct PartitionDigest {
+    /// The offset after the partition's last record.
+    pub(in crate::bench) end: u64,
+    /// The combined checksum of all batches before `end`.
+    pub(in crate::bench) sum: Sum,
+}
+
+/// A checksum over batches, derived from their CRCs, so that a later read can be verified without decoding records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::bench) struct Sum(u64);
+
+/// An item that `walk` passes to its visitor.
+pub(in crate::bench) enum Item<'a> {
+    /// A batch, which is followed by its records.
+    Batch(&'a RecordBatch),
+    /// A record's value.
+    Record(&'a [u8]),
+}
+
+/// The result of reading an entire topic.
+#[derive(Debug, Clone, Default)]
+pub(in crate::bench) struct Readback {
+    pub(in crate::bench) consumed: Consumed,
+    /// The digest of each partition.
+    pub(in crate::bench) shelves: Vec<PartitionDigest>,
+}
+
+impl Sum {
+    /// Adds a batch's CRC and base offset to the checksum.
+    pub(in crate::bench) fn add(&mut self, batch: &RecordBatch) {
+        let crc =
+            batch.bytes().get(CRC).and_then(|crc| crc.try_into().ok()).map(u32::from_be_bytes);
+        let place = batch.base_offset().cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.0 = self.0.wrapping_add(place ^ (u64::from(crc.unwrap_or_default()) << 16));
+    }
+}
+
+/// Reads every partition from its start to its current end, and periodically prints the progress.
+pub(in crate::bench) async fn read(
+    target: &Target,
+    unknown: &Unknown,
+    output: &Output,
+) -> Result<Readback, Failure> {
+    let partitions = u32::try_from(target.http.leaders.len()).expect("at most 1000 partitions");
+    let (records, began) = (AtomicU64::new(0), Instant::now());
+    let reads = (0..partitions).map(|partition| partition_of(target, partition, unknown, &records));
+    let mut reads = pin!(futures::stream::iter(reads).buffered(AT_ONCE).try_collect());
+    let mut tell = interval_at(began + TELL_EVERY, TELL_EVERY);
+    let shelves: Vec<(Consumed, PartitionDigest)> = loop {
+        tokio::select! {
+            shelves = &mut reads => break shelves?,
+            now = tell.tick() => {
+                let (seconds, records) = ((now - began).as_secs(), records.load(Ordering::Relaxed));
+                output.note(format!("{seconds:>6} s read back {} records", Count(records)));
+            }
+        }
+    };
+    let mut all = Readback::default();
+    for (consumed, shelf) in shelves {
+        all.consumed.add(consumed);
+        all.shelves.push(shelf);
+    }
+    Ok(all)
+}
+
+async fn partition_of(
+    target: &Target,
+    partition: u32,
+    unknown: &Unknown,
+    records: &AtomicU64,
+) -> Result<(Consumed, PartitionDigest), Failure> {
+    let (mut consumed, mut sum) = (Consumed::default(), Sum::default());
+    let end = walk(target, partition, |item| match item {
+        Item::Batch(batch) => {
+            sum.add(batch);
+            records.fetch_add(u64::from(batch.record_count()), Ordering::Relaxed);
+        }
+        Item::Record(value) => consumed.take(value, unknown),
+    })
+    .await?;
+    Ok((consumed, PartitionDigest { end, sum }))
+}
+
+/// Visits every batch and record of a partition up to its current high watermark, which it returns.
+pub(in crate::bench) async fn walk(
+    target: &Target,
+    partition: u32,
+    mut visit: impl FnMut(Item<'_>),
+) -> Result<u64, Failure> {
+    let end = target.client.ends(&target.topic, PartitionId(partition)).await?.high_watermark;
+    let (mut fetcher, mut next) = (Fetcher::new(target, PAGE_BYTES_MAX), 0);
+    while next < end {
+        let page = fetcher.page(partition, next, Duration::ZERO).await?;
+        let (log_start, got) = (page.log_start, page.next);
+        let damaged = |error| fetcher.damaged(partition, next, &error);
+        for batch in page.checked().map_err(damaged)? {
+            if batch.base_offset() >= end.cast_signed() {
+                break;
+            }
+            visit(Item::Batch(&batch));
+            let records = batch.decode(INFLATED_BYTES_MAX).map_err(damaged)?;
+            for record in &records {
+                visit(Item::Record(record.map_err(damaged)?.value.unwrap_or_default()));
+            }
+        }
+        if log_start > 0 || got <= next {
+            let at = format!("{} partition {partition}", target.topic);
+            let why =
+                format!("{at}: offset {next}: log start {log_start}, next offset {got}, end {end}");
+            return Err(Failure::new(Exit::Failed, why));
+        }
+        next = got;
+    }
+    Ok(end)
+}

@@ -1,0 +1,288 @@
+//! A minimal connection for HTTP/1.1 or the Kafka protocol. It uses very little CPU, so that the benchmark measures the
+//! cluster rather than the client. Requests are pre-encoded bytes. Only the status and a few numeric headers of a
+//! response are parsed, and the body is kept as received.
+
+use super::login::Login;
+use bytes::{Buf, Bytes, BytesMut};
+use raft::transport::Secured;
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const READ_BYTES: usize = 16 * 1024;
+/// The maximum size of a response's header section. A longer one is treated as invalid.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// The maximum size of a response body. Write responses, echoed requests and pages are all smaller.
+const BODY_BYTES_MAX: usize = 72 << 20;
+/// The size of the length prefix of a Kafka protocol response.
+const LENGTH_BYTES: usize = 4;
+/// The maximum length of a chunk size line, including any chunk extensions.
+const CHUNK_LINE_BYTES_MAX: usize = 256;
+
+/// A connection to one broker.
+#[derive(Debug)]
+pub(in crate::bench) struct Connection {
+    stream: Secured<TcpStream>,
+    buffer: BytesMut,
+}
+
+/// An HTTP response from a broker.
+#[derive(Debug)]
+pub(in crate::bench) struct Answer {
+    pub(in crate::bench) status: u16,
+    /// The next offset to fetch and the log start offset, if this is a fetch response.
+    pub(in crate::bench) next_offset: Option<u64>,
+    pub(in crate::bench) log_start: Option<u64>,
+    pub(in crate::bench) body: Bytes,
+}
+
+/// The fields parsed from a response's status line and headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Head {
+    status: u16,
+    body: Length,
+    next_offset: Option<u64>,
+    log_start: Option<u64>,
+    /// Whether the broker closes the connection after this response.
+    is_last: bool,
+}
+
+/// How the end of a response body is determined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Length {
+    Bytes(usize),
+    Chunked,
+}
+
+impl Connection {
+    pub(in crate::bench) async fn open(address: &str, login: &Login) -> io::Result<Self> {
+        let stream = login.connect(address).await?;
+        Ok(Self { stream, buffer: BytesMut::with_capacity(READ_BYTES) })
+    }
+
+    /// Sends an HTTP request and waits for the response. Also returns the connection if it can be reused.
+    pub(in crate::bench) async fn exchange(
+        mut self,
+        request: &[u8],
+    ) -> io::Result<(Answer, Option<Self>)> {
+        self.send(request).await?;
+        let head = self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?;
+        let Head { status, body, next_offset, log_start, is_last } = Head::read(&head)?;
+        drop(head);
+        let body = match body {
+            Length::Bytes(bytes) => self.bytes(bytes).await?,
+            Length::Chunked => self.chunks().await?,
+        };
+        let answer = Answer { status, next_offset, log_start, body };
+        Ok((answer, (!is_last).then_some(self)))
+    }
+
+    /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::chunk).
+    pub(in crate::bench) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
+        self.send(request).await?;
+        let head = Head::read(&self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?)?;
+        match (head.status, head.body) {
+            (200, Length::Chunked) => Ok(()),
+            (status, Length::Chunked) => Err(io::Error::other(format!("HTTP {status}"))),
+            (status, Length::Bytes(bytes)) => {
+                let why = self.bytes(bytes).await?;
+                let why = String::from_utf8_lossy(&why);
+                Err(io::Error::other(format!("HTTP {status}: {why}")))
+            }
+        }
+    }
+
+    /// Sends a length-prefixed Kafka protocol request. Returns the response without its length prefix, and the
+    /// connection.
+    pub(in crate::bench) async fn exchange_frames(
+        mut self,
+        request: &[u8],
+    ) -> io::Result<(Bytes, Self)> {
+        self.send(request).await?;
+        let length = self.bytes(LENGTH_BYTES).await?.get_u32();
+        let answer = self.bytes(usize::try_from(length).unwrap_or(usize::MAX)).await?;
+        Ok((answer, self))
+    }
+
+    async fn send(&mut self, request: &[u8]) -> io::Result<()> {
+        self.stream.write_all(request).await?;
+        // The TLS layer may still buffer the end of the request.
+        self.stream.flush().await
+    }
+
+    async fn bytes(&mut self, bytes: usize) -> io::Result<Bytes> {
+        if bytes > BODY_BYTES_MAX {
+            return Err(strange("the response is too long"));
+        }
+        while self.buffer.remaining() < bytes {
+            self.more(bytes - self.buffer.remaining()).await?;
+        }
+        Ok(self.buffer.split_to(bytes).freeze())
+    }
+
+    async fn chunks(&mut self) -> io::Result<Bytes> {
+        let mut body = BytesMut::new();
+        while let Some(chunk) = self.chunk().await? {
+            if body.len().saturating_add(chunk.len()) > BODY_BYTES_MAX {
+                return Err(strange("the response is too long"));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body.freeze())
+    }
+
+    /// Reads the next chunk of a body, or returns `None` at its end. Per RFC 9112, section 7.1, each chunk is preceded
+    /// by its size in hexadecimal, and a size of zero ends the body.
+    pub(in crate::bench) async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
+        let line = self.until(b"\r\n", CHUNK_LINE_BYTES_MAX).await?;
+        let size =
+            chunk_bytes(&line).ok_or_else(|| strange("a response chunk has no valid size"))?;
+        if size > 0 {
+            let chunk = self.bytes(size).await?;
+            self.until(b"\r\n", 2).await?;
+            return Ok(Some(chunk));
+        }
+        // Skip the trailers, up to the empty line.
+        while self.until(b"\r\n", HEAD_BYTES_MAX).await?.len() > 2 {}
+        Ok(None)
+    }
+
+    /// Reads and returns everything up to and including the delimiter `mark`.
+    async fn until(&mut self, mark: &[u8], bytes_max: usize) -> io::Result<BytesMut> {
+        loop {
+            if let Some(at) = self.buffer.windows(mark.len()).position(|bytes| bytes == mark) {
+                return Ok(self.buffer.split_to(at + mark.len()));
+            }
+            if self.buffer.len() >= bytes_max {
+                return Err(strange("the response lacks an expected line ending"));
+            }
+            self.more(READ_BYTES).await?;
+        }
+    }
+
+    async fn more(&mut self, bytes: usize) -> io::Result<()> {
+        self.buffer.reserve(bytes);
+        match self.stream.read_buf(&mut self.buffer).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Head {
+    fn read(head: &[u8]) -> io::Result<Self> {
+        let text = str::from_utf8(head).map_err(io::Error::other)?;
+        let status = text.get(9..12).and_then(|status| status.parse().ok());
+        let status = status.ok_or_else(|| strange("the response has no status code"))?;
+        let mut body = matches!(status, 204 | 304).then_some(Length::Bytes(0));
+        let mut head = Self {
+            status,
+            body: Length::Chunked,
+            next_offset: None,
+            log_start: None,
+            is_last: false,
+        };
+        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
+            let (is, value) = (|wanted| name.eq_ignore_ascii_case(wanted), value.trim());
+            if is("content-length") {
+                body = value.parse().ok().map(Length::Bytes);
+            } else if is("transfer-encoding") && value.eq_ignore_ascii_case("chunked") {
+                body = Some(Length::Chunked);
+            } else if is("next-offset") {
+                head.next_offset = value.parse().ok();
+            } else if is("log-start-offset") {
+                head.log_start = value.parse().ok();
+            } else if is("connection") {
+                head.is_last = value.eq_ignore_ascii_case("close");
+            }
+        }
+        head.body = body.ok_or_else(|| strange("the response has no content length"))?;
+        Ok(head)
+    }
+}
+
+fn chunk_bytes(line: &[u8]) -> Option<usize> {
+    let digits = str::from_utf8(line).ok()?.split(';').next()?.trim();
+    usize::from_str_radix(digits, 16).ok()
+}
+
+fn strange(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    #[test]
+    fn a_head_tells_the_status_and_where_the_body_ends() {
+        let head =
+            |text: &str| Head::read(text.as_bytes()).ok().map(|head| (head.status, head.body));
+        let (bytes, chunked) = (|bytes| Length::Bytes(bytes), Length::Chunked);
+        assert_eq!(head("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n"), Some((200, bytes(12))));
+        assert_eq!(head("HTTP/1.1 204 No Content\r\n\r\n"), Some((204, bytes(0))));
+        assert_eq!(
+            head("HTTP/1.1 503 No\r\ntransfer-encoding: chunked\r\n\r\n"),
+            Some((503, chunked))
+        );
+        assert_eq!(head("HTTP/1.1 200 OK\r\n\r\n"), None);
+        assert_eq!(head("HTTP/1.1"), None);
+    }
+
+    #[test]
+    fn a_head_tells_the_offsets_and_whether_it_is_the_last() {
+        let text = "HTTP/1.1 200 OK\r\nNext-Offset: 7\r\nLog-Start-Offset: 3\r\n\
+                    Connection: close\r\ncontent-length: 0\r\n\r\n";
+        let head = Head::read(text.as_bytes()).unwrap();
+        assert_eq!((head.next_offset, head.log_start, head.is_last), (Some(7), Some(3), true));
+    }
+
+    /// Serves `text` as a response in two pieces, split at `cut`. Returns the body and whether the connection is
+    /// reusable.
+    async fn answered(text: &'static str, cut: usize) -> io::Result<(Vec<u8>, bool)> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?.to_string();
+        let broker = async {
+            let (mut stream, _) = listener.accept().await?;
+            let mut request = [0; 3];
+            stream.read_exact(&mut request).await?;
+            let (one, two) = text.as_bytes().split_at(cut.min(text.len()));
+            stream.write_all(one).await?;
+            tokio::task::yield_now().await;
+            stream.write_all(two).await?;
+            stream.shutdown().await
+        };
+        let asked =
+            async { Connection::open(&address, &Login::default()).await?.exchange(b"GET").await };
+        let (sent, answer) = tokio::join!(broker, asked);
+        sent?;
+        let (answer, connection) = answer?;
+        Ok((answer.body.to_vec(), connection.is_some()))
+    }
+
+    #[tokio::test]
+    async fn a_body_in_chunks_is_put_together_wherever_it_is_cut() {
+        let text = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n\
+                    5\r\nhello\r\n6;x=y\r\n world\r\n0\r\nTrailer: 1\r\n\r\n";
+        for cut in 0..text.len() {
+            assert_eq!(
+                answered(text, cut).await.unwrap(),
+                (b"hello world".to_vec(), true),
+                "{cut}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_cut_off_is_an_error() {
+        for text in [
+            "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhello",
+            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhel",
+            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n",
+            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n",
+        ] {
+            answered(text, 20).await.unwrap_err();
+        }
+    }
+}

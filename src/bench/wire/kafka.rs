@@ -1,0 +1,127 @@
+//! Produce and fetch requests over the Kafka protocol. Each request goes to the leader of its partition.
+
+use super::connection::Connection;
+use bytes::Bytes;
+use client::Acks;
+use protocol::TopicName;
+use protocol::kafka::{
+    Request, RequestHeader, encode, fetch, find_api, produce, sasl_authenticate, sasl_handshake,
+};
+use std::io;
+use std::time::Duration;
+
+/// The latest API versions that identify topics by name.
+const PRODUCE: i16 = 12;
+const FETCH: i16 = 12;
+/// The latest versions of `SaslHandshake` and `SaslAuthenticate`.
+const HELLO: i16 = 1;
+const LOGIN: i16 = 2;
+
+/// Encodes a produce request with one batch for one partition.
+pub(in crate::bench) fn produce(
+    topic: &TopicName,
+    partition: u32,
+    batch: Bytes,
+    (acks, patience): (Acks, Duration),
+) -> Bytes {
+    let partition =
+        produce::PartitionProduceData { index: number(partition), records: Some(batch) };
+    let topic = produce::TopicProduceData {
+        name: topic.to_string(),
+        partition_data: vec![partition],
+        ..Default::default()
+    };
+    let acks = match acks {
+        Acks::None => 0,
+        Acks::Leader => 1,
+        Acks::Quorum => -1,
+    };
+    let timeout_ms = i32::try_from(patience.as_millis()).unwrap_or(i32::MAX);
+    frame(
+        PRODUCE,
+        &produce::Request { acks, timeout_ms, topic_data: vec![topic], ..Default::default() },
+    )
+}
+
+/// Authenticates a new connection with SASL/PLAIN.
+pub(in crate::bench) async fn log_in(
+    connection: Connection,
+    (name, password): &(String, String),
+) -> io::Result<Connection> {
+    let hello = sasl_handshake::Request { mechanism: "PLAIN".to_owned() };
+    let (_mechanisms, connection) = connection.exchange_frames(&frame(HELLO, &hello)).await?;
+    let auth_bytes = format!("\0{name}\0{password}").into();
+    let login = frame(LOGIN, &sasl_authenticate::Request { auth_bytes });
+    let (answer, connection) = connection.exchange_frames(&login).await?;
+    let answer = read::<sasl_authenticate::Request>(&answer, LOGIN)?;
+    match answer.error_message {
+        None => Ok(connection),
+        Some(why) => Err(io::Error::new(io::ErrorKind::PermissionDenied, why)),
+    }
+}
+
+/// Sends an encoded produce request and returns the response for its partition.
+pub(in crate::bench) async fn send(
+    connection: Connection,
+    frame: &[u8],
+) -> io::Result<(produce::PartitionProduceResponse, Connection)> {
+    let (answer, connection) = connection.exchange_frames(frame).await?;
+    let mut answer = read::<produce::Request>(&answer, PRODUCE)?;
+    let partition = answer.responses.pop().and_then(|mut topic| topic.partition_responses.pop());
+    let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
+    Ok((partition, connection))
+}
+
+/// Reads batches of a partition.
+pub(in crate::bench) async fn fetch(
+    connection: Connection,
+    topic: &TopicName,
+    (partition, offset): (u32, u64),
+    (bytes_max, wait): (u64, Duration),
+) -> io::Result<(fetch::PartitionData, Connection)> {
+    let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
+    let partition = fetch::Partition {
+        partition: number(partition),
+        fetch_offset: i64::try_from(offset).unwrap_or(i64::MAX),
+        partition_max_bytes: bytes_max,
+        ..Default::default()
+    };
+    let topic = fetch::Topic {
+        topic: topic.to_string(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = fetch::Request {
+        max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+        min_bytes: 1,
+        max_bytes: bytes_max,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let (answer, connection) = connection.exchange_frames(&frame(FETCH, &request)).await?;
+    let mut answer = read::<fetch::Request>(&answer, FETCH)?;
+    let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+    let partition = partition.ok_or_else(|| io::Error::other("the response has no partition"))?;
+    Ok((partition, connection))
+}
+
+fn frame<R: Request>(version: i16, request: &R) -> Bytes {
+    let api = find_api(R::KEY).expect("the API key is in the table of supported APIs");
+    let client_id = Some("ottla-bench".to_owned());
+    let header = RequestHeader { key: R::KEY, version, correlation_id: 0, client_id };
+    header.encode(api, encode(request, version, version >= api.flexible)).concat().into()
+}
+
+/// Decodes the response after the length prefix: the correlation ID, an empty set of tagged fields, and the body.
+fn read<R: Request>(answer: &Bytes, version: i16) -> io::Result<R::Response> {
+    const HEAD_BYTES: usize = 5;
+    if answer.len() < HEAD_BYTES {
+        return Err(io::Error::other("the response has no header"));
+    }
+    let answer = R::decode_response(answer.slice(HEAD_BYTES..), version);
+    answer.map_err(|error| io::Error::other(error.to_string()))
+}
+
+fn number(partition: u32) -> i32 {
+    i32::try_from(partition).unwrap_or(i32::MAX)
+}

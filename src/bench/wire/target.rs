@@ -1,0 +1,184 @@
+//! The temporary topic that a run writes to. It is created before the run and deleted afterwards, even if the run
+//! fails.
+//!
+//! An existing cluster is left unchanged: the topic has a unique name, and nothing else is created, written or deleted.
+
+use super::connection::Connection;
+use super::kafka;
+use super::login::Login;
+use crate::bench::options::{Load, Path};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::stop::Stop;
+use client::{Client, Error, NewTopic};
+use protocol::TopicName;
+use protocol::api::BrokerView;
+use std::io;
+use std::time::Duration;
+use tokio::time::{Instant, interval};
+
+/// The interval between checks that all replicas are in sync.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The additional time allowed per partition for the replicas to get in sync.
+const OPEN_PARTITION: Duration = Duration::from_millis(100);
+
+/// A topic and the addresses of its partitions' leaders.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Target {
+    pub(in crate::bench) client: Client,
+    pub(in crate::bench) topic: TopicName,
+    /// The brokers' HTTP addresses.
+    pub(in crate::bench) http: Addresses,
+    /// The brokers' Kafka protocol addresses, or `None` if any broker lacks one.
+    pub(in crate::bench) kafka: Option<Addresses>,
+    /// The TLS configuration and credentials for new connections.
+    pub(in crate::bench) login: Login,
+    /// The number of replicas per partition.
+    pub(in crate::bench) replicas: u32,
+}
+
+/// The addresses of the brokers for one protocol.
+#[derive(Debug, Clone)]
+pub(in crate::bench) struct Addresses {
+    /// `host:port` of every broker.
+    pub(in crate::bench) brokers: Vec<String>,
+    /// `host:port` of each partition's leader when the run began.
+    pub(in crate::bench) leaders: Vec<String>,
+}
+
+/// Generates a unique topic name.
+pub(in crate::bench) fn name() -> TopicName {
+    let name = format!("bench-{}", uuid::Uuid::new_v4().simple());
+    TopicName::new(&name).expect("letters, digits and a hyphen")
+}
+
+/// Creates the topic with the partitions and settings that the load needs.
+pub(in crate::bench) async fn make(
+    client: &Client,
+    topic: &TopicName,
+    load: &Load,
+) -> Result<(), Failure> {
+    let settings = load.settings().into_iter();
+    let new = NewTopic {
+        partitions: Some(load.partitions),
+        replication_factor: load.replication_factor,
+        config: settings.map(|(name, value)| (name.to_owned(), value)).collect(),
+    };
+    client.create(topic, &new).await?;
+    Ok(())
+}
+
+/// Deletes the topic if it exists. If that fails or is interrupted, the error names the topic and how to delete it.
+pub(in crate::bench) async fn remove(
+    client: &Client,
+    topic: &TopicName,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
+    let deleted = stop.unless(async {
+        match client.delete(topic).await {
+            Ok(()) | Err(Error::Refused { status: 404, .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    });
+    deleted.await.map_err(|failure| {
+        let why = if failure.message.is_empty() { "interrupted again" } else { &failure.message };
+        let message = format!("topic {topic} is left behind: {why}");
+        Failure::new(failure.exit, message).hint(format!("ottla topic delete {topic}"))
+    })
+}
+
+impl Target {
+    /// Waits until each partition of the topic has its leader and all replicas are in sync.
+    pub(in crate::bench) async fn open(client: &Client, topic: TopicName) -> Result<Self, Failure> {
+        let (brokers, login) = (client.discover().await?, Login::of(client)?);
+        let began = Instant::now();
+        let mut every = interval(LOOK_EVERY);
+        loop {
+            every.tick().await;
+            let view = client.describe(&topic).await?;
+            let broker = |id: u64| brokers.iter().find(|broker| broker.id == id);
+            let ready = view.partitions.iter().filter(|at| at.in_sync.len() == at.replicas.len());
+            let leaders: Vec<&BrokerView> = ready.filter_map(|at| broker(at.leader?)).collect();
+            if leaders.len() == view.partitions.len() {
+                let addresses = |address: fn(&BrokerView) -> Option<String>| {
+                    Some(Addresses {
+                        brokers: brokers.iter().map(address).collect::<Option<_>>()?,
+                        leaders: leaders.iter().copied().map(address).collect::<Option<_>>()?,
+                    })
+                };
+                let http = addresses(|broker| Some(broker.http.clone()));
+                let http = http.expect("every broker has an HTTP address");
+                let kafka = addresses(|broker| broker.kafka.values().next().cloned());
+                let (client, replicas) = (client.clone(), view.replication_factor);
+                return Ok(Self { client, topic, http, kafka, login, replicas });
+            }
+            let (ready, all) = (leaders.len(), view.partitions.len());
+            let partitions = u32::try_from(all).unwrap_or(u32::MAX);
+            let patience = client.timeout() + OPEN_PARTITION.saturating_mul(partitions);
+            if began.elapsed() >= patience {
+                let seconds = patience.as_secs();
+                let why = format!("{ready} of {all} partitions are in sync after {seconds} s");
+                return Err(Failure::new(Exit::Unavailable, why));
+            }
+        }
+    }
+
+    /// Connects to a broker. A Kafka protocol connection authenticates here, whereas each HTTP request carries its own
+    /// credentials.
+    pub(in crate::bench) async fn connect(
+        &self,
+        broker: &str,
+        path: Path,
+    ) -> io::Result<Connection> {
+        let connection = Connection::open(broker, &self.login).await?;
+        match self.login.user() {
+            Some(user) if path == Path::Kafka => kafka::log_in(connection, user).await,
+            Some(_) | None => Ok(connection),
+        }
+    }
+
+    /// Returns the addresses for the protocol that `path` uses.
+    pub(in crate::bench) fn addresses(&self, path: Path) -> &Addresses {
+        match (path, &self.kafka) {
+            (Path::Kafka, Some(kafka)) => kafka,
+            (
+                Path::Kafka | Path::Raw | Path::Json | Path::Ndjson | Path::Single | Path::Keyless,
+                _,
+            ) => &self.http,
+        }
+    }
+}
+
+impl Addresses {
+    /// Returns the address of the partition's leader at the start of the run.
+    pub(in crate::bench) fn leader(&self, partition: u32) -> &str {
+        let at = usize::try_from(partition).unwrap_or(usize::MAX);
+        self.leaders.get(at).map_or("", String::as_str)
+    }
+
+    /// Returns a broker's address, selected round-robin by the counter `turn`.
+    pub(in crate::bench) fn broker(&self, turn: usize) -> &str {
+        self.brokers.iter().cycle().nth(turn % self.brokers.len().max(1)).map_or("", String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_cannot_be_deleted_is_named_with_what_to_do() {
+        let client = Client::new(&["127.0.0.1:1".to_owned()], Duration::from_millis(1));
+        let (topic, mut stop) = (name(), Stop::listen().unwrap());
+        let failure = remove(&client, &topic, &mut stop).await.unwrap_err();
+        assert_eq!(failure.exit, Exit::Unavailable);
+        let said = format!("topic {topic} is left behind: no broker is reachable");
+        assert!(failure.message.starts_with(&said), "{}", failure.message);
+        assert_eq!(failure.hint, Some(format!("ottla topic delete {topic}")));
+    }
+
+    #[test]
+    fn no_two_runs_have_the_same_topic() {
+        assert_ne!(name(), name());
+    }
+}

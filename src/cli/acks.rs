@@ -1,0 +1,26 @@
+//! The `--acks` flag, which selects when a batch is acknowledged.
+
+use clap::ValueEnum;
+use client::Acks;
+
+/// The values of `--acks`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AcksArg {
+    /// Wait until a quorum of the replicas has stored the batch
+    Quorum,
+    /// Wait until the leader has stored the batch
+    Leader,
+    /// Do not wait; a batch may be lost without an error
+    None,
+}
+
+impl AcksArg {
+    /// Returns the corresponding acknowledgement policy of the client.
+    pub(crate) const fn acks(self) -> Acks {
+        match self {
+            Self::Quorum => Acks::Quorum,
+            Self::Leader => Acks::Leader,
+            Self::None => Acks::None,
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Code that all commands share: argument parsing, units, output, errors and exit codes.
+
+pub(crate) mod acks;
+pub(crate) mod args;
+pub(crate) mod clock;
+pub(crate) mod duration;
+pub(crate) mod escapes;
+pub mod exit;
+pub mod failure;
+pub mod output;
+pub(crate) mod position;
+pub(crate) mod program;
+pub(crate) mod record;
+pub(crate) mod size;
+pub(crate) mod stop;
+pub(crate) mod table;
+
+pub use crate::Cli;

@@ -1,0 +1,148 @@
+//! Positions in a partition's log, in the syntax that `--offset`, `--to` and `--before` share.
+
+use super::{clock, duration};
+use client::{Client, Ends, Error};
+use protocol::{PartitionId, TopicName, timestamp};
+use std::str::FromStr;
+
+/// A position in a log, written as `earliest`, `latest`, `N`, `-N` or `@TIME`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// The log start offset.
+    Earliest,
+    /// The high watermark, after the last record.
+    Latest,
+    /// An absolute offset.
+    At(u64),
+    /// This many offsets before the high watermark.
+    Last(u64),
+    /// The first record with a timestamp at or after this one, in milliseconds since the Unix epoch.
+    Since(i64),
+    /// The first record with a timestamp at most this many milliseconds in the past.
+    Ago(i64),
+}
+
+impl FromStr for Position {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || {
+            format!(
+                "{text:?} is not a position: expected earliest, latest, N, -N, @DATE, @TIME (RFC 3339), \
+                 @MS or @-SPAN (such as @-1h)"
+            )
+        };
+        let number = |digits: &str| digits.parse::<u64>().map_err(|_not_a_number| wrong());
+        match text {
+            "earliest" | "beginning" | "start" => return Ok(Self::Earliest),
+            "latest" | "end" => return Ok(Self::Latest),
+            _ => {}
+        }
+        if let Some(back) = text.strip_prefix("@-") {
+            let back = duration::parse(back).map_err(|_not_a_span| wrong())?;
+            return i64::try_from(back.as_millis()).map(Self::Ago).map_err(|_too_long| wrong());
+        }
+        if let Some(time) = text.strip_prefix('@') {
+            return timestamp::parse(time)
+                .map(Self::Since)
+                .map_err(|why| format!("{text:?}: {why}"));
+        }
+        match text.strip_prefix('-') {
+            Some(back) => number(back).map(Self::Last),
+            None => number(text).map(Self::At),
+        }
+    }
+}
+
+impl Position {
+    /// Resolves the position to an offset in a partition. [`Position::At`] is not checked against the log's range.
+    pub(crate) async fn offset(
+        self,
+        client: &Client,
+        topic: &TopicName,
+        partition: PartitionId,
+        ends: Ends,
+    ) -> Result<u64, Error> {
+        let since = match self {
+            Self::Earliest => return Ok(ends.log_start),
+            Self::Latest => return Ok(ends.high_watermark),
+            Self::At(offset) => return Ok(offset),
+            Self::Last(back) => {
+                return Ok(ends.high_watermark.saturating_sub(back).max(ends.log_start));
+            }
+            Self::Since(time) => time,
+            Self::Ago(ms) => clock::now_ms().saturating_sub(ms),
+        };
+        client.offset_at(topic, partition, since).await
+    }
+}
+
+/// Parses a partition number.
+pub(crate) fn partition(text: &str) -> Result<u32, String> {
+    text.parse().map_err(|_not_a_number| {
+        format!("{text:?} is not a partition number: partitions count from 0")
+    })
+}
+
+/// Parses a partition number, or -1 for any partition, as Kafka's tools do.
+pub(crate) fn partition_or_any(text: &str) -> Result<Choice, String> {
+    match text {
+        "-1" => Ok(Choice::Any),
+        _ => partition(text).map(Choice::One),
+    }
+}
+
+/// A specific partition, or any partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Choice {
+    /// No specific partition.
+    Any,
+    /// One partition only.
+    One(u32),
+}
+
+impl Choice {
+    /// Returns the partition number, or `None` for any partition.
+    pub(crate) const fn one(self) -> Option<u32> {
+        match self {
+            Self::Any => None,
+            Self::One(partition) => Some(partition),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_row_of_the_grammar_is_read() {
+        for (text, position) in [
+            ("earliest", Position::Earliest),
+            ("start", Position::Earliest),
+            ("latest", Position::Latest),
+            ("end", Position::Latest),
+            ("42", Position::At(42)),
+            ("-42", Position::Last(42)),
+            ("@1700000000123", Position::Since(1_700_000_000_123)),
+            ("@2023-11-14T22:13:20Z", Position::Since(1_700_000_000_000)),
+            ("@2020-01-01", Position::Since(1_577_836_800_000)),
+            ("@-1h", Position::Ago(3_600_000)),
+        ] {
+            assert_eq!(text.parse(), Ok(position), "{text}");
+        }
+        for text in ["", "-", "@", "@-", "newest", "1.5", "@yesterday", "@-1x"] {
+            assert!(text.parse::<Position>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn partitions_count_from_0() {
+        assert_eq!(partition("7"), Ok(7));
+        assert_eq!(partition_or_any("-1"), Ok(Choice::Any));
+        for wrong in ["-1", "-2", "x", "4294967296"] {
+            assert!(partition(wrong).unwrap_err().contains("count from 0"), "{wrong}");
+        }
+        assert!(partition_or_any("-2").is_err());
+    }
+}

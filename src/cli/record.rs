@@ -1,0 +1,385 @@
+//! The JSON line format of a record, which `ottla consume --format json` prints and `ottla produce --input json` reads.
+//! The HTTP API uses the same format.
+//!
+//! | field | output | input |
+//! |---|---|---|
+//! | `key`, `value` | a string, or `null` if absent | also any other JSON value, which is stored as its JSON text |
+//! | `key_encoding`, `value_encoding` | `"base64"` if the bytes are not UTF-8 | `"base64"` or `"utf8"` |
+//! | `headers` | `[{"name", "value"}]`, with `"encoding": "base64"` if the value is not UTF-8 | as in the output |
+//! | `timestamp` | ms since 1970 | ms since 1970 or RFC 3339; defaults to the current time |
+//! | `partition` | the record's partition | used for records without a key; see `ottla produce --help` |
+//! | `topic`, `offset` | the record's topic and offset | ignored |
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use client::consumer::Record;
+use protocol::batch::RecordRef;
+use protocol::{PartitionId, TopicName, canonical, timestamp};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::value::RawValue;
+use server::http::objects;
+use std::borrow::Cow;
+
+/// A record that can be printed, whether it is owned or borrowed from a batch.
+pub(crate) trait Printed {
+    /// Returns the topic of the record.
+    fn topic(&self) -> &TopicName;
+    /// Returns the partition of the record.
+    fn partition(&self) -> PartitionId;
+    /// Returns the offset of the record.
+    fn offset(&self) -> i64;
+    /// Returns the timestamp in milliseconds since the Unix epoch.
+    fn timestamp(&self) -> i64;
+    /// Returns the key of the record.
+    fn key(&self) -> Option<&[u8]>;
+    /// Returns the value of the record.
+    fn value(&self) -> Option<&[u8]>;
+    /// Returns the headers of the record, in order.
+    fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)>;
+}
+
+/// A record borrowed from a batch, with its topic and partition.
+pub(crate) struct InBatch<'a> {
+    /// The topic of the record.
+    pub(crate) topic: &'a TopicName,
+    /// The partition of the record.
+    pub(crate) partition: PartitionId,
+    /// The record, borrowed from its batch.
+    pub(crate) record: &'a RecordRef<'a>,
+}
+
+impl Printed for InBatch<'_> {
+    fn topic(&self) -> &TopicName {
+        self.topic
+    }
+
+    fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    fn offset(&self) -> i64 {
+        self.record.offset
+    }
+
+    fn timestamp(&self) -> i64 {
+        self.record.timestamp
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.record.key
+    }
+
+    fn value(&self) -> Option<&[u8]> {
+        self.record.value
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)> {
+        self.record.headers()
+    }
+}
+
+impl Printed for Record {
+    fn topic(&self) -> &TopicName {
+        &self.at.topic
+    }
+
+    fn partition(&self) -> PartitionId {
+        self.at.partition
+    }
+
+    fn offset(&self) -> i64 {
+        i64::try_from(self.offset).unwrap_or(i64::MAX)
+    }
+
+    fn timestamp(&self) -> i64 {
+        self.timestamp
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    fn value(&self) -> Option<&[u8]> {
+        self.value.as_deref()
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (Cow<'_, str>, Option<&[u8]>)> {
+        self.headers.iter().map(|header| (Cow::from(&header.name), header.value.as_deref()))
+    }
+}
+
+/// A wrapper that serializes a record as a JSON object.
+pub(crate) struct Object<'a, R>(pub(crate) &'a R);
+
+impl<R: Printed> Serialize for Object<'_, R> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let record = self.0;
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("topic", record.topic())?;
+        object.serialize_entry("partition", &record.partition())?;
+        object.serialize_entry("offset", &record.offset())?;
+        object.serialize_entry("timestamp", &record.timestamp())?;
+        field(&mut object, ["key", "key_encoding"], record.key())?;
+        field(&mut object, ["value", "value_encoding"], record.value())?;
+        let headers = record.headers();
+        let headers: Vec<_> = headers.map(|(name, value)| Header { name, value }).collect();
+        object.serialize_entry("headers", &headers)?;
+        object.end()
+    }
+}
+
+struct Header<'a> {
+    name: Cow<'a, str>,
+    value: Option<&'a [u8]>,
+}
+
+impl Serialize for Header<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut header = serializer.serialize_map(None)?;
+        header.serialize_entry("name", &self.name)?;
+        field(&mut header, ["value", "encoding"], self.value)?;
+        header.end()
+    }
+}
+
+/// Serializes `bytes` as text or, if they are not UTF-8, as base64 with an additional encoding field.
+fn field<M: SerializeMap>(
+    to: &mut M,
+    [name, encoding]: [&'static str; 2],
+    bytes: Option<&[u8]>,
+) -> Result<(), M::Error> {
+    match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
+        None => to.serialize_entry(name, &()),
+        Some((_, Ok(value))) => to.serialize_entry(name, value),
+        Some((bytes, Err(_not_text))) => {
+            to.serialize_entry(name, &STANDARD.encode(bytes))?;
+            to.serialize_entry(encoding, "base64")
+        }
+    }
+}
+
+/// The name and the value of a header.
+pub(crate) type NameAndValue<'a> = (Cow<'a, str>, Option<Cow<'a, [u8]>>);
+
+/// A record that was read from JSON.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Parsed<'a> {
+    /// The source partition, if the line specifies one.
+    pub(crate) partition: Option<u32>,
+    /// The timestamp in milliseconds since the Unix epoch, if the line specifies one.
+    pub(crate) timestamp: Option<i64>,
+    /// The key of the record.
+    pub(crate) key: Option<Cow<'a, [u8]>>,
+    /// The value of the record.
+    pub(crate) value: Option<Cow<'a, [u8]>>,
+    /// The headers of the record, in order.
+    pub(crate) headers: Vec<NameAndValue<'a>>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Encoding {
+    #[default]
+    Utf8,
+    Base64,
+}
+
+impl Encoding {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Utf8 => "text",
+            Self::Base64 => "base64",
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line<'a> {
+    #[serde(default, rename = "topic")]
+    _topic: Option<IgnoredAny>,
+    #[serde(default, rename = "offset")]
+    _offset: Option<IgnoredAny>,
+    #[serde(default)]
+    partition: Option<u32>,
+    #[serde(borrow, default)]
+    timestamp: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    key_encoding: Encoding,
+    #[serde(default)]
+    value_encoding: Encoding,
+    #[serde(borrow, default)]
+    headers: Option<Vec<NamedValue<'a>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NamedValue<'a> {
+    #[serde(borrow)]
+    name: Cow<'a, str>,
+    #[serde(borrow, default)]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    encoding: Encoding,
+}
+
+/// Returns whether a line looks like the output of [`Object`].
+pub(crate) fn is_printed(line: &[u8]) -> bool {
+    line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
+}
+
+/// Parses a JSON line into a record. The error completes a sentence that starts with the line number.
+pub(crate) fn parse(line: &[u8]) -> Result<Parsed<'_>, String> {
+    let line: Line<'_> =
+        objects::from_slice(line).map_err(|error| format!("is not a JSON record: {error}"))?;
+    let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
+        let value = bytes(&format!("header {:?}", header.name), header.value, header.encoding)?;
+        Ok((header.name, value))
+    });
+    Ok(Parsed {
+        partition: line.partition,
+        timestamp: line.timestamp.map(|json| time(json.get())).transpose()?,
+        key: bytes("key", line.key, line.key_encoding)?,
+        value: bytes("value", line.value, line.value_encoding)?,
+        headers: headers.collect::<Result<_, String>>()?,
+    })
+}
+
+fn time(json: &str) -> Result<i64, String> {
+    timestamp::parse(json.trim_matches('"'))
+        .map_err(|why| format!("has an invalid timestamp {json}: {why}"))
+}
+
+/// Returns the bytes of a field. A string yields its text, and any other JSON value yields its canonical JSON text. The
+/// text is then decoded according to `encoding`.
+fn bytes<'a>(
+    what: &str,
+    json: Option<&'a RawValue>,
+    encoding: Encoding,
+) -> Result<Option<Cow<'a, [u8]>>, String> {
+    let Some(json) = json.map(RawValue::get).filter(|json| *json != "null") else {
+        return Ok(None);
+    };
+    let wrong = |why: String| format!("has a {what} that is not valid {}: {why}", encoding.name());
+    let text: Cow<'a, str> = match json.strip_prefix('"').and_then(|json| json.strip_suffix('"')) {
+        Some(plain) if !plain.contains('\\') => Cow::Borrowed(plain),
+        Some(_) => serde_json::from_str(json).map_err(|error| wrong(error.to_string()))?,
+        None => canonical::spelled(json).map_err(|error| wrong(error.to_string()))?,
+    };
+    match encoding {
+        Encoding::Base64 => {
+            let decoded = STANDARD.decode(text.as_bytes());
+            decoded.map(|bytes| Some(Cow::Owned(bytes))).map_err(|error| wrong(error.to_string()))
+        }
+        Encoding::Utf8 => Ok(Some(match text {
+            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
+            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use protocol::TopicPartition;
+    use protocol::batch::RecordHeader;
+    use serde_json::json;
+    use std::sync::Arc;
+
+    type Bytes = Option<Vec<u8>>;
+
+    fn record(key: Bytes, value: Bytes, headers: Vec<(String, Bytes)>) -> Record {
+        let topic = TopicName::new("t").unwrap();
+        let header =
+            |(name, value): (String, Bytes)| RecordHeader { name, value: value.map(Into::into) };
+        Record {
+            at: Arc::new(TopicPartition::new(topic, PartitionId(4))),
+            offset: 7,
+            timestamp: 17,
+            key: key.map(Into::into),
+            value: value.map(Into::into),
+            headers: headers.into_iter().map(header).collect(),
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_not_text_are_base64() {
+        let headers = vec![("a".to_owned(), Some(vec![0xff])), ("b".to_owned(), None)];
+        let record = record(Some(b"k".to_vec()), Some(vec![0xff]), headers);
+        let expected = json!({
+            "topic": "t", "partition": 4, "offset": 7, "timestamp": 17, "key": "k", "value": "/w==",
+            "value_encoding": "base64",
+            "headers": [{"name": "a", "value": "/w==", "encoding": "base64"}, {"name": "b", "value": null}],
+        });
+        assert_eq!(serde_json::to_value(Object(&record)).unwrap(), expected);
+    }
+
+    #[test]
+    fn what_people_write_is_taken() {
+        type Row<'a> = (&'a str, Option<&'a [u8]>, Option<&'a [u8]>);
+        let rows: &[Row<'_>] = &[
+            ("{}", None, None),
+            (r#"{"key":null,"value":null}"#, None, None),
+            (r#"{"value":""}"#, None, Some(b"")),
+            (r#"{"key":1e2,"value":{"a": 1}}"#, Some(b"1e2"), Some(br#"{"a":1}"#)),
+            (r#"{"key":{"\u0061" : 1}}"#, Some(br#"{"a":1}"#), None),
+            (r#"{"value":"\u00e9\n"}"#, None, Some("é\n".as_bytes())),
+            (r#"{"key":"AP8=","key_encoding":"base64"}"#, Some(&[0, 0xff]), None),
+        ];
+        for (line, key, value) in rows {
+            let parsed = parse(line.as_bytes()).unwrap();
+            assert_eq!((parsed.key.as_deref(), parsed.value.as_deref()), (*key, *value), "{line}");
+        }
+        let parsed = parse(br#"{"timestamp":"1970-01-01T00:00:01Z","partition":3}"#).unwrap();
+        assert_eq!((parsed.timestamp, parsed.partition), (Some(1000), Some(3)));
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        for (line, part) in [
+            ("", "EOF"),
+            ("hello", "is not a JSON record"),
+            (r#"[null,"v"]"#, "sequence"),
+            (r#"{"vlaue":1}"#, "`vlaue`"),
+            (r#"{"value":"?","value_encoding":"base64"}"#, "a value that is not valid base64"),
+            (r#"{"value":"\ud800"}"#, "a value that is not valid text"),
+            (r#"{"timestamp":"noon"}"#, "\"noon\""),
+            (r#"{"headers":[["a","b"]]}"#, "sequence"),
+            (r#"{"headers":[{"name":"h","value":"?","encoding":"base64"}]}"#, "header \"h\""),
+        ] {
+            let why = parse(line.as_bytes()).unwrap_err();
+            assert!(why.contains(part), "{line}: {why}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn what_was_printed_is_taken_as_it_was(
+            key: Bytes,
+            value: Bytes,
+            headers in prop::collection::vec((".{0,8}", any::<Bytes>()), 0..3),
+        ) {
+            let record = record(key, value, headers);
+            let line = serde_json::to_vec(&Object(&record)).unwrap();
+            let parsed = parse(&line).unwrap();
+            prop_assert_eq!((parsed.partition, parsed.timestamp), (Some(4), Some(17)));
+            prop_assert_eq!(parsed.key.as_deref(), record.key.as_deref());
+            prop_assert_eq!(parsed.value.as_deref(), record.value.as_deref());
+            let headers = parsed.headers.iter().map(|(name, value)| (name.as_ref(), value.as_deref()));
+            let expected = record.headers.iter().map(|each| (each.name.as_ref(), each.value.as_deref()));
+            prop_assert!(headers.eq(expected));
+        }
+
+        #[test]
+        fn no_line_panics(line in prop::collection::vec(any::<u8>(), 0..200)) {
+            drop(parse(&line));
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! `ottla backup create`: saves a cluster, and reports everything that it had to leave out.
+
+use super::prune::prune;
+use super::save::{NotSaved, Saver, Work};
+use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
+use super::storage::{Listing, Location, Storage};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Size, counted};
+use crate::commands::copy::access::{Access, Part};
+use crate::commands::copy::log::{Log, RemoteLog};
+use crate::commands::copy::offsets::{self, Offsets};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote, is_deleted};
+use crate::commands::copy::source::{SourceTopic, TopicPattern};
+use clap::{Args, ValueEnum};
+use client::Client;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::interval;
+use uuid::Uuid;
+
+/// How often the progress is stored, so that an interrupted backup can be continued.
+const CHECKPOINT_EVERY: Duration = Duration::from_mins(1);
+/// How often the progress is shown.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// The number of earlier snapshots that are searched for files to reuse.
+const EARLIER_MAX: usize = 16;
+/// The number of omissions that a snapshot lists.
+const OMITTED_MAX: usize = 100;
+
+/// Flags of `ottla backup create`.
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    location: Location,
+    /// After a complete backup, remove all but the last N, and the files that only they need
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Back up only the topics whose whole name matches, and the offsets of groups in them
+    #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
+    topics: Option<TopicPattern>,
+    /// Also back up this
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    include: Vec<Optional>,
+    /// Read and write every file again, which replaces damaged ones
+    #[arg(long)]
+    full: bool,
+}
+
+/// What a backup has only on request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Optional {
+    /// The password verifiers and token hashes of all users
+    Users,
+}
+
+/// The result of a complete backup.
+#[derive(Debug, Serialize)]
+struct Created {
+    snapshot: String,
+    topics: usize,
+    /// The size of all its files.
+    bytes: u64,
+    /// The size of the files that this command wrote.
+    bytes_written: u64,
+    /// The backups that `--keep` removed.
+    removed: Vec<String>,
+}
+
+/// A backup that is being written.
+struct Backup<'a> {
+    storage: &'a Storage,
+    snapshot: Snapshot,
+    /// The id and the partitions of each topic.
+    topics: BTreeMap<String, (Uuid, Vec<Work<'a>>)>,
+    /// The exit code of the first omission.
+    exit: Option<Exit>,
+}
+
+/// Creates a backup of the cluster.
+pub(super) async fn run(
+    args: &CreateArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let storage = args.location.open(true)?;
+    let cluster = Remote::connect(client).await?;
+    let names = Snapshot::names(&storage).await?;
+    let mut earlier = earlier_topics(&storage, &names, cluster.cluster_id(), output).await?;
+    let existing = if args.full { Listing::new() } else { storage.list(RECORDS).await? };
+    if args.full {
+        earlier.clear();
+    }
+    let mut backup = Backup::plan(args, (&cluster, &storage), earlier, output).await?;
+    backup.snapshot = backup.current();
+    backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
+
+    let saver = Saver::new(&storage, &existing);
+    let result = backup.save(&saver, output).await;
+    let mut snapshot = backup.current();
+    if let Err(failure) = result {
+        // The next backup continues from here. If this write fails too, the first failure is the one to report.
+        drop(snapshot.write(&storage).await);
+        return Err(failure);
+    }
+    // A concurrent `--keep` may have removed a file that this backup reuses.
+    let listing = storage.list(RECORDS).await?;
+    if let Some((path, _)) = snapshot.files().find(|(path, file)| !file.is_in(&listing, path)) {
+        let message = format!("{}/{path} was removed while the backup ran", storage.name());
+        return Err(Failure::new(Exit::Failed, message).hint("run the backup again"));
+    }
+    snapshot.is_complete = backup.exit.is_none();
+    snapshot.write(&storage).await?;
+    if let Some(exit) = backup.exit {
+        return Err(snapshot.incomplete(exit).hint(
+            "the rest is saved, and no earlier backup was removed; to back up a subset, use --topics",
+        ));
+    }
+    let removed = match args.keep {
+        Some(keep) => prune(&storage, &snapshot, keep, output).await?,
+        None => Vec::new(),
+    };
+    let (topics, bytes, bytes_written) =
+        (snapshot.topics.len(), snapshot.bytes(), saver.bytes_written());
+    let created = Created { snapshot: snapshot.name(), topics, bytes, bytes_written, removed };
+    output.done(&created, |it| {
+        let (name, topics) = (&it.snapshot, counted(it.topics, "topic"));
+        let (all, new) = (Size(it.bytes), Size(it.bytes_written));
+        format!("backup {name}: {topics}, {all}, of which {new} are new")
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Returns the newest saved state of each topic, by id, going back to the last complete backup of the whole cluster.
+async fn earlier_topics(
+    storage: &Storage,
+    names: &[String],
+    cluster_id: Uuid,
+    output: &Output,
+) -> Result<BTreeMap<Uuid, SavedTopic>, Failure> {
+    let mut topics = BTreeMap::new();
+    for name in names.iter().rev().take(EARLIER_MAX) {
+        let snapshot = match Snapshot::read(storage, name).await {
+            Err(failure) if matches!(failure.exit, Exit::DiskFailed | Exit::NotFound) => {
+                output.warn(failure.message);
+                continue;
+            }
+            snapshot => snapshot?,
+        };
+        if snapshot.cluster_id != cluster_id {
+            let (location, other) = (storage.name(), snapshot.cluster_id);
+            let message = format!(
+                "{location} has backups of another cluster ({other}, and this is {cluster_id})"
+            );
+            return Err(
+                Failure::new(Exit::Conflict, message).hint("each cluster needs its own location")
+            );
+        }
+        // Version 1 does not record which log its files are of, so they cannot be trusted as a base.
+        if snapshot.version < snapshot::VERSION {
+            break;
+        }
+        let is_last = snapshot.is_complete && snapshot.selection.is_none();
+        for topic in snapshot.topics.into_values() {
+            topics.entry(topic.id).or_insert(topic);
+        }
+        if is_last {
+            break;
+        }
+    }
+    Ok(topics)
+}
+
+impl<'a> Backup<'a> {
+    /// Reads everything but the records.
+    async fn plan(
+        args: &CreateArgs,
+        (cluster, storage): (&'a Remote, &'a Storage),
+        mut earlier: BTreeMap<Uuid, SavedTopic>,
+        output: &Output,
+    ) -> Result<Self, Failure> {
+        let selection = args.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
+        let snapshot = Snapshot::new(cluster.cluster_id(), selection);
+        let mut backup = Self { storage, snapshot, topics: BTreeMap::new(), exit: None };
+        if args.topics.is_none() {
+            backup.snapshot.cluster.read_cluster_wide(cluster.client()).await?;
+        }
+        if args.include.contains(&Optional::Users) {
+            backup.snapshot.credentials = Some(Access::read(cluster, &[Part::Users]).await?.users);
+        }
+        // The offsets are read before the ends of the partitions, so that no group is ahead of the backup.
+        let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
+            backup
+                .omit(failure.exit, format!("the offsets of consumer groups: {}", failure.message));
+            Offsets::default()
+        });
+        let mut inventory = cluster.inventory().await?;
+        let hidden_topics = inventory.hidden_topics.unwrap_or(0);
+        for (count, noun) in [(hidden_topics, "topic"), (committed.hidden_groups, "consumer group")]
+        {
+            let what = format!("{}: this user lacks the describe permission", counted(count, noun));
+            match (count, &args.topics) {
+                (0, _) => {}
+                (_, None) => backup.omit(Exit::Failed, what),
+                (_, Some(_)) => output.warn(format!("the backup leaves out {what}")),
+            }
+        }
+        if args.topics.is_none() && inventory.user.is_some() && !cluster.supports_copies() {
+            output.warn(
+                "below feature level 2, the backup cannot tell whether this user sees everything",
+            );
+        }
+        if let Some(pattern) = &args.topics {
+            inventory.topics.retain(|topic| pattern.matches(&topic.name));
+            if inventory.topics.is_empty() {
+                return Err(Failure::new(
+                    Exit::NotFound,
+                    format!("no topic matches {}", pattern.as_str()),
+                ));
+            }
+        }
+        inventory.topics.retain(|topic| {
+            let added = backup.snapshot.cluster.add_topic(topic);
+            added
+                .map_err(|it| backup.omit(it.exit, format!("topic {}: {}", topic.name, it.message)))
+                .is_ok()
+        });
+        backup.snapshot.cluster.add_offsets(&inventory.topics, committed);
+        for topic in inventory.topics {
+            let topic = SourceTopic::of(cluster.cluster_id(), topic)?;
+            let saved = earlier.remove(&topic.id).map(|topic| topic.partitions).unwrap_or_default();
+            backup.topics.insert(topic.name.to_string(), (topic.id, work(cluster, &topic, saved)));
+        }
+        Ok(backup)
+    }
+
+    fn omit(&mut self, exit: Exit, what: String) {
+        self.exit.get_or_insert(exit);
+        match self.snapshot.omitted.len() {
+            ..OMITTED_MAX => self.snapshot.omitted.push(what),
+            OMITTED_MAX => self.snapshot.omitted.push("and more".to_owned()),
+            _ => {}
+        }
+    }
+
+    /// Returns the snapshot with everything that is saved so far.
+    fn current(&self) -> Snapshot {
+        let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<Work<'_>>))| {
+            let partitions = partitions.iter().map(|work| work.saved.lock().clone()).collect();
+            (name.clone(), SavedTopic { id: *id, partitions })
+        };
+        Snapshot { topics: self.topics.iter().map(topic).collect(), ..self.snapshot.clone() }
+    }
+
+    /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.
+    async fn save(&mut self, saver: &Saver<'_>, output: &Output) -> Result<(), Failure> {
+        let bar = output.spinner("reading");
+        let failed = {
+            let all = self
+                .topics
+                .iter()
+                .flat_map(|(name, (_, all))| all.iter().map(move |it| (name, it)));
+            let saving = stream::iter(all).map(|(topic, work)| async move {
+                (topic.clone(), work.log.name(), saver.save(work).await)
+            });
+            let mut saving = saving.buffer_unordered(REQUESTS_AT_ONCE);
+            let (mut progress, mut failed) = (interval(PROGRESS_EVERY), Vec::new());
+            let mut checkpoints = Box::pin(self.write_checkpoints());
+            loop {
+                tokio::select! {
+                    next = saving.next() => match next {
+                        Some((_, _, Err(NotSaved::Storage(failure)))) => return Err(failure),
+                        Some((topic, name, Err(why))) => failed.push((topic, name, why)),
+                        Some((_, _, Ok(()))) => {}
+                        None => break failed,
+                    },
+                    failure = &mut checkpoints => return Err(failure),
+                    _ = progress.tick() => bar.set_message(format!("{} written", Size(saver.bytes_written()))),
+                }
+            }
+        };
+        bar.finish_and_clear();
+        saver.take_warnings().into_iter().for_each(|warning| output.warn(warning));
+        for (topic, _, why) in &failed {
+            if matches!(why, NotSaved::Source(it) if is_deleted(it))
+                && self.topics.remove(topic).is_some()
+            {
+                self.snapshot.cluster.remove_topic(topic);
+                output
+                    .note(format!("topic {topic} was deleted during the backup, and is left out"));
+            }
+        }
+        for (topic, name, why) in failed {
+            match why {
+                _ if !self.topics.contains_key(&topic) => {}
+                NotSaved::Source(it) | NotSaved::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
+                NotSaved::Stale => self.omit(
+                    Exit::Unavailable,
+                    format!("{name}: tombstones expire faster than it is read; raise delete.retention.ms"),
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the progress at intervals, until that fails.
+    async fn write_checkpoints(&self) -> Failure {
+        loop {
+            tokio::time::sleep(CHECKPOINT_EVERY).await;
+            if let Err(failure) = self.current().write(self.storage).await {
+                return failure;
+            }
+        }
+    }
+}
+
+/// Returns the partitions of a topic, each beginning with what an earlier backup has saved of it.
+fn work<'a>(cluster: &'a Remote, topic: &SourceTopic, saved: Vec<SavedPartition>) -> Vec<Work<'a>> {
+    let mut saved = saved.into_iter();
+    let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
+    let all = partitions.map(|((number, log), ends)| Work {
+        log,
+        directory: snapshot::directory(topic.name.as_str(), topic.id, number),
+        goal: ends.map(|ends| ends.high_watermark),
+        is_compacted_only: topic.settings().is_compacted_only(),
+        saved: Mutex::new(SavedPartition {
+            is_complete: false,
+            ..saved.next().unwrap_or_default()
+        }),
+    });
+    all.collect()
+}

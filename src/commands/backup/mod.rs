@@ -1,0 +1,63 @@
+//! `ottla backup`: stores the records of a cluster in a directory or a bucket, and restores them with their offsets.
+//!
+//! ```text
+//!   storage   the directory or bucket
+//!   s3        the client of a bucket
+//!   profile   AWS profiles
+//!   snapshot  the document that describes one backup
+//!   create    plans a backup and reports it
+//!   save      writes the files of one partition
+//!   prune     removes old backups
+//!   saved     reads the files of one partition
+//!   verify    lists and checks backups
+//!   restore   plans and runs a restore
+//! ```
+//!
+//! A file is named after its content and never changes. A snapshot is marked complete only after all its files are written, so
+//! an interrupted command leaves the earlier backups intact.
+
+mod create;
+mod profile;
+mod prune;
+mod restore;
+mod s3;
+mod save;
+mod saved;
+mod snapshot;
+mod storage;
+mod verify;
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::stop::or_interrupt;
+use clap::Subcommand;
+use client::Client;
+
+/// The subcommands of `ottla backup`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Back up a cluster; writes only what the previous backup lacks
+    Create(create::CreateArgs),
+    /// List the backups in a directory or bucket
+    #[command(visible_alias = "ls")]
+    List(verify::ListArgs),
+    /// Check that a backup is complete and that all its files are intact
+    Verify(verify::VerifyArgs),
+    /// Restore topics, records with their offsets, and consumer groups into a cluster
+    Restore(restore::RestoreArgs),
+}
+
+/// Runs a subcommand.
+pub(crate) async fn run(
+    command: BackupCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        BackupCommand::Create(args) => or_interrupt(create::run(&args, client, output)).await,
+        BackupCommand::List(args) => or_interrupt(verify::list(&args, output)).await,
+        BackupCommand::Verify(args) => or_interrupt(verify::run(&args, output)).await,
+        BackupCommand::Restore(args) => restore::run(&args, client, output).await,
+    }
+}

@@ -1,0 +1,67 @@
+//! Removes old backups, and the files that no remaining backup needs.
+
+use super::snapshot::{RECORDS, Snapshot};
+use super::storage::Storage;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::commands::copy::remote::REQUESTS_AT_ONCE;
+use futures::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use std::collections::BTreeSet;
+
+/// Files younger than this are kept, because a backup that is still running may need them.
+const YOUNG_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// Keeps the last `keep` complete backups with the same selection of topics as `newest`, and returns the names of those removed.
+///
+/// Backups with another selection, and those that began after `newest`, are left alone.
+pub(super) async fn prune(
+    storage: &Storage,
+    newest: &Snapshot,
+    keep: u32,
+    output: &Output,
+) -> Result<Vec<String>, Failure> {
+    let (mut needed, mut removed, mut kept) = (BTreeSet::new(), Vec::new(), 0);
+    let mut is_any_unreadable = false;
+    for name in Snapshot::names(storage).await?.into_iter().rev() {
+        let snapshot = match Snapshot::read(storage, &name).await {
+            Err(failure) if failure.exit == Exit::NotFound => continue,
+            Err(failure) if failure.exit == Exit::DiskFailed => {
+                output
+                    .warn(format!("no files are removed until this is fixed: {}", failure.message));
+                is_any_unreadable = true;
+                continue;
+            }
+            snapshot => snapshot?,
+        };
+        if name <= newest.name() && snapshot.selection == newest.selection {
+            // A backup without topics may come from a cluster that has lost them, or from a user who cannot see them.
+            let is_spared =
+                snapshot.is_complete && newest.topics.is_empty() && !snapshot.topics.is_empty();
+            if snapshot.is_complete && kept < keep {
+                kept += u32::from(!snapshot.topics.is_empty() || newest.topics.is_empty());
+            } else if is_spared {
+                output.warn(format!("backup {name} is kept, because the new one has no topics"));
+            } else {
+                removed.push(name);
+                continue;
+            }
+        }
+        needed.extend(snapshot.files().map(|(path, _)| path));
+    }
+    // Snapshots go first, so that none names a file that is gone.
+    removed.reverse();
+    for name in &removed {
+        Snapshot::remove(storage, name).await?;
+    }
+    if is_any_unreadable {
+        return Ok(removed);
+    }
+    let old = Timestamp::now().as_millisecond() - YOUNG_MS;
+    let mut files = storage.list(RECORDS).await?;
+    files.retain(|path, file| file.written_ms < old && !needed.contains(path));
+    let removals = stream::iter(files.keys()).map(|path| storage.remove(path));
+    removals.buffer_unordered(REQUESTS_AT_ONCE).try_collect::<()>().await?;
+    Ok(removed)
+}

@@ -1,0 +1,479 @@
+//! `ottla backup restore`: checks a backup and the target, prints a plan, and only then changes anything.
+
+use super::saved::{SavedLog, open_topic};
+use super::snapshot::{RECORDS, SavedFile, Snapshot};
+use super::storage::{Location, Storage};
+use super::verify::{check_files, choose, topic_names};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Size, counted};
+use crate::commands::copy::access::{Access, AccessPlan, Part, by_owner, left_out};
+use crate::commands::copy::lineage::{self, Lineage};
+use crate::commands::copy::log::{Log, RemoteLog};
+use crate::commands::copy::offsets::{self, Key, Position};
+use crate::commands::copy::partition::PartitionCopy;
+use crate::commands::copy::plan::{self, Planner, TopicPlan};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote};
+use crate::commands::copy::session::{Session, SessionArgs};
+use crate::commands::copy::source::{SourceTopic, naming};
+use crate::commands::topic;
+use clap::Args;
+use client::{Client, TopicName};
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::api::{CopyKind, ImportMode, Inventory, InventoryTopic};
+use protocol::timestamp;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use uuid::Uuid;
+
+/// The partitions that are written concurrently. Each has up to two files in memory.
+const PARTITIONS_AT_ONCE: usize = 4;
+/// The topics that are planned concurrently. Checking a partition that has records takes up to two files of memory.
+const PLANS_AT_ONCE: usize = 2;
+/// The number of groups and of refusals that are printed one by one.
+const LISTED_MAX: usize = 20;
+
+/// Flags of `ottla backup restore`.
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    location: Location,
+    /// The backup to restore [default: the newest complete one]
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
+    /// Restore only this topic and the offsets of groups in it; may be repeated
+    #[arg(long, value_name = "NAME", value_parser = topic::name)]
+    topic: Vec<TopicName>,
+    /// End each partition before its first record of this time (RFC 3339, or milliseconds since 1970)
+    #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
+    until: Option<i64>,
+    /// Also restore these. A new cluster without topics gets all but users by default
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    include: Vec<Part>,
+    /// Give groups the offsets of the backup even if they have committed later ones
+    #[arg(long)]
+    rewind_groups: bool,
+    /// Restore what an incomplete backup has
+    #[arg(long)]
+    allow_incomplete: bool,
+    /// Do not read all files before the first change; a damaged file then stops the restore midway
+    #[arg(long)]
+    skip_verify: bool,
+    /// Check everything and print the plan, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    session: SessionArgs,
+}
+
+/// The result of a restore.
+#[derive(Debug, Serialize)]
+struct Restored {
+    snapshot: String,
+    topics: usize,
+    partitions: usize,
+    records: u64,
+    bytes: u64,
+}
+
+/// The result of a dry run.
+#[derive(Debug, Serialize)]
+struct Planned {
+    snapshot: String,
+    dry_run: bool,
+    /// The size of the files that have records which the target lacks.
+    bytes_max: u64,
+}
+
+/// A restore that is being planned.
+struct Restore<'a> {
+    args: &'a RestoreArgs,
+    snapshot: &'a Snapshot,
+    session: &'a Session<'a>,
+    inventory: Inventory,
+}
+
+/// Everything that a restore will do.
+struct Plan<'a> {
+    access: AccessPlan,
+    topics: Vec<(TopicPlan, Vec<SavedLog<'a>>)>,
+    /// The offsets to commit, under the topic ids of the backup.
+    offsets: BTreeMap<Key, Position>,
+    /// The ids in the target of the topics that exist there, by their ids in the backup.
+    ids: BTreeMap<Uuid, Uuid>,
+    lines: Vec<String>,
+}
+
+/// Restores a backup into the cluster.
+pub(super) async fn run(
+    args: &RestoreArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let storage = args.location.open(false)?;
+    let snapshot = choose(&storage, args.snapshot.as_deref(), &args.topic, output).await?;
+    let target = Remote::connect(client).await?;
+    let session = Session::new(&target, CopyKind::Restore, &args.session);
+    let restore = Restore {
+        args,
+        snapshot: &snapshot,
+        session: &session,
+        inventory: target.inventory().await?,
+    };
+    let work = async {
+        let plan = restore.plan(&storage, output).await?;
+        plan::print(&plan.lines, output)?;
+        if args.dry_run {
+            let bytes_max = plan.missing_files().map(|(_, file)| file.bytes).sum();
+            let planned = Planned { snapshot: snapshot.name(), dry_run: true, bytes_max };
+            return Ok(output.result(&planned, planned_text)?);
+        }
+        let restored = restore.apply(plan, output).await?;
+        Ok(output.done(&restored, restored_text)?)
+    };
+    session.run(Box::pin(work), || None).await?.map_err(|_signal| Failure::interrupted())?;
+    Ok(Exit::Done)
+}
+
+fn planned_text(Planned { snapshot, bytes_max, .. }: &Planned) -> String {
+    match bytes_max {
+        0 => format!("the target has all records of {snapshot}; nothing was changed"),
+        _ => format!(
+            "the restore would write up to {} from {snapshot}; nothing was changed",
+            Size(*bytes_max)
+        ),
+    }
+}
+
+fn restored_text(restored: &Restored) -> String {
+    let (records, size) = (counted(restored.records, "record"), Size(restored.bytes));
+    let (topics, partitions) =
+        (counted(restored.topics, "topic"), counted(restored.partitions, "partition"));
+    format!("restored {}: {records} ({size}) in {topics}, {partitions}", restored.snapshot)
+}
+
+impl<'a> Restore<'a> {
+    async fn plan(&self, storage: &'a Storage, output: &Output) -> Result<Plan<'a>, Failure> {
+        let (listing, mut sources) = (storage.list(RECORDS).await?, Vec::new());
+        for name in self.selected_topics()? {
+            sources.push(open_topic((storage, &listing), self.snapshot, name)?);
+        }
+        if let Some(until) = self.args.until {
+            cut(&mut sources, until, output).await?;
+        }
+        let (access, mut lines) = self.plan_access().await?;
+        lines.extend(self.session.warning());
+        let mut plan = Plan {
+            access,
+            topics: Vec::new(),
+            offsets: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            lines,
+        };
+        let grouped = self.plan_topics(sources, &mut plan).await?;
+        self.plan_offsets(&grouped, &mut plan).await?;
+        if self.args.until.is_none() && !self.args.skip_verify {
+            check_files(&plan.missing_files().collect::<Vec<_>>(), None, output).await?;
+        }
+        Ok(plan)
+    }
+
+    fn selected_topics(&self) -> Result<Vec<&'a str>, Failure> {
+        let (args, snapshot) = (self.args, self.snapshot);
+        let mut is_whole = snapshot.is_complete || !args.topic.is_empty();
+        for name in &args.topic {
+            let Some(topic) = snapshot.topics.get(name.as_str()) else {
+                let message = format!("backup {} has no topic {name}", snapshot.name());
+                return Err(Failure::new(Exit::NotFound, message)
+                    .hint("--snapshot names an earlier backup"));
+            };
+            is_whole &= snapshot.has_all_of(topic);
+        }
+        if !is_whole && !args.allow_incomplete {
+            return Err(snapshot
+                .incomplete(Exit::Conflict)
+                .hint("--allow-incomplete restores what it has"));
+        }
+        let mut names = topic_names(snapshot);
+        names.retain(|name| {
+            args.topic.is_empty() || args.topic.iter().any(|it| it.as_str() == *name)
+        });
+        Ok(names)
+    }
+
+    /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only those that the user asks for.
+    async fn plan_access(&self) -> Result<(AccessPlan, Vec<String>), Failure> {
+        let (args, snapshot, target) = (self.args, self.snapshot, &self.inventory);
+        if args.include.contains(&Part::Users) && snapshot.credentials.is_none() {
+            let message = format!("backup {} was made without --include users", snapshot.name());
+            return Err(Failure::new(Exit::NotFound, message));
+        }
+        let mut wanted = Access {
+            users: snapshot.credentials.clone().unwrap_or_default(),
+            rules: snapshot.cluster.access_rules.iter().cloned().collect(),
+            quotas: by_owner(snapshot.cluster.quotas.clone()),
+            settings: snapshot.cluster.settings.clone(),
+        };
+        let mut parts = vec![Part::Users, Part::Acls, Part::Quotas, Part::Settings];
+        let is_read = |part: &Part| {
+            args.include.contains(part) || (args.topic.is_empty() && *part != Part::Users)
+        };
+        parts.extract_if(.., |part| !is_read(part)).for_each(|part| wanted.clear(part));
+        parts.retain(|part| wanted.len(*part) > 0);
+        let found = Access::read(self.session.target(), &parts).await?;
+        let mut lines = Vec::new();
+        let existing = wanted.users.extract_if(.., |name, _| found.users.contains_key(name));
+        let differing = existing.filter(|(name, user)| found.users.get(name) != Some(user));
+        lines.extend(
+            differing.map(|(name, _)| format!("= user {name} exists and keeps its credentials")),
+        );
+        let is_new = target.cluster_id != snapshot.cluster_id
+            && target.topics.is_empty()
+            && target.hidden_topics.unwrap_or(0) == 0;
+        let lacking = wanted.differing_from(&found);
+        for part in parts.into_iter().filter(|part| !args.include.contains(part)) {
+            let why = if part == Part::Acls && target.user.is_none() {
+                "the target has no access control".to_owned()
+            } else if is_new {
+                continue;
+            } else {
+                format!("the target is in use; --include {} restores them", part.name())
+            };
+            lines.extend((lacking.len(part) > 0).then(|| left_out(part, lacking.len(part), &why)));
+            wanted.clear(part);
+        }
+        if is_new
+            && args.topic.is_empty()
+            && !args.include.contains(&Part::Users)
+            && !snapshot.cluster.users.is_empty()
+        {
+            let why = match snapshot.credentials {
+                Some(_) => "--include users restores them",
+                None => "the backup has no credentials; create them with `ottla user create`",
+            };
+            lines.push(left_out(Part::Users, snapshot.cluster.users.len(), why));
+        }
+        let plan = AccessPlan::new(target, (&found, &Access::default()), &wanted)?;
+        lines.splice(..0, plan.lines.clone());
+        Ok((plan, lines))
+    }
+
+    /// Plans every topic, and fails with all refusals if there is any. Returns the topics whose groups are restored.
+    async fn plan_topics(
+        &self,
+        sources: Vec<(SourceTopic, Vec<SavedLog<'a>>)>,
+        plan: &mut Plan<'a>,
+    ) -> Result<Vec<SourceTopic>, Failure> {
+        let existing: BTreeMap<&str, &InventoryTopic> =
+            self.inventory.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
+        let planned = stream::iter(sources).map(|(source, logs)| {
+            let existing = existing.get(source.name.as_str()).copied();
+            async move {
+                let planned = self.plan_topic(&source, &logs, existing).await;
+                (source, logs, existing, planned)
+            }
+        });
+        let mut planned = planned.buffered(PLANS_AT_ONCE);
+        let (mut grouped, mut refusals) = (Vec::new(), Vec::new());
+        while let Some((source, logs, existing, planned)) = planned.next().await {
+            plan.ids.extend(existing.map(|topic| (source.id, topic.id)));
+            match planned.map_err(|failure| naming(source.name.as_str(), failure)) {
+                Err(refusal) if refusal.exit == Exit::Conflict => refusals.push(refusal),
+                Err(failure) => return Err(failure),
+                Ok(None) => {
+                    plan.lines.push(format!(
+                        "= topic {} is the original, and has all records",
+                        source.name
+                    ));
+                    grouped.extend(self.args.rewind_groups.then_some(source));
+                }
+                Ok(Some(topic)) => {
+                    plan.lines.extend([topic.lines.clone(), topic.record_lines()].concat());
+                    plan.topics.push((topic, logs));
+                    grouped.push(source);
+                }
+            }
+        }
+        let Some(mut refusal) = refusals.into_iter().take(LISTED_MAX).reduce(Failure::and) else {
+            return Ok(grouped);
+        };
+        refusal.message.push_str("\nnothing was changed");
+        let remedy = refusal.hint.take().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        Err(refusal.hint(format!("{remedy}--topic restores other topics alone")))
+    }
+
+    /// Plans one topic. Returns `None` for a topic that is the one that was backed up and has lost nothing since.
+    async fn plan_topic(
+        &self,
+        source: &SourceTopic,
+        logs: &[SavedLog<'_>],
+        existing: Option<&InventoryTopic>,
+    ) -> Result<Option<TopicPlan>, Failure> {
+        let (target, args) = (self.session.target(), self.args);
+        let mut is_intact = existing.is_some_and(|topic| topic.id == source.id)
+            && args.until.is_none()
+            && (args.topic.is_empty() || args.rewind_groups);
+        for (original, log) in RemoteLog::all(target, source).iter().zip(logs) {
+            let saved = log.saved();
+            is_intact = is_intact && {
+                let lineage =
+                    lineage::compare(&saved.epochs, &original.history().await?, saved.next);
+                !matches!(lineage, Lineage::Shorter | Lineage::Diverged)
+            };
+        }
+        if is_intact {
+            return Ok(None);
+        }
+        let (brokers, adopt) = (self.inventory.brokers, args.session.adopt.as_slice());
+        let planner =
+            Planner { target, brokers, kind: CopyKind::Restore, adopt, follows_trims: true };
+        let plan = planner.plan(source.clone(), logs, existing).await?;
+        self.session.validate(&plan).await?;
+        Ok(Some(plan))
+    }
+
+    async fn plan_offsets(
+        &self,
+        topics: &[SourceTopic],
+        plan: &mut Plan<'_>,
+    ) -> Result<(), Failure> {
+        let (target, commits) = (self.session.target(), self.snapshot.cluster.commits()?);
+        if commits.is_empty() {
+            return Ok(());
+        }
+        let topics: BTreeMap<&TopicName, &SourceTopic> =
+            topics.iter().map(|it| (&it.name, it)).collect();
+        let (found, mode) =
+            (offsets::read(target).await?.rows, offsets::mode(self.args.rewind_groups));
+        let (mut changed, mut ahead) = (BTreeMap::<&str, usize>::new(), BTreeSet::new());
+        for (group, commit) in
+            commits.into_iter().flat_map(|(it, all)| all.into_iter().map(move |one| (it, one)))
+        {
+            let number = commit.at.partition.0;
+            let Some(topic) = topics.get(&commit.at.topic) else { continue };
+            let ends = topic.partitions.get(usize::try_from(number).unwrap_or(usize::MAX));
+            let Some(Some(ends)) = ends else { continue };
+            // A group may have read records that `--until` leaves out.
+            let wanted = (commit.offset.min(ends.high_watermark), commit.metadata);
+            let current =
+                plan.ids.get(&topic.id).and_then(|id| found.get(&(group.to_owned(), *id, number)));
+            if offsets::changes(current, &wanted, mode) {
+                plan.offsets.insert((group.to_owned(), topic.id, number), wanted);
+                *changed.entry(group).or_default() += 1;
+            } else if current != Some(&wanted) {
+                ahead.insert(group);
+            }
+        }
+        offsets::check(&offsets::commit(target, &plan.offsets, ImportMode::Validate).await?)?;
+        if self.args.rewind_groups && !changed.is_empty() {
+            let mut groups = target.client().groups().await?.into_iter();
+            if let Some(active) =
+                groups.find(|it| it.members > 0 && changed.contains_key(it.group.as_str()))
+            {
+                let message =
+                    format!("group {:?} has members, so it cannot be rewound", active.group);
+                return Err(Failure::new(Exit::Conflict, message).hint("stop its consumers first"));
+            }
+        }
+        let listed = changed.iter().take(LISTED_MAX);
+        plan.lines.extend(
+            listed.map(|(group, count)| format!("~ group {group}: {}", counted(*count, "offset"))),
+        );
+        if let Some(more) = changed.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
+            plan.lines.push(format!("~ the offsets of {}", counted(more, "more group")));
+        }
+        if !ahead.is_empty() {
+            let groups = counted(ahead.len(), "group");
+            plan.lines.push(format!(
+                "= later offsets of {groups} are kept; --rewind-groups replaces them"
+            ));
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, mut plan: Plan<'_>, output: &Output) -> Result<Restored, Failure> {
+        let (session, target) = (self.session, self.session.target());
+        // These go first: once a topic exists, a restore that is started again takes the cluster to be in use.
+        plan.access.apply(target).await?;
+        let applied = stream::iter(&plan.topics).map(|(topic, _)| session.apply(topic));
+        let ids: Vec<Uuid> = applied.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        let mut copies = Vec::new();
+        for ((topic, logs), id) in plan.topics.iter().zip(ids) {
+            plan.ids.insert(topic.source.id, id);
+            copies.extend(PartitionCopy::all(session, topic, id, logs));
+        }
+        let (partitions, bar) = (copies.len(), output.spinner("writing"));
+        let (records, bytes) = (AtomicU64::default(), AtomicU64::default());
+        let copying = stream::iter(copies).map(|mut copy| {
+            let (records, bytes, bar, ends) = (&records, &bytes, &bar, copy.source().ends());
+            async move {
+                while copy.is_behind(ends.log_start_offset..ends.high_watermark) {
+                    let step = copy.step().await?;
+                    records.fetch_add(step.records, Ordering::Relaxed);
+                    let written = bytes.fetch_add(step.bytes, Ordering::Relaxed) + step.bytes;
+                    bar.set_message(format!("{} written", Size(written)));
+                }
+                copy.source().release();
+                Ok::<_, Failure>(())
+            }
+        });
+        copying.buffer_unordered(PARTITIONS_AT_ONCE).try_collect::<()>().await?;
+        bar.finish_and_clear();
+        let rows = plan.offsets.into_iter().filter_map(|((group, id, partition), position)| {
+            Some(((group, *plan.ids.get(&id)?, partition), position))
+        });
+        let refused =
+            offsets::commit(target, &rows.collect(), offsets::mode(self.args.rewind_groups))
+                .await?;
+        offsets::check(&refused)?;
+        for refused in refused.iter().take(LISTED_MAX) {
+            output.warn(format!(
+                "group {:?} has members, so its offsets are not restored; stop them and restore \
+                 again with --rewind-groups",
+                refused.group
+            ));
+        }
+        let (records, bytes) = (records.into_inner(), bytes.into_inner());
+        Ok(Restored {
+            snapshot: self.snapshot.name(),
+            topics: plan.topics.len(),
+            partitions,
+            records,
+            bytes,
+        })
+    }
+}
+
+impl<'a> Plan<'a> {
+    /// Returns the files that have records which the target lacks.
+    fn missing_files(&self) -> impl Iterator<Item = (&SavedLog<'a>, &'a SavedFile)> {
+        let partitions =
+            self.topics.iter().flat_map(|(topic, logs)| logs.iter().zip(&topic.partitions));
+        partitions.flat_map(|(log, planned)| {
+            log.files_from(planned.end).iter().map(move |file| (log, file))
+        })
+    }
+}
+
+/// Checks all files, and ends each partition before its first record with the timestamp `until` or a later one.
+async fn cut(
+    sources: &mut [(SourceTopic, Vec<SavedLog<'_>>)],
+    until: i64,
+    output: &Output,
+) -> Result<(), Failure> {
+    let logs = sources.iter().flat_map(|(_, logs)| logs);
+    let files: Vec<_> =
+        logs.flat_map(|log| log.saved().files.iter().map(move |file| (log, file))).collect();
+    let mut checked = check_files(&files, Some(until), output).await?.into_iter();
+    for (topic, logs) in sources {
+        for log in logs.iter_mut() {
+            let cuts = checked.by_ref().take(log.saved().files.len()).filter_map(|file| file.cut);
+            log.cut(cuts.min().unwrap_or(u64::MAX));
+        }
+        topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
+    }
+    Ok(())
+}

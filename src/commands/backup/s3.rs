@@ -1,0 +1,166 @@
+//! Configures the client of an S3 bucket from the `AWS_…` variables and the AWS profile.
+
+use super::profile::{CredentialProcess, Environment, Profile};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use object_store::ClientConfigKey;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use reqwest::Url;
+use std::sync::Arc;
+
+/// The time limit of one request, unless `AWS_TIMEOUT` sets another. Over a link of 0.5 MB/s, the files that are in flight
+/// together take four minutes.
+pub(super) const REQUEST_TIMEOUT: &str = "15m";
+/// The hint of a failure to find credentials.
+pub(super) const CREDENTIALS_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name \
+                                           a profile with AWS_PROFILE";
+
+/// Returns a client of the bucket. No request is sent yet.
+pub(super) fn open(bucket: &str) -> Result<AmazonS3, Failure> {
+    let variables = std::env::vars_os();
+    let variables =
+        variables.filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
+    let builder = configure(&variables.filter(|(_, value)| !value.is_empty()).collect())?;
+    let builder = builder.with_bucket_name(bucket);
+    client::prepare_tls();
+    let mut store = builder.clone().build();
+    if store.is_err()
+        && let Err(why) = client::check_root_certificates()
+    {
+        if endpoint(&builder)?.is_none_or(|url| url.scheme() != "http") {
+            return Err(Failure::new(Exit::Failed, why));
+        }
+        store =
+            builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true").build();
+    }
+    store.map_err(|error| Failure::new(Exit::Failed, error.to_string()))
+}
+
+fn configure(env: &Environment) -> Result<AmazonS3Builder, Failure> {
+    // Every service has single deletes, and some lack bulk deletes.
+    let mut builder = AmazonS3Builder::new()
+        .with_disable_bulk_delete(true)
+        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+    for (name, value) in env.iter().filter(|(name, _)| name.starts_with("AWS_")) {
+        if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let has_keys =
+        env.contains_key("AWS_ACCESS_KEY_ID") || env.contains_key("AWS_SECRET_ACCESS_KEY");
+    let profile = match Profile::read(env) {
+        Err(_unused) if has_keys && !env.contains_key("AWS_PROFILE") => Profile::default(),
+        profile => profile.map_err(|why| Failure::new(Exit::Failed, why))?,
+    };
+    if let (None, Some(region)) = (builder.get_config_value(&Key::Region), profile.get("region")) {
+        builder = builder.with_region(region);
+    }
+    if let (None, Some(url)) = (endpoint(&builder)?, profile.get("endpoint_url")) {
+        builder = builder.with_endpoint(url);
+    }
+    let endpoint = endpoint(&builder)?;
+    if let Some(url) = endpoint.as_ref().filter(|url| url.scheme() == "http")
+        && !is_set(env, "AWS_ALLOW_HTTP")
+    {
+        let message =
+            format!("the endpoint {} is not encrypted", url.origin().ascii_serialization());
+        return Err(
+            Failure::new(Exit::Usage, message).hint("use https://, or set AWS_ALLOW_HTTP=true")
+        );
+    }
+    if has_keys || is_set(env, "AWS_SKIP_SIGNATURE") {
+        return Ok(builder);
+    }
+    with_credentials(builder, env, &profile, endpoint.as_ref())
+}
+
+/// Adds the credentials of the profile, or leaves it to the library to ask for those of the machine's role.
+fn with_credentials(
+    builder: AmazonS3Builder,
+    env: &Environment,
+    profile: &Profile,
+    endpoint: Option<&Url>,
+) -> Result<AmazonS3Builder, Failure> {
+    let name = &profile.name;
+    if let (Some(role), Some(token_file)) =
+        (profile.get("role_arn"), profile.get("web_identity_token_file"))
+    {
+        let builder = builder.with_config(Key::RoleArn, role);
+        return Ok(builder.with_config(Key::WebIdentityTokenFile, token_file));
+    }
+    if ["role_arn", "sso_session", "sso_start_url"].iter().any(|key| profile.get(key).is_some()) {
+        let message = format!("AWS profile {name:?} assumes a role or uses single sign-on");
+        return Err(Failure::new(Exit::Failed, message).hint(format!(
+            "use a second profile with `credential_process = aws configure export-credentials --profile {name}`"
+        )));
+    }
+    if let (Some(id), Some(secret)) =
+        (profile.get("aws_access_key_id"), profile.get("aws_secret_access_key"))
+    {
+        let builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+        return Ok(profile
+            .get("aws_session_token")
+            .into_iter()
+            .fold(builder, AmazonS3Builder::with_token));
+    }
+    if let Some(command) = profile.get("credential_process") {
+        return Ok(builder.with_credentials(Arc::new(CredentialProcess::new(command))));
+    }
+    let role_variables = [
+        "AWS_WEB_IDENTITY_TOKEN_FILE",
+        "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+        "AWS_METADATA_ENDPOINT",
+    ];
+    // Only AWS itself accepts the credentials of an instance's role.
+    let is_aws = endpoint.is_none_or(|url| {
+        let host = url.host_str().unwrap_or_default();
+        [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|suffix| host.ends_with(suffix))
+    });
+    if role_variables.iter().any(|name| env.contains_key(*name))
+        || (is_aws && !is_set(env, "AWS_EC2_METADATA_DISABLED"))
+    {
+        return Ok(builder);
+    }
+    let message = format!("no S3 credentials in the environment or in AWS profile {name:?}");
+    Err(Failure::new(Exit::Failed, message).hint(CREDENTIALS_HINT))
+}
+
+fn is_set(env: &Environment, name: &str) -> bool {
+    let truths = ["1", "true", "on", "yes", "y"];
+    env.get(name).is_some_and(|value| truths.contains(&value.to_ascii_lowercase().as_str()))
+}
+
+fn endpoint(builder: &AmazonS3Builder) -> Result<Option<Url>, Failure> {
+    let text =
+        [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
+    let parse = |text: String| {
+        let url = Url::parse(&text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let message = format!("the S3 endpoint {text:?} does not begin with https:// or http://");
+        url.ok_or_else(|| Failure::new(Exit::Usage, message))
+    };
+    text.map(parse).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the failure of a configuration. No client is built, so nothing is sent.
+    fn refusal(variables: &[(&str, &str)]) -> Failure {
+        let env = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        configure(&env.collect()).unwrap_err()
+    }
+
+    #[test]
+    fn a_configuration_that_cannot_work_names_its_remedy() {
+        let (plain, encrypted) = ("http://127.0.0.1:9000", "https://127.0.0.1:9000");
+        let missing = refusal(&[("AWS_ENDPOINT_URL", encrypted)]);
+        assert!(missing.message.contains("no S3 credentials"), "{missing:?}");
+        assert!(missing.hint.unwrap().contains("AWS_PROFILE"));
+        assert!(refusal(&[("AWS_ENDPOINT_URL", plain)]).hint.unwrap().contains("AWS_ALLOW_HTTP"));
+        assert!(refusal(&[("AWS_ENDPOINT_URL", "localhost:9000")]).message.contains("https://"));
+        let unknown = refusal(&[("AWS_ENDPOINT_URL", encrypted), ("AWS_PROFILE", "nope")]);
+        assert!(unknown.message.contains("\"nope\""), "{unknown:?}");
+    }
+}

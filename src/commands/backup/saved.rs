@@ -1,0 +1,295 @@
+//! Reads the topics of a backup.
+
+use super::snapshot::{self, SavedFile, SavedPartition, Snapshot};
+use super::storage::{Listing, Storage};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::commands::copy::batch::{self, span};
+use crate::commands::copy::log::{Log, Page};
+use crate::commands::copy::remote::UNKNOWN_COMPACTION;
+use crate::commands::copy::source::{SourceTopic, topic_name};
+use parking_lot::Mutex;
+use protocol::api::{PartitionEnds, PartitionHistory};
+use protocol::batch::{BatchError, Compression, RecordBatch};
+use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::metadata::settings;
+use server::tasks::blocking;
+use sha2::{Digest, Sha256};
+use std::collections::VecDeque;
+use uuid::Uuid;
+
+/// The files of one partition that stay in memory: the one being copied, and the next.
+const CACHED_FILES_MAX: usize = 2;
+
+/// A partition of a backup.
+pub(super) struct SavedLog<'a> {
+    storage: &'a Storage,
+    name: String,
+    topic_id: Uuid,
+    directory: String,
+    saved: &'a SavedPartition,
+    /// The end of the log. `--until` moves it before that of the backup.
+    end: u64,
+    is_compacted: bool,
+    /// Batches by the first offset of their file.
+    cache: Mutex<VecDeque<(u64, Vec<RecordBatch>)>>,
+}
+
+/// What checking a file has found.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Checked {
+    pub(super) records: u64,
+    /// The offset of the first record that is as late as the given time.
+    pub(super) cut: Option<u64>,
+}
+
+/// Returns a topic of a backup with its partitions. Fails if its description is inconsistent or a file is missing.
+pub(super) fn open_topic<'a>(
+    (storage, listing): (&'a Storage, &Listing),
+    snapshot: &'a Snapshot,
+    name: &str,
+) -> Result<(SourceTopic, Vec<SavedLog<'a>>), Failure> {
+    let damaged = |why: &str| {
+        Failure::new(
+            Exit::DiskFailed,
+            format!("snapshot {} is damaged: topic {name} {why}", snapshot.name()),
+        )
+    };
+    let (Some(declared), Some(saved)) =
+        (snapshot.cluster.topics.get(name), snapshot.topics.get(name))
+    else {
+        return Err(damaged("lacks its settings or its partitions"));
+    };
+    // Version 1 read the partitions later than the settings, so it may have more of them.
+    if saved.partitions.len() < usize::try_from(declared.partitions.max(1)).unwrap_or(usize::MAX) {
+        return Err(damaged("lacks partitions"));
+    }
+    let values = declared.config.iter().map(|(name, value)| (name, Some(value)));
+    settings::check(values)
+        .map_err(|error| damaged(&format!("has an invalid setting: {error}")))?;
+    if !saved.partitions.iter().all(|partition| is_covered(partition, snapshot.version)) {
+        return Err(damaged("has offsets that no file covers"));
+    }
+    if let Some((path, _)) = saved.files(name).find(|(path, file)| !file.is_in(listing, path)) {
+        let (exit, why) = match listing.get(&path) {
+            Some(_) => (Exit::DiskFailed, "is damaged: it has the wrong size"),
+            None => (Exit::NotFound, "is missing"),
+        };
+        return Err(Failure::new(exit, format!("{}/{path} {why}", storage.name()))
+            .hint("the next backup writes it again, if the cluster still has its records"));
+    }
+    let mut topic = SourceTopic {
+        name: topic_name(name)?,
+        cluster_id: snapshot.cluster_id,
+        id: saved.id,
+        replication_factor: declared.replication_factor,
+        config: declared.config.clone(),
+        origin: None,
+        partitions: Vec::new(),
+    };
+    let log = |(number, partition): (u32, &'a SavedPartition)| SavedLog {
+        storage,
+        name: format!("{name}-{number}"),
+        topic_id: saved.id,
+        directory: snapshot::directory(name, saved.id, number),
+        saved: partition,
+        end: partition.next,
+        is_compacted: topic.settings().cleaning().is_some(),
+        cache: Mutex::default(),
+    };
+    let logs: Vec<SavedLog<'a>> = (0..).zip(&saved.partitions).map(log).collect();
+    topic.partitions = logs.iter().map(|log| Some(log.ends())).collect();
+    Ok((topic, logs))
+}
+
+/// Returns whether the files of a partition are in order and cover its offsets. Version 1 omits offsets without records.
+fn is_covered(partition: &SavedPartition, version: u32) -> bool {
+    let SavedPartition { log_start, next, files, .. } = partition;
+    let follows = |end: u64, first: u64| end == first || (version == 1 && end < first);
+    let start = files.first().map_or(*log_start, |file| file.first.min(*log_start));
+    let end = files.iter().try_fold(start, |end, file| {
+        (follows(end, file.first) && file.first < file.next).then_some(file.next)
+    });
+    end.is_some_and(|end| follows(end, *next))
+}
+
+impl<'a> SavedLog<'a> {
+    /// Returns the offsets of the log.
+    pub(super) fn ends(&self) -> PartitionEnds {
+        PartitionEnds {
+            log_start_offset: self.saved.log_start.min(self.end),
+            high_watermark: self.end,
+            leader_epoch: self.saved.leader_epoch,
+        }
+    }
+
+    /// Returns the partition as the snapshot describes it.
+    pub(super) fn saved(&self) -> &'a SavedPartition {
+        self.saved
+    }
+
+    /// Makes the log end before `offset`, unless it ends earlier.
+    pub(super) fn cut(&mut self, offset: u64) {
+        self.end = self.end.min(offset);
+    }
+
+    /// Returns the files that have offsets from `from` to the end of the log.
+    pub(super) fn files_from(&self, from: u64) -> &'a [SavedFile] {
+        let files = &self.saved.files;
+        let first = files.partition_point(|file| file.next <= from);
+        let end =
+            if from < self.end { files.partition_point(|file| file.first < self.end) } else { 0 };
+        files.get(first..end).unwrap_or_default()
+    }
+
+    /// Checks a file down to its records, as the cluster will when it is restored. Finds the first record at or after `until`.
+    pub(super) async fn check(
+        &self,
+        file: &SavedFile,
+        until: Option<i64>,
+    ) -> Result<Checked, Failure> {
+        let (batches, log_start) = (self.load(file).await?, self.saved.log_start);
+        let checked = blocking(move || {
+            batches.into_iter().try_fold(Checked::default(), |mut checked, batch| {
+                checked.records += u64::from(batch.record_count());
+                batch.validate_records(INFLATED_BATCH_BYTES_MAX)?;
+                if let (None, Some(until)) = (checked.cut, until) {
+                    checked.cut = first_at_or_after(&batch, log_start, until)?;
+                }
+                Ok(checked)
+            })
+        });
+        let checked =
+            checked.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        checked.map_err(|error: BatchError| self.damaged(file, &error.to_string()))
+    }
+
+    /// Reads a file and checks its checksum and the order of its batches.
+    async fn load(&self, file: &SavedFile) -> Result<Vec<RecordBatch>, Failure> {
+        let bytes = self.storage.read(&file.path(&self.directory)).await?;
+        let read = blocking(move || (Sha256::digest(&bytes), RecordBatch::split_stored(bytes)));
+        let (sum, batches) =
+            read.await.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        if format!("{sum:x}") != file.sha256 {
+            return Err(self.damaged(file, "its checksum is wrong"));
+        }
+        let batches = batches.map_err(|error| self.damaged(file, &error.to_string()))?;
+        let is_inside = |it: &RecordBatch| file.first < span(it).end && span(it).end <= file.next;
+        if !batches.iter().all(is_inside)
+            || !batches.is_sorted_by(|a, b| span(a).end <= span(b).start)
+        {
+            return Err(self.damaged(file, "its batches are out of order"));
+        }
+        Ok(batches)
+    }
+
+    async fn load_cached(&self, file: &SavedFile) -> Result<Vec<RecordBatch>, Failure> {
+        if let Some((_, batches)) = self.cache.lock().iter().find(|(first, _)| *first == file.first)
+        {
+            return Ok(batches.clone());
+        }
+        // Room is made before the read, so that the bound holds during it too.
+        let excess = (self.cache.lock().len() + 1).saturating_sub(CACHED_FILES_MAX);
+        self.cache.lock().drain(..excess);
+        let batches = self.load(file).await?;
+        self.cache.lock().push_back((file.first, batches.clone()));
+        Ok(batches)
+    }
+
+    fn damaged(&self, file: &SavedFile, why: &str) -> Failure {
+        let (location, path) = (self.storage.name(), file.path(&self.directory));
+        Failure::new(Exit::DiskFailed, format!("{location}/{path} is damaged: {why}")).hint(
+            "`ottla backup create --full` writes it again, if the cluster still has its records",
+        )
+    }
+}
+
+impl Log for SavedLog<'_> {
+    fn name(&self) -> String {
+        self.name.clone()
+    }
+
+    async fn history(&self) -> Result<PartitionHistory, Failure> {
+        let unknown = self.is_compacted.then_some(UNKNOWN_COMPACTION);
+        let compaction = self.saved.compaction.or(unknown).unwrap_or_default();
+        Ok(PartitionHistory {
+            topic_id: self.topic_id,
+            ends: self.ends(),
+            epochs: self.saved.epochs.clone(),
+            compaction_decided: compaction,
+            compaction_applied: compaction,
+        })
+    }
+
+    /// Returns the rest of the file that has the offset, whatever `_bytes_max` says.
+    async fn read(&self, from: u64, _bytes_max: u64) -> Result<Page, Failure> {
+        let log_start = self.ends().log_start_offset;
+        if from < log_start {
+            return Ok(Page { batches: Vec::new(), log_start, next: log_start });
+        }
+        let Some(file) = self.files_from(from).first() else {
+            return Ok(Page { batches: Vec::new(), log_start, next: self.end.max(from) });
+        };
+        let next = file.next.min(self.end);
+        let batches = batch::within(self.load_cached(file).await?, &(from..next));
+        let batches = batches.map_err(|error| self.damaged(file, &error.to_string()))?;
+        Ok(Page { batches, log_start, next })
+    }
+
+    async fn prefetch(&self, from: u64) {
+        if let Some(file) = self.files_from(from).first() {
+            // The read that follows reports a failure.
+            drop(self.load_cached(file).await);
+        }
+    }
+
+    fn release(&self) {
+        self.cache.lock().clear();
+    }
+}
+
+/// Returns the offset of the first record from `log_start` on whose timestamp is `until` or later.
+fn first_at_or_after(
+    batch: &RecordBatch,
+    log_start: u64,
+    until: i64,
+) -> Result<Option<u64>, BatchError> {
+    // Earlier releases stored the header of a compressed batch as its producer wrote it, possibly without a timestamp.
+    if batch.compression() == Compression::None && batch.max_timestamp() < until {
+        return Ok(None);
+    }
+    let mut records = batch::records(batch)?.into_iter();
+    Ok(records.find(|(at, record)| *at >= log_start && record.timestamp >= until).map(|(at, _)| at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::Record;
+
+    #[test]
+    fn a_log_is_cut_before_the_first_readable_record_of_a_time() {
+        let records = [3, 9, 4, 9].map(|timestamp| Record { timestamp, ..Record::default() });
+        let batch = RecordBatch::build(&records, Compression::None).with_base_offset(10);
+        let cut = |log_start, until| first_at_or_after(&batch, log_start, until).unwrap();
+        assert_eq!(
+            [cut(0, 10), cut(0, 9), cut(0, 3), cut(12, 9)],
+            [None, Some(11), Some(10), Some(13)]
+        );
+    }
+
+    #[test]
+    fn only_version_1_may_have_offsets_that_no_file_covers() {
+        let covered = |files: &[(u64, u64)]| {
+            let file = |&(first, next): &(u64, u64)| SavedFile::new(first, next, 0, String::new());
+            let files = files.iter().map(file).collect();
+            let partition =
+                SavedPartition { log_start: 5, next: 20, files, ..SavedPartition::default() };
+            [1, 2].map(|version| is_covered(&partition, version))
+        };
+        assert_eq!(covered(&[(0, 10), (10, 20)]), [true, true]);
+        assert_eq!(covered(&[(10, 20)]), [true, false]);
+        assert_eq!(covered(&[(0, 10)]), [true, false]);
+        assert_eq!(covered(&[(0, 12), (10, 20)]), [false, false]);
+    }
+}

@@ -1,0 +1,259 @@
+//! The document that describes one backup: the cluster's setup, and the files with its records.
+//!
+//! Version 2 adds the leader epochs and the compaction of each partition, the omissions, and file names that include a checksum.
+//! Its files cover a partition without gaps.
+
+use super::storage::{Listing, Storage};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::commands::declaration::Declaration;
+use bytes::Bytes;
+use jiff::{SignedDuration, Timestamp};
+use protocol::api::{CompactionMark, EpochStart, UserCredentials};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+/// The version that is written. A reader refuses later ones.
+pub(super) const VERSION: u32 = 2;
+/// The directory of the snapshots.
+const SNAPSHOTS: &str = "snapshots";
+/// The directory of the records.
+pub(super) const RECORDS: &str = "records";
+/// The resolution of snapshot names.
+const SECOND: SignedDuration = SignedDuration::from_secs(1);
+
+/// The description of one backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    pub(super) version: u32,
+    pub(super) cluster_id: Uuid,
+    /// The start of the backup, in the form of RFC 3339.
+    pub(super) begun: String,
+    /// Whether the backup has everything that the user asked for.
+    pub(super) is_complete: bool,
+    /// The value of `--topics`, if the user asked for a subset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) selection: Option<String>,
+    /// What a finished but incomplete backup lacks, and why.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) omitted: Vec<String>,
+    /// The setup of the cluster, with the offsets of its consumer groups.
+    pub(super) cluster: Declaration,
+    /// The password verifiers and token hashes by user, if the user asked for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) credentials: Option<BTreeMap<String, UserCredentials>>,
+    /// The records, by topic.
+    pub(super) topics: BTreeMap<String, SavedTopic>,
+}
+
+/// The records of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedTopic {
+    pub(super) id: Uuid,
+    /// The partitions, by number.
+    pub(super) partitions: Vec<SavedPartition>,
+}
+
+/// The records of a partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedPartition {
+    /// The first offset that could be read.
+    pub(super) log_start: u64,
+    /// The offset after the last saved one.
+    pub(super) next: u64,
+    /// Whether the partition was saved up to its end. Version 1 does not record this.
+    #[serde(default)]
+    pub(super) is_complete: bool,
+    /// The leader epoch when the partition was last read.
+    #[serde(default)]
+    pub(super) leader_epoch: u64,
+    /// The leader epochs of the saved offsets. Empty for a cluster below feature level 2.
+    #[serde(default)]
+    pub(super) epochs: Vec<EpochStart>,
+    /// The compaction that all files reflect; `None` if it is unknown or changed while they were read.
+    #[serde(default)]
+    pub(super) compaction: Option<CompactionMark>,
+    /// The last batch that compaction had not changed.
+    #[serde(default)]
+    pub(super) last_batch: Option<Fingerprint>,
+    /// The files, by offset.
+    pub(super) files: Vec<SavedFile>,
+}
+
+/// Identifies a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) base_offset: u64,
+    /// The CRC-32C of the batch from its attributes on.
+    pub(super) checksum: u32,
+}
+
+/// A file of record batches, in the format of a Kafka log segment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedFile {
+    /// The first offset that the file covers.
+    pub(super) first: u64,
+    /// The offset after the last one that it covers.
+    pub(super) next: u64,
+    pub(super) bytes: u64,
+    /// The checksum of the file, as `sha256sum` prints it.
+    pub(super) sha256: String,
+    /// The name within the partition's directory. In version 1 it follows from the offsets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+}
+
+impl Snapshot {
+    /// Returns an empty, incomplete snapshot. [`Snapshot::reserve_name`] gives it its time.
+    pub(super) fn new(cluster_id: Uuid, selection: Option<String>) -> Self {
+        Self {
+            version: VERSION,
+            cluster_id,
+            begun: String::new(),
+            is_complete: false,
+            selection,
+            omitted: Vec::new(),
+            cluster: Declaration::default(),
+            credentials: None,
+            topics: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the name: the start time without colons, which some file systems reject.
+    pub(super) fn name(&self) -> String {
+        self.begun.replace(':', "-")
+    }
+
+    /// Writes the snapshot for the first time, under a name that is unused and later than `newest`.
+    pub(super) async fn reserve_name(
+        &mut self,
+        to: &Storage,
+        newest: Option<&str>,
+    ) -> Result<(), Failure> {
+        let newest = newest.and_then(|name| {
+            let (date, time) = name.split_once('T')?;
+            format!("{date}T{}", time.replace('-', ":")).parse::<Timestamp>().ok()
+        });
+        let mut earliest = newest.and_then(|newest| newest.checked_add(SECOND).ok());
+        loop {
+            let now = Timestamp::now();
+            let begun = earliest.map_or(now, |earliest| earliest.max(now));
+            // A longer wait means that a clock was set back. The names must sort by age all the same.
+            sleep(now.duration_until(begun).min(SECOND).unsigned_abs()).await;
+            self.begun = begun.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+            if to.create(&path(&self.name()), self.encode()).await? {
+                return Ok(());
+            }
+            earliest = Timestamp::from_second(begun.as_second() + 1).ok();
+        }
+    }
+
+    /// Replaces the stored snapshot.
+    pub(super) async fn write(&self, to: &Storage) -> Result<(), Failure> {
+        to.write(&path(&self.name()), vec![self.encode()]).await
+    }
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec_pretty(self).expect("keys are strings").into()
+    }
+
+    /// Reads the snapshot of this name. One that cannot be parsed gives [`Exit::DiskFailed`].
+    pub(super) async fn read(from: &Storage, name: &str) -> Result<Self, Failure> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        let bytes = from.read(&path(name)).await?;
+        let unreadable = |why: String| {
+            Failure::new(Exit::DiskFailed, format!("snapshot {name} of {}: {why}", from.name()))
+        };
+        let Versioned { version } =
+            serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        if version > VERSION {
+            return Err(unreadable(format!(
+                "it has version {version}; this release reads up to {VERSION}"
+            )));
+        }
+        serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))
+    }
+
+    /// Returns the names of all snapshots, oldest first.
+    pub(super) async fn names(from: &Storage) -> Result<Vec<String>, Failure> {
+        let name = |path: &str| Some(path.rsplit_once('/')?.1.strip_suffix(".json")?.to_owned());
+        Ok(from.list(SNAPSHOTS).await?.keys().filter_map(|path| name(path)).collect())
+    }
+
+    /// Removes a snapshot, but not its files.
+    pub(super) async fn remove(from: &Storage, name: &str) -> Result<(), Failure> {
+        from.remove(&path(name)).await
+    }
+
+    /// Returns whether the backup has all of a topic.
+    pub(super) fn has_all_of(&self, topic: &SavedTopic) -> bool {
+        self.is_complete || topic.partitions.iter().all(|partition| partition.is_complete)
+    }
+
+    /// Returns the failure of a command that needs a complete backup.
+    pub(super) fn incomplete(&self, exit: Exit) -> Failure {
+        let name = self.name();
+        let message = match self.omitted.as_slice() {
+            [] => format!("backup {name} is not complete: it was interrupted, or is still running"),
+            omitted => {
+                format!("backup {name} is not complete. It lacks:\n  {}", omitted.join("\n  "))
+            }
+        };
+        Failure::new(exit, message)
+    }
+
+    /// Returns each file with its path.
+    pub(super) fn files(&self) -> impl Iterator<Item = (String, &SavedFile)> {
+        self.topics.iter().flat_map(|(name, topic)| topic.files(name))
+    }
+
+    /// Returns the total size of the files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.files().map(|(_, file)| file.bytes).sum()
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("{SNAPSHOTS}/{name}.json")
+}
+
+/// Returns the directory of a partition's files.
+pub(super) fn directory(topic: &str, id: Uuid, partition: u32) -> String {
+    format!("{RECORDS}/{topic}/{id}/{partition}")
+}
+
+impl SavedTopic {
+    /// Returns each file of the topic `name` with its path.
+    pub(super) fn files(&self, name: &str) -> impl Iterator<Item = (String, &SavedFile)> {
+        self.partitions.iter().zip(0..).flat_map(move |(partition, number)| {
+            let directory = directory(name, self.id, number);
+            partition.files.iter().map(move |file| (file.path(&directory), file))
+        })
+    }
+}
+
+impl SavedFile {
+    /// Describes a new file. Kafka's tools take the part of the name before the first dot for the base offset.
+    pub(super) fn new(first: u64, next: u64, bytes: u64, sha256: String) -> Self {
+        let name = format!("{first:020}.{next}.{}.log", sha256.get(..16).unwrap_or_default());
+        Self { first, next, bytes, sha256, name: Some(name) }
+    }
+
+    /// Returns the path of the file.
+    pub(super) fn path(&self, directory: &str) -> String {
+        match &self.name {
+            Some(name) => format!("{directory}/{name}"),
+            None => format!("{directory}/{:020}-{:020}.log", self.first, self.next),
+        }
+    }
+
+    /// Returns whether a listing has the file at `path` with the right size.
+    pub(super) fn is_in(&self, listing: &Listing, path: &str) -> bool {
+        listing.get(path).is_some_and(|listed| listed.bytes == self.bytes)
+    }
+}

@@ -1,0 +1,246 @@
+//! The location of backups: a directory, or a bucket of an S3-compatible service.
+
+use super::s3;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use bytes::Bytes;
+use clap::Args;
+use futures::TryStreamExt;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The address at which a machine of AWS gets the credentials of its role.
+const ROLE_SERVICE: &str = "169.254.169.254";
+/// How long a listing may go without a result, or a delete without an answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(4);
+/// The library stops repeating a request after three minutes. A transfer that failed later than that gets further attempts.
+const SLOW_TRANSFER: (Duration, usize) = (Duration::from_mins(3), 2);
+
+/// The location that a command names.
+#[derive(Debug, Args)]
+pub(super) struct Location {
+    /// A directory, or a bucket; AWS_… variables or an AWS profile give its credentials and endpoint
+    #[arg(value_name = "DIR|s3://BUCKET/PREFIX")]
+    place: String,
+}
+
+/// An open location.
+#[derive(Debug, Clone)]
+pub(super) struct Storage {
+    store: Arc<dyn ObjectStore>,
+    name: String,
+}
+
+/// A file in a listing.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Listed {
+    pub(super) bytes: u64,
+    /// When it was written, in milliseconds since the Unix epoch.
+    pub(super) written_ms: i64,
+}
+
+/// Files by path.
+pub(super) type Listing = BTreeMap<String, Listed>;
+
+impl Location {
+    /// Opens the location. A missing directory is created if `create` is set.
+    pub(super) fn open(&self, create: bool) -> Result<Storage, Failure> {
+        let name = self.place.clone();
+        let in_bucket = name.strip_prefix("s3://").map(|it| it.split_once('/').unwrap_or((it, "")));
+        let store: Arc<dyn ObjectStore> = match in_bucket.filter(|(bucket, _)| !bucket.is_empty()) {
+            Some((bucket, prefix)) => {
+                let named =
+                    |it: Failure| Failure { message: format!("{name}: {}", it.message), ..it };
+                let store = s3::open(bucket).map_err(named)?;
+                match prefix.trim_matches('/') {
+                    "" => Arc::new(store),
+                    prefix => Arc::new(PrefixStore::new(store, prefix)),
+                }
+            }
+            None if looks_like_url(&name) => {
+                let message = format!("{name}: expected a directory or s3://BUCKET/PREFIX");
+                return Err(Failure::new(Exit::Usage, message)
+                    .hint("if this is a directory, write ./ in front of it"));
+            }
+            None => {
+                let path = std::path::Path::new(&name);
+                if create {
+                    fs::create_dir_all(path).map_err(|error| Failure::file(path, &error))?;
+                }
+                let path = fs::canonicalize(path).map_err(|error| Failure::file(path, &error))?;
+                let store = LocalFileSystem::new_with_prefix(path);
+                // A file that a snapshot names must survive a power cut.
+                Arc::new(store.map_err(|error| failure(&name, &error))?.with_fsync(true))
+            }
+        };
+        Ok(Storage { store, name })
+    }
+}
+
+/// Returns whether a name begins with a URL scheme, perhaps mistyped as in `s3:/bucket` or `s3//bucket`.
+fn looks_like_url(name: &str) -> bool {
+    let scheme = name.split_once(":/").map(|(scheme, _)| scheme);
+    let name = name.trim_start().to_ascii_lowercase();
+    scheme.is_some_and(|scheme| scheme.trim_start().chars().all(|c| c.is_ascii_alphanumeric()))
+        || ["s3:", "s3//"].iter().any(|start| name.starts_with(start))
+}
+
+impl Storage {
+    /// Returns the location as the user wrote it.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Writes a file atomically.
+    pub(super) async fn write(&self, path: &str, pieces: Vec<Bytes>) -> Result<(), Failure> {
+        let location = Path::from(path);
+        let put = || self.store.put(&location, pieces.iter().cloned().collect());
+        self.transfer(path, put).await.map(drop)
+    }
+
+    /// Writes a file unless it exists, and returns whether it was written.
+    pub(super) async fn create(&self, path: &str, content: Bytes) -> Result<bool, Failure> {
+        let (location, options) = (Path::from(path), PutMode::Create.into());
+        match self.store.put_opts(&location, content.clone().into(), options).await {
+            Ok(_) => Ok(true),
+            Err(Error::AlreadyExists { .. }) => Ok(false),
+            // Some services and file systems lack conditional writes. Any other cause makes this write fail too.
+            Err(_unsupported) => self.write(path, vec![content]).await.map(|()| true),
+        }
+    }
+
+    /// Reads a whole file.
+    pub(super) async fn read(&self, path: &str) -> Result<Bytes, Failure> {
+        let location = Path::from(path);
+        self.transfer(path, || async { self.store.get(&location).await?.bytes().await }).await
+    }
+
+    async fn transfer<T, F>(&self, path: &str, attempt: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (slow, mut attempts_left) = SLOW_TRANSFER;
+        loop {
+            let began = Instant::now();
+            match attempt().await {
+                Err(Error::Generic { .. }) if began.elapsed() > slow && attempts_left > 0 => {
+                    attempts_left -= 1;
+                }
+                result => return result.map_err(|error| self.failed(path, &error)),
+            }
+        }
+    }
+
+    /// Lists the files below a directory.
+    pub(super) async fn list(&self, directory: &str) -> Result<Listing, Failure> {
+        let (mut found, mut files) =
+            (self.store.list(Some(&Path::from(directory))), Listing::new());
+        while let Some(file) = self.answer(directory, found.try_next()).await? {
+            let ObjectMeta { location, size: bytes, last_modified, .. } = file;
+            let written_ms = last_modified.timestamp_millis();
+            files.insert(location.to_string(), Listed { bytes, written_ms });
+        }
+        Ok(files)
+    }
+
+    /// Removes a file, if it exists.
+    pub(super) async fn remove(&self, path: &str) -> Result<(), Failure> {
+        let delete = async {
+            match self.store.delete(&Path::from(path)).await {
+                Err(Error::NotFound { .. }) => Ok(()),
+                deleted => deleted,
+            }
+        };
+        self.answer(path, delete).await
+    }
+
+    /// Awaits a small request, which need not get the long timeout of a transfer.
+    async fn answer<T>(
+        &self,
+        path: &str,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Failure> {
+        let answered = timeout(ANSWER_TIMEOUT, request).await.map_err(|_elapsed| {
+            let (name, seconds) = (&self.name, ANSWER_TIMEOUT.as_secs());
+            Failure::new(Exit::Unavailable, format!("{name}: no answer within {seconds} s"))
+        })?;
+        answered.map_err(|error| self.failed(path, &error))
+    }
+
+    fn failed(&self, path: &str, error: &Error) -> Failure {
+        failure(&format!("{}/{path}", self.name.trim_end_matches('/')), error)
+    }
+}
+
+fn failure(what: &str, error: &Error) -> Failure {
+    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string));
+    if text.contains(ROLE_SERVICE) {
+        let message =
+            format!("{what}: no S3 credentials were found, and this machine has no AWS role");
+        return Failure::new(Exit::Failed, message).hint(s3::CREDENTIALS_HINT);
+    }
+    let told = between(&text, "Code").zip(between(&text, "Message"));
+    let is_missing = matches!(error, Error::NotFound { .. })
+        || told.is_some_and(|(code, _)| code == "NoSuchBucket");
+    let exit = if is_missing { Exit::NotFound } else { Exit::Failed };
+    let why = match (told, cause.filter(|cause| !text.contains(cause))) {
+        (Some((code, message)), _) => format!("{code}: {message}"),
+        (None, Some(cause)) => format!("{text}: {cause}"),
+        (None, None) => text.clone(),
+    };
+    let failure = Failure::new(exit, format!("{what}: {why}"));
+    if !why.contains("timed out") {
+        return failure;
+    }
+    failure.hint(format!("AWS_TIMEOUT limits each request; the default is {}", s3::REQUEST_TIMEOUT))
+}
+
+/// Returns an element of a service's XML error, which the library quotes in full.
+fn between<'a>(text: &'a str, element: &str) -> Option<&'a str> {
+    let (_, rest) = text.split_once(&format!("<{element}>"))?;
+    Some(rest.split_once(&format!("</{element}>"))?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_a_service_takes_one_line() {
+        let answer = "Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n\
+                      <Error><Code>NoSuchBucket</Code><Message>There is none.</Message></Error>";
+        let error = Error::Generic { store: "S3", source: answer.into() };
+        let failure = failure("s3://logs", &error);
+        assert_eq!(failure.message, "s3://logs: NoSuchBucket: There is none.");
+        assert_eq!(failure.exit, Exit::NotFound);
+    }
+
+    #[test]
+    fn a_missing_role_names_the_variables_for_credentials() {
+        let answer = "Error performing PUT http://169.254.169.254/latest/api/token in 1.0s";
+        let error = Error::Generic { store: "S3", source: answer.into() };
+        let failure = failure("s3://logs", &error);
+        assert!(!failure.message.contains("169.254"), "{}", failure.message);
+        assert!(failure.hint.unwrap().contains("AWS_ACCESS_KEY_ID"));
+    }
+
+    #[test]
+    fn a_mistyped_url_is_not_a_directory() {
+        for name in ["s3:/b/p", "S3://b", "s3:b", "s3//b", "s3://", "gs://b", "https:/b", " s3://b"]
+        {
+            let refused = Location { place: name.to_owned() }.open(false).unwrap_err();
+            assert_eq!(refused.exit, Exit::Usage, "{name}");
+        }
+        for name in ["s3", "s3/backups", "./s3:/b", "/mnt/a:/b", "12:30"] {
+            assert!(!looks_like_url(name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! `ottla backup list` and `verify`, and the choice of a backup that `verify` and `restore` share.
+
+use super::saved::{Checked, SavedLog, open_topic};
+use super::snapshot::{RECORDS, SavedFile, Snapshot};
+use super::storage::{Location, Storage};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Size, counted};
+use crate::cli::table::Table;
+use clap::Args;
+use client::TopicName;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+/// The files that are checked concurrently. Each is in memory meanwhile.
+const FILES_AT_ONCE: usize = 4;
+
+/// Flags of `ottla backup list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    location: Location,
+}
+
+/// Flags of `ottla backup verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    location: Location,
+    /// The backup to check [default: the newest complete one]
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
+}
+
+/// A backup in the list.
+#[derive(Debug, Default, Serialize)]
+struct Listed {
+    snapshot: String,
+    is_complete: bool,
+    topics: usize,
+    bytes: u64,
+    /// The value of `--topics`, if the backup is of a subset.
+    selection: Option<String>,
+    omitted: Vec<String>,
+    /// The reason why the snapshot cannot be read.
+    error: Option<String>,
+}
+
+/// The result of a successful check.
+#[derive(Debug, Serialize)]
+struct Verified {
+    snapshot: String,
+    files: usize,
+    bytes: u64,
+    records: u64,
+}
+
+/// Lists the backups, oldest first.
+pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, Failure> {
+    let from = args.location.open(false)?;
+    let mut all = Vec::new();
+    for snapshot in Snapshot::names(&from).await? {
+        all.push(match Snapshot::read(&from, &snapshot).await {
+            Err(failure) if failure.exit == Exit::DiskFailed => {
+                Listed { snapshot, error: Some(failure.message), ..Listed::default() }
+            }
+            read => {
+                let read = read?;
+                let (topics, bytes) = (read.topics.len(), read.bytes());
+                let Snapshot { is_complete, selection, omitted, .. } = read;
+                Listed { snapshot, is_complete, topics, bytes, selection, omitted, error: None }
+            }
+        });
+    }
+    output.result(&all, |all| {
+        let mut table = Table::new(["SNAPSHOT", "TOPICS", "SIZE", "COMPLETE"]).numbers([1, 2]);
+        for listed in all {
+            let complete = match (listed.is_complete, &listed.selection, listed.omitted.first()) {
+                _ if listed.error.is_some() => "no, unreadable".to_owned(),
+                (true, None, _) => "yes".to_owned(),
+                (true, Some(pattern), _) => format!("yes, for --topics {pattern}"),
+                (false, _, Some(first)) => format!("no, lacks {first}"),
+                (false, _, None) => "no, interrupted or running".to_owned(),
+            };
+            let (topics, size) = (listed.topics.to_string(), Size(listed.bytes).to_string());
+            table.row([listed.snapshot.clone(), topics, size, complete]);
+        }
+        table.lines()
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Makes every check that a restore makes on the backup itself.
+pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, Failure> {
+    let from = args.location.open(false)?;
+    let snapshot = choose(&from, args.snapshot.as_deref(), &[], output).await?;
+    if !snapshot.is_complete {
+        return Err(snapshot.incomplete(Exit::Failed));
+    }
+    let (listing, mut logs) = (from.list(RECORDS).await?, Vec::new());
+    for name in topic_names(&snapshot) {
+        logs.extend(open_topic((&from, &listing), &snapshot, name)?.1);
+    }
+    snapshot.cluster.commits()?;
+    let files: Vec<_> =
+        logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
+    let records = check_files(&files, None, output).await?.iter().map(|it| it.records).sum();
+    let read = Verified {
+        snapshot: snapshot.name(),
+        files: files.len(),
+        bytes: snapshot.bytes(),
+        records,
+    };
+    output.done(&read, |read| {
+        let (files, records) = (counted(read.files, "file"), counted(read.records, "record"));
+        format!("backup {} is complete and intact: {files}, {records}", read.snapshot)
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Returns the topics of a backup. Version 1 also lists the settings of topics that were deleted while it was written.
+pub(super) fn topic_names(snapshot: &Snapshot) -> Vec<&str> {
+    let declared = snapshot.cluster.topics.keys().filter(|_| snapshot.version > 1);
+    let mut names: Vec<&str> = declared.chain(snapshot.topics.keys()).map(String::as_str).collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// Reads and checks files, and returns what was found in each.
+pub(super) async fn check_files(
+    files: &[(&SavedLog<'_>, &SavedFile)],
+    until: Option<i64>,
+    output: &Output,
+) -> Result<Vec<Checked>, Failure> {
+    let (all, mut read) = (files.iter().map(|(_, file)| file.bytes).sum(), 0);
+    let bar = output.spinner("checking");
+    let checks = stream::iter(files).map(|(log, file)| async move {
+        log.check(file, until).await.map(|checked| (checked, file.bytes))
+    });
+    let checked = checks.buffered(FILES_AT_ONCE).map_ok(|(checked, bytes)| {
+        read += bytes;
+        bar.set_message(format!("checked {} of {}", Size(read), Size(all)));
+        checked
+    });
+    let checked = checked.try_collect().await;
+    bar.finish_and_clear();
+    checked
+}
+
+/// Returns the backup of this name, or else the newest complete one.
+///
+/// A backup of a subset is chosen only if it has all of `topics`, or if there is no backup of the whole cluster.
+pub(super) async fn choose(
+    from: &Storage,
+    name: Option<&str>,
+    topics: &[TopicName],
+    output: &Output,
+) -> Result<Snapshot, Failure> {
+    let snapshot = match name {
+        Some(name) => Snapshot::read(from, name).await?,
+        None => newest(from, topics, output).await?,
+    };
+    if snapshot.version == 1 {
+        output.warn(format!(
+            "backup {} has format 1, which cannot show that it is free of deleted keys, of records \
+             that `ottla recover` replaced, and of omitted topics",
+            snapshot.name()
+        ));
+    }
+    if let Some(pattern) = snapshot.selection.as_ref().filter(|_| topics.is_empty()) {
+        output.note(format!("backup {} has only the topics that match {pattern}", snapshot.name()));
+    }
+    Ok(snapshot)
+}
+
+async fn newest(
+    from: &Storage,
+    topics: &[TopicName],
+    output: &Output,
+) -> Result<Snapshot, Failure> {
+    let mut subset = None;
+    for name in Snapshot::names(from).await?.iter().rev() {
+        let hinted = |failure: Failure| failure.hint("--snapshot names an earlier backup");
+        let snapshot = Snapshot::read(from, name).await.map_err(hinted)?;
+        let has_topics = topics.iter().all(|topic| snapshot.topics.contains_key(topic.as_str()));
+        if !snapshot.is_complete {
+            output.warn(format!("skipped the newer backup {name}, which is not complete"));
+        } else if snapshot.selection.is_none() || (has_topics && !topics.is_empty()) {
+            return Ok(snapshot);
+        } else {
+            subset.get_or_insert(snapshot);
+        }
+    }
+    subset.ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("{} has no complete backup", from.name()))
+    })
+}

@@ -1,0 +1,193 @@
+//! `ottla broker`: lists, drains, decommissions and removes brokers.
+
+use super::moves::{
+    DryRun, Wait, await_leader_changes, await_moves, leader_changes, planned, show_plan,
+};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::table::Table;
+use clap::{Args, Subcommand};
+use client::{Client, MovePlan};
+use protocol::api::{BrokerView, PartitionView};
+use std::time::Duration;
+use tokio::time::interval;
+
+/// The polling interval while waiting for a decommissioned broker to be removed.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The subcommands of `ottla broker`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BrokerCommand {
+    /// List the brokers and their states
+    #[command(visible_alias = "ls")]
+    List,
+    /// Move leadership off a broker and stop placing new replicas on it, before a temporary shutdown
+    Drain(StateArgs),
+    /// Return a drained broker to normal service
+    Undrain(StateArgs),
+    /// Move all replicas of a broker, running or not, to other brokers, then remove it permanently
+    Decommission(DecommissionArgs),
+    /// Move all replicas of a broker to a replacement broker, then remove it permanently
+    Replace(ReplaceArgs),
+    /// Cancel a decommission; replicas that have already moved are not moved back
+    Recommission(StateArgs),
+    /// Permanently remove a broker that is unreachable and has no replicas
+    #[command(visible_alias = "rm")]
+    Remove(BrokerArgs),
+}
+
+/// The broker that a command applies to.
+#[derive(Debug, Args)]
+pub(crate) struct BrokerArgs {
+    /// The id of the broker
+    broker: u64,
+}
+
+/// Flags of `ottla broker decommission`.
+#[derive(Debug, Args)]
+pub(crate) struct DecommissionArgs {
+    /// The id of the broker
+    broker: u64,
+    /// Skip the confirmation prompt, which appears only on a terminal
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
+}
+
+/// Flags of `ottla broker replace`.
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    #[command(flatten)]
+    old: DecommissionArgs,
+    /// The id of the replacement broker
+    #[arg(long, value_name = "BROKER")]
+    with: u64,
+}
+
+/// Flags of `ottla broker drain`, `undrain` and `recommission`.
+#[derive(Debug, Args)]
+pub(crate) struct StateArgs {
+    /// The id of the broker
+    broker: u64,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
+}
+
+/// Runs an `ottla broker` subcommand.
+pub(crate) async fn run(
+    command: BrokerCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        BrokerCommand::List => {
+            output.result(&client.cluster().await?.brokers, |brokers| table(brokers))?;
+        }
+        BrokerCommand::Drain(args) => set(args, "draining", successor, client, output).await?,
+        BrokerCommand::Undrain(args) | BrokerCommand::Recommission(args) => {
+            set(args, "active", if_preferred, client, output).await?;
+        }
+        BrokerCommand::Remove(BrokerArgs { broker }) => {
+            client.remove_broker(broker).await?;
+            output.deleted(&[&format!("broker {broker}")])?;
+        }
+        BrokerCommand::Decommission(args) => decommission(args, None, client, output).await?,
+        BrokerCommand::Replace(ReplaceArgs { old, with }) => {
+            decommission(old, Some(with), client, output).await?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns the replica that takes over if `broker` leads the partition. Returns `None` if `broker` is not the leader or
+/// has the only replica.
+fn successor(broker: u64, partition: &PartitionView) -> Option<u64> {
+    let next = partition.replicas.iter().copied().find(|replica| *replica != broker);
+    next.filter(|_| partition.leader == Some(broker))
+}
+
+/// Returns `broker` if it is the preferred leader of the partition.
+fn if_preferred(broker: u64, partition: &PartitionView) -> Option<u64> {
+    partition.replicas.first().copied().filter(|preferred| *preferred == broker)
+}
+
+/// Sets the state of a broker. `leader` returns the leader that a partition should have as a result, or `None` if the
+/// partition is unaffected.
+async fn set(
+    StateArgs { broker, wait, plan }: StateArgs,
+    state: &str,
+    leader: fn(u64, &PartitionView) -> Option<u64>,
+    client: &Client,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let due = |partition: &PartitionView| leader(broker, partition);
+    if plan.dry_run {
+        if !client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
+            return Err(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
+        }
+        output.result(&leader_changes(client, None, &due).await?, |changes| {
+            if changes.is_empty() { "no leader would change".to_owned() } else { planned(changes) }
+        })?;
+        return Ok(());
+    }
+    output.done(&client.set_broker_state(broker, state).await?, told)?;
+    if wait.wait {
+        await_leader_changes(client, output, None, &due).await?;
+    }
+    Ok(())
+}
+
+fn told(view: &BrokerView) -> String {
+    format!("broker {} is {}", view.id, view.state)
+}
+
+async fn decommission(
+    args: DecommissionArgs,
+    successor: Option<u64>,
+    client: &Client,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let DecommissionArgs { broker, yes, wait, plan } = args;
+    if plan.dry_run {
+        let plan = MovePlan { away_from: vec![broker], to: successor, ..MovePlan::default() };
+        return show_plan(plan, client, output).await;
+    }
+    let question = format!("Move all replicas off broker {broker} and remove it permanently?");
+    output.confirm(yes, &question).await?;
+    let view = client.decommission(broker, successor).await?;
+    output.done(&view, told)?;
+    if !wait.wait {
+        return Ok(());
+    }
+    output.flush()?;
+    let mut looks = interval(LOOK_EVERY);
+    while client.cluster().await?.brokers.iter().any(|view| view.id == broker) {
+        await_moves(client, output, |moving| moving.from.contains(&broker)).await?;
+        looks.tick().await;
+    }
+    output.note(format!("broker {broker} was removed"));
+    Ok(())
+}
+
+fn table(brokers: &[BrokerView]) -> String {
+    let titles = ["BROKER", "HTTP", "RACK", "VERSION", "ANSWERS", "STATE", "REPLICAS"];
+    let mut table = Table::new(titles).numbers([0, 6]);
+    for broker in brokers {
+        table.row([
+            broker.id.to_string(),
+            broker.http.clone(),
+            broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            broker.version.clone().unwrap_or_else(|| "-".to_owned()),
+            if broker.alive { "yes" } else { "no" }.to_owned(),
+            broker.state.clone(),
+            broker.replicas.to_string(),
+        ]);
+    }
+    table.lines()
+}

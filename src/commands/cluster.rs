@@ -1,0 +1,293 @@
+//! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade finalization.
+
+use super::declaration::{self, ApplyArgs, ExportArgs};
+use super::moves::{Wait, await_moves, planned};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, GREEN, Output, RED};
+use crate::cli::table::Table;
+use clap::{Args, Subcommand};
+use client::Client;
+use protocol::api::{ClusterView, HealthView, StopView};
+use std::io;
+use std::time::Duration;
+
+/// The polling interval of `--watch`.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// The subcommands of `ottla cluster`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Check the health of the cluster; if it is unhealthy, print the reasons and exit with code 7
+    Health(HealthArgs),
+    /// Show the cluster id, the brokers and their versions
+    Info,
+    /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
+    SafeToStop(StopArgs),
+    /// Move replicas to less loaded brokers; the cluster also does this automatically when it is stable
+    Balance(BalanceArgs),
+    /// Print the cluster's topics, users, ACLs and quotas, for `apply` or for version control
+    Export(ExportArgs),
+    /// Change the cluster to match a file in the format that `export` prints
+    Apply(ApplyArgs),
+    /// Finalize an upgrade once every broker runs the new version; this rules out a downgrade
+    Finalize,
+}
+
+/// Flags of `ottla cluster health`.
+#[derive(Debug, Args)]
+pub(crate) struct HealthArgs {
+    /// Check every second and print each change
+    #[arg(long, short)]
+    watch: bool,
+    #[command(flatten)]
+    until: Until,
+}
+
+/// The `--exit-when-healthy` flag.
+#[derive(Debug, Args)]
+struct Until {
+    /// Check repeatedly until the cluster is healthy or --timeout expires
+    #[arg(long, short, conflicts_with = "watch")]
+    exit_when_healthy: bool,
+}
+
+/// Flags of `ottla cluster safe-to-stop`.
+#[derive(Debug, Args)]
+pub(crate) struct StopArgs {
+    /// The id of the broker
+    broker: u64,
+    /// Check every second until the broker can be stopped or --timeout expires
+    #[arg(long, short)]
+    wait: bool,
+}
+
+/// Flags of `ottla cluster balance`.
+#[derive(Debug, Args)]
+pub(crate) struct BalanceArgs {
+    /// Show the planned moves without starting them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// Runs an `ottla cluster` subcommand.
+pub(crate) async fn run(
+    command: ClusterCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        ClusterCommand::Info => {
+            output.result(&client.cluster().await?, brokers)?;
+            Ok(Exit::Done)
+        }
+        ClusterCommand::SafeToStop(args) => safe_to_stop(args, client, output).await,
+        ClusterCommand::Balance(BalanceArgs { dry_run, wait }) => {
+            let moves = client.balance(dry_run).await?;
+            output.done(&moves, |moves| planned(moves))?;
+            if wait.wait {
+                output.flush()?;
+                await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name))
+                    .await?;
+            }
+            Ok(Exit::Done)
+        }
+        ClusterCommand::Export(args) => declaration::export(&args, client, output).await,
+        ClusterCommand::Apply(args) => declaration::apply(&args, client, output).await,
+        ClusterCommand::Finalize => {
+            output.result(&client.finalize().await?, finalized)?;
+            Ok(Exit::Done)
+        }
+        ClusterCommand::Health(args) if args.until.exit_when_healthy => {
+            let bar = output.spinner("waiting until the cluster is healthy");
+            let health = until_healthy(client).await;
+            bar.finish_and_clear();
+            let health = health?;
+            tell(&health, output)?;
+            Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
+        }
+        ClusterCommand::Health(args) if args.watch => watch(client, output).await,
+        ClusterCommand::Health(_) => {
+            let health = client.health().await?;
+            tell(&health, output)?;
+            Ok(if health.healthy { Exit::Done } else { Exit::Unhealthy })
+        }
+    }
+}
+
+async fn safe_to_stop(
+    args: StopArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let bar = output.spinner("waiting until the broker can be stopped");
+    let deadline = tokio::time::Instant::now() + client.timeout();
+    let mut every = tokio::time::interval(WATCH_EVERY);
+    let view = loop {
+        every.tick().await;
+        let view = client.safe_to_stop(args.broker).await?;
+        if view.safe || !args.wait || tokio::time::Instant::now() >= deadline {
+            break view;
+        }
+    };
+    bar.finish_and_clear();
+    output.result(&view, stopping)?;
+    Ok(if view.safe { Exit::Done } else { Exit::Unhealthy })
+}
+
+fn stopping(view: &StopView) -> String {
+    let broker = view.broker;
+    let mut lines = if view.safe {
+        vec![format!("broker {broker} can be stopped")]
+    } else {
+        vec![format!("broker {broker} cannot be stopped safely: {}", listed(&view.in_the_way))]
+    };
+    if !view.unavailable.is_empty() {
+        let (count, has) = match view.unavailable.len() {
+            1 => ("1 partition".to_owned(), "its only replica"),
+            count => (format!("{count} partitions"), "their only replica"),
+        };
+        let names = some_of(&view.unavailable);
+        lines.push(format!(
+            "while it is stopped, {count} with {has} on this broker will be unavailable: {names}"
+        ));
+    }
+    lines.join("\n")
+}
+
+/// Prints the health of the cluster each time it changes, until Ctrl-C.
+async fn watch(client: &Client, output: &mut Output) -> Result<Exit, Failure> {
+    let mut told = None;
+    let mut every = tokio::time::interval(WATCH_EVERY);
+    loop {
+        every.tick().await;
+        let health = client.health().await.map_err(|error| error.to_string());
+        if told.as_ref() == Some(&health) {
+            continue;
+        }
+        match &health {
+            Ok(health) => tell(health, output)?,
+            Err(message) => output.note(message),
+        }
+        output.flush()?;
+        told = Some(health);
+    }
+}
+
+/// Polls until the cluster is healthy or the timeout expires. Retries after errors, because the cluster may still be
+/// starting.
+async fn until_healthy(client: &Client) -> Result<HealthView, Failure> {
+    let deadline = tokio::time::Instant::now() + client.timeout();
+    let mut every = tokio::time::interval(WATCH_EVERY / 4);
+    loop {
+        every.tick().await;
+        let health = client.health().await;
+        let late = tokio::time::Instant::now() >= deadline;
+        match health {
+            Ok(health) if health.healthy || late => return Ok(health),
+            Err(error) if late => return Err(error.into()),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+fn tell(health: &HealthView, output: &mut Output) -> io::Result<()> {
+    if output.format() == Format::Json {
+        return output.json(health);
+    }
+    let (colour, word) = if health.healthy { (GREEN, "healthy") } else { (RED, "not healthy") };
+    output.painted_line(colour, word)?;
+    for reason in &health.reasons {
+        output.line(format!("  {reason}"))?;
+    }
+    for warning in &health.warnings {
+        output.line(format!("  warning: {warning}"))?;
+    }
+    output.line(report(health))
+}
+
+fn report(health: &HealthView) -> String {
+    let controller = health.controller.map_or("none".to_owned(), |id| id.to_string());
+    let down: Vec<String> = health.nodes_down.iter().map(u64::to_string).collect();
+    [
+        ("controller", controller),
+        ("brokers down", listed(&down)),
+        ("leaderless partitions", listed(&health.leaderless)),
+        ("partitions without a quorum", listed(&health.without_quorum)),
+        ("under-replicated partitions", listed(&health.under_replicated)),
+        ("stopped or damaged replicas", listed(&health.broken)),
+        ("replicas with lost entries", listed(&health.lost)),
+    ]
+    .map(|(title, value)| format!("{title:<28} {value}"))
+    .join("\n")
+}
+
+/// Formats the number of names, followed by the first few of them.
+fn listed(names: &[String]) -> String {
+    match names.len() {
+        0 => "0".to_owned(),
+        count => format!("{count} ({})", some_of(names)),
+    }
+}
+
+/// Joins as many names as fit on a line.
+fn some_of(names: &[String]) -> String {
+    const SHOWN_MAX: usize = 8;
+    let shown: Vec<&str> = names.iter().take(SHOWN_MAX).map(String::as_str).collect();
+    let more = if names.len() > SHOWN_MAX { ", …" } else { "" };
+    format!("{}{more}", shown.join(", "))
+}
+
+fn finalized(cluster: &ClusterView) -> String {
+    format!(
+        "the cluster is at feature level {}, which all of its brokers support",
+        cluster.feature_level
+    )
+}
+
+fn brokers(cluster: &ClusterView) -> String {
+    let titles = ["BROKER", "HTTP", "PEERS", "RACK", "VERSION", "STATE", "ROLE"];
+    let mut table = Table::new(titles).numbers([0]);
+    for broker in &cluster.brokers {
+        let role = if cluster.controller == Some(broker.id) { "controller" } else { "" };
+        table.row([
+            broker.id.to_string(),
+            broker.http.clone(),
+            broker.peer.clone(),
+            broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            broker.version.clone().unwrap_or_else(|| "-".to_owned()),
+            if broker.alive { "up" } else { "down" }.to_owned(),
+            role.to_owned(),
+        ]);
+    }
+    let (id, level) = (cluster.cluster_id, cluster.feature_level);
+    format!("cluster {id}, feature level {level}\n\n{}", table.lines())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lists_are_cut_but_counted() {
+        assert_eq!(listed(&[]), "0");
+        let names: Vec<String> = (0..10).map(|p| format!("t-{p}")).collect();
+        assert_eq!(listed(&names), "10 (t-0, t-1, t-2, t-3, t-4, t-5, t-6, t-7, …)");
+    }
+    #[test]
+    fn partitions_that_are_only_on_a_broker_are_told_before_it_is_stopped() {
+        let view = StopView {
+            broker: 2,
+            safe: true,
+            in_the_way: Vec::new(),
+            unavailable: vec!["t-0".to_owned(), "t-4".to_owned()],
+        };
+        assert_eq!(
+            stopping(&view),
+            "broker 2 can be stopped\nwhile it is stopped, 2 partitions with their only replica \
+             on this broker will be unavailable: t-0, t-4"
+        );
+    }
+}

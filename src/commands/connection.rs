@@ -1,0 +1,131 @@
+//! Selects the cluster and the credentials for a command. Flags take precedence over environment variables, which take
+//! precedence over the current context.
+
+use super::context::{Context, Contexts};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use clap::Args;
+use client::{Client, Security, address};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The default broker address.
+const SERVER: &str = "127.0.0.1:8080";
+
+/// The flags that specify how to connect to a cluster.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct Connection {
+    /// Broker addresses; one is enough to discover the others [default: the context's, or 127.0.0.1:8080]
+    #[arg(
+        long,
+        global = true,
+        display_order = 900,
+        env = "OTTLA_SERVER",
+        value_name = "HOST:PORT"
+    )]
+    #[arg(value_delimiter = ',', value_parser = server_address)]
+    pub(crate) server: Vec<String>,
+    /// CA certificate for verifying the brokers; enables TLS
+    #[arg(long, global = true, display_order = 900, env = "OTTLA_CA", value_name = "PATH")]
+    pub(crate) ca: Option<PathBuf>,
+    /// File that contains NAME:PASSWORD, or a client certificate NAME.crt with NAME.key in the same directory
+    #[arg(
+        long,
+        global = true,
+        display_order = 900,
+        env = "OTTLA_CREDENTIALS",
+        value_name = "PATH"
+    )]
+    pub(crate) credentials: Option<PathBuf>,
+    /// Saved context to use instead of the current one; see `ottla context add`
+    #[arg(long, global = true, display_order = 900, env = "OTTLA_CONTEXT", value_name = "NAME")]
+    context: Option<String>,
+}
+
+/// Parses `host:port`, `https://host:port` or `http://host:port`. An explicit `http://` allows a password to be sent
+/// unencrypted.
+fn server_address(text: &str) -> Result<String, String> {
+    let bare = address(text)?;
+    let scheme = text.trim_start().split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+    Ok(scheme.map_or(bare.clone(), |scheme| format!("{scheme}://{bare}")))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(|error| Failure::file(path, &error))
+}
+
+fn user(path: &Path) -> Result<(String, String), Failure> {
+    let text = String::from_utf8(read(path)?).unwrap_or_default();
+    Security::user_of(&text).ok_or_else(|| {
+        let message = format!("{} must contain one line NAME:PASSWORD", path.display());
+        Failure::new(Exit::Usage, message)
+    })
+}
+
+/// Reads a certificate and the `.key` file of the same name, and concatenates them.
+fn certificate(path: &Path) -> Result<Vec<u8>, Failure> {
+    Ok([read(path)?, read(&path.with_extension("key"))?].join(&b'\n'))
+}
+
+/// Returns a client for a second cluster. `name` is a saved context or a comma-separated list of broker addresses.
+pub(crate) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
+    let noted = match Contexts::read()?.named(name) {
+        Ok(noted) => noted.clone(),
+        Err(unknown) => {
+            let server = name.split(',').map(server_address).collect::<Result<_, _>>();
+            let server = server.map_err(|why| Failure {
+                exit: Exit::Usage,
+                ..unknown.and(Failure::new(Exit::Usage, why))
+            })?;
+            Context { server, ..Context::default() }
+        }
+    };
+    let Context { server, ca, credentials } = noted;
+    Connection { server, ca, credentials, context: None }.client(timeout)
+}
+
+impl Connection {
+    /// Returns these flags with missing values filled in from the context. An explicit `--server` disables the current
+    /// context, but not one selected with `--context`.
+    pub(crate) fn resolved(&self) -> Result<Self, Failure> {
+        let noted = match &self.context {
+            Some(name) => Contexts::read()?.named(name)?.clone(),
+            None if self.server.is_empty() => {
+                Contexts::read()?.current().cloned().unwrap_or_default()
+            }
+            None => Context::default(),
+        };
+        let mut server = self.server.clone();
+        if server.is_empty() {
+            server = noted.server;
+        }
+        if server.is_empty() {
+            server = vec![SERVER.to_owned()];
+        }
+        Ok(Self {
+            server,
+            ca: self.ca.clone().or(noted.ca),
+            credentials: self.credentials.clone().or(noted.credentials),
+            context: self.context.clone(),
+        })
+    }
+
+    /// Returns the values of the flags and their environment variables, ignoring any context.
+    pub(crate) fn given(&self) -> Context {
+        let Self { server, ca, credentials, .. } = self.clone();
+        Context { server, ca, credentials }
+    }
+
+    /// Creates a client with these addresses and credentials.
+    pub(crate) fn client(&self, timeout: Duration) -> Result<Client, Failure> {
+        let credentials = self.credentials.as_deref();
+        let certified = credentials.filter(|path| path.extension().is_some_and(|it| it == "crt"));
+        let security = Security {
+            authority: self.ca.as_deref().map(read).transpose()?,
+            user: credentials.filter(|_| certified.is_none()).map(user).transpose()?,
+            certificate: certified.map(certificate).transpose()?,
+        };
+        Ok(Client::secured(&self.server, timeout, &security)?)
+    }
+}

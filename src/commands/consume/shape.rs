@@ -1,0 +1,178 @@
+//! The format string for text output of records, with the `%` and `\` escapes of `rpk` and `kcat`.
+
+use super::clock;
+use crate::cli::escapes;
+use crate::cli::output::Output;
+use crate::cli::record::Printed;
+use server::security::terminal::{escape_bytes, escape_line, escape_text};
+use std::borrow::Cow;
+use std::io::{self, Write as _};
+use std::str::FromStr;
+
+/// A parsed format string.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Shape(Vec<Piece>);
+
+/// The default format is the value followed by a newline.
+impl Default for Shape {
+    fn default() -> Self {
+        Self(vec![Piece::Value, Piece::Char('\n')])
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Piece {
+    Char(char),
+    Topic,
+    Partition,
+    Offset,
+    Key,
+    KeyBytes,
+    Value,
+    ValueBytes,
+    TimestampMs,
+    Time,
+    Headers,
+    HeaderCount,
+}
+
+impl FromStr for Shape {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut pieces = Vec::new();
+        let mut chars = text.chars();
+        while let Some(char) = chars.next() {
+            pieces.push(match char {
+                '%' => escape(chars.next())?,
+                '\\' => Piece::Char(escapes::letter(chars.next())?),
+                other => Piece::Char(other),
+            });
+        }
+        Ok(Self(pieces))
+    }
+}
+
+fn escape(letter: Option<char>) -> Result<Piece, String> {
+    Ok(match letter {
+        Some('%') => Piece::Char('%'),
+        Some('t') => Piece::Topic,
+        Some('p') => Piece::Partition,
+        Some('o') => Piece::Offset,
+        Some('k') => Piece::Key,
+        Some('K') => Piece::KeyBytes,
+        Some('v') => Piece::Value,
+        Some('V') => Piece::ValueBytes,
+        Some('T') => Piece::TimestampMs,
+        Some('d') => Piece::Time,
+        Some('h') => Piece::Headers,
+        Some('H') => Piece::HeaderCount,
+        Some(other) => return Err(format!("unknown escape %{other}")),
+        None => return Err("the format ends with a lone %".to_owned()),
+    })
+}
+
+impl Shape {
+    /// Prints a record: byte for byte into a file or a pipe, and escaped on a terminal.
+    pub(super) fn print(&self, record: &impl Printed, output: &mut Output) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        self.write(&mut bytes, record, output.is_terminal());
+        output.bytes(&bytes)
+    }
+
+    /// Appends a formatted record to `to`. A null key or value produces no output.
+    fn write(&self, to: &mut Vec<u8>, record: &impl Printed, is_terminal: bool) {
+        let data = |to: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
+            if is_terminal {
+                to.write_all(escape_bytes(bytes, escape).as_bytes())
+            } else {
+                to.write_all(bytes)
+            }
+        };
+        for piece in &self.0 {
+            let written = match *piece {
+                Piece::Char(char) => write!(to, "{char}"),
+                Piece::Topic => write!(to, "{}", record.topic()),
+                Piece::Partition => write!(to, "{}", record.partition()),
+                Piece::Offset => write!(to, "{}", record.offset()),
+                Piece::Key => data(to, record.key().unwrap_or_default(), escape_line),
+                Piece::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
+                Piece::Value => data(to, record.value().unwrap_or_default(), escape_text),
+                Piece::ValueBytes => write!(to, "{}", record.value().unwrap_or_default().len()),
+                Piece::TimestampMs => write!(to, "{}", record.timestamp()),
+                Piece::Time => write!(to, "{}", clock::shown(record.timestamp())),
+                Piece::Headers => data(to, &headers(record), escape_line),
+                Piece::HeaderCount => write!(to, "{}", record.headers().count()),
+            };
+            written.expect("writing to a Vec cannot fail");
+        }
+    }
+}
+
+/// Formats the headers of a record as `name=value,name=value`.
+fn headers(record: &impl Printed) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (name, value) in record.headers() {
+        if !bytes.is_empty() {
+            bytes.push(b',');
+        }
+        bytes.extend_from_slice(name.as_bytes());
+        bytes.push(b'=');
+        bytes.extend_from_slice(value.unwrap_or_default());
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::record::InBatch;
+    use protocol::batch::{BatchBuilder, Compression, RecordRef};
+    use protocol::{PartitionId, TopicName};
+
+    /// Runs `check` on a record with the key `key`, the given value and one header.
+    fn with_record<T>(value: Option<&[u8]>, check: impl FnOnce(&RecordRef<'_>) -> T) -> T {
+        let mut builder = BatchBuilder::new();
+        let header: &[u8] = b"web";
+        builder.push(1_700_000_000_123, Some(b"key"), value, [("source", Some(header))]);
+        let records = builder.finish(Compression::None).decode(0).unwrap();
+        check(&records.iter().next().unwrap().unwrap())
+    }
+
+    fn printed(shape: &str, value: Option<&[u8]>) -> String {
+        let (shape, topic) = (shape.parse::<Shape>().unwrap(), TopicName::new("t").unwrap());
+        let mut bytes = Vec::new();
+        with_record(value, |record| {
+            shape.write(
+                &mut bytes,
+                &InBatch { topic: &topic, partition: PartitionId(4), record },
+                false,
+            );
+        });
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn every_escape_prints_its_part() {
+        for (shape, expected) in [
+            ("%v\\n", "value\n"),
+            ("%t/%p/%o", "t/4/0"),
+            ("%k=%v", "key=value"),
+            ("%K %V %H", "3 5 1"),
+            ("%h", "source=web"),
+            ("%T", "1700000000123"),
+            ("%d", "2023-11-14T22:13:20.123Z"),
+            ("100%%\\t\\\\", "100%\t\\"),
+        ] {
+            assert_eq!(printed(shape, Some(b"value")), expected, "{shape}");
+        }
+        assert_eq!(printed("[%v]", None), "[]");
+    }
+
+    #[test]
+    fn wrong_escapes_are_named() {
+        for (shape, why) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
+            assert!(shape.parse::<Shape>().unwrap_err().contains(why), "{shape}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Compares the records of a copy with those of its source. Either side may have lost records to compaction or retention.
+
+use super::log::{Cursor, Log};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use bytes::Bytes;
+use protocol::batch::Record;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use tokio::sync::Semaphore;
+
+/// The offsets at the end of a copy that are compared first. Without a common record, the window grows by this factor.
+const WINDOW: u64 = 16;
+/// The bytes of keys that a search for deleted keys holds. Beyond it, the keys are split over several passes.
+const KEYS_BYTES_MAX: usize = 64 << 20;
+/// The memory that a key takes in a map, apart from its bytes.
+const KEY_OVERHEAD_BYTES: usize = 96;
+/// The most parts into which the keys are split.
+const PASSES_MAX: u32 = 256;
+
+/// One search at a time, so that [`KEYS_BYTES_MAX`] bounds the process.
+static SEARCH: Semaphore = Semaphore::const_new(1);
+
+/// The result of comparing the last records that two logs have in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The logs have different records at this offset.
+    Differs(u64),
+    /// The source has the last record of the copy.
+    LastMatches,
+    /// The source has an earlier record of the copy, and has removed the later ones.
+    EarlierMatches,
+    /// No offset has a record in both logs.
+    NothingInCommon,
+}
+
+/// Compares the last records in `overlap` that both logs have.
+pub(super) async fn last_records(
+    source: &impl Log,
+    copy: &impl Log,
+    overlap: Range<u64>,
+) -> Result<Evidence, Failure> {
+    let (mut end, mut width, mut last) = (overlap.end, WINDOW, None);
+    while end > overlap.start {
+        let window = end.saturating_sub(width).max(overlap.start)..end;
+        let mut theirs = Cursor::new(source, window.clone());
+        let mut ours = Cursor::new(copy, window.clone());
+        let mut matched = None;
+        while let Some((offset, record)) = ours.next().await? {
+            last = last.max(Some(offset));
+            match theirs.seek(offset).await? {
+                Some((_, original)) if *original != record => return Ok(Evidence::Differs(offset)),
+                Some(_) => matched = Some(offset),
+                None => {}
+            }
+        }
+        if matched.is_some() {
+            return Ok(if matched == last {
+                Evidence::LastMatches
+            } else {
+                Evidence::EarlierMatches
+            });
+        }
+        (end, width) = (window.start, width.saturating_mul(WINDOW));
+    }
+    Ok(Evidence::NothingInCommon)
+}
+
+/// Returns the offset of the first record in a range of a log.
+pub(super) async fn first_offset(
+    log: &impl Log,
+    range: Range<u64>,
+) -> Result<Option<u64>, Failure> {
+    Ok(Cursor::new(log, range).next().await?.map(|(offset, _)| offset))
+}
+
+/// Returns a tombstone for each key that has a value in the `copied` range of the copy, and no record at all in the source.
+///
+/// The source has deleted these keys and has since removed their tombstones too.
+pub(super) async fn missed_tombstones(
+    source: &impl Log,
+    copy: &impl Log,
+    copied: Range<u64>,
+) -> Result<Vec<Record>, Failure> {
+    let _turn = SEARCH.acquire().await;
+    let (mut tombstones, mut bytes) = (Vec::new(), 0);
+    // A part is the keys whose checksum leaves this remainder for this modulus.
+    let mut parts = vec![(0, 1)];
+    while let Some((remainder, modulus)) = parts.pop() {
+        let is_in_part = |key: &[u8]| crc32c::crc32c(key) % modulus == remainder;
+        match deleted_keys(source, copy, copied.clone(), is_in_part).await? {
+            Some(keys) if bytes + keys.bytes <= KEYS_BYTES_MAX => {
+                bytes += keys.bytes;
+                tombstones.extend(keys.times.into_iter().map(|(key, timestamp)| Record {
+                    timestamp,
+                    key: Some(key),
+                    ..Record::default()
+                }));
+            }
+            None if modulus < PASSES_MAX => {
+                parts.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
+            }
+            Some(_) | None => {
+                let message = format!(
+                    "{} has missed more deletions than {} MiB of keys can hold",
+                    copy.name(),
+                    KEYS_BYTES_MAX >> 20
+                );
+                return Err(Failure::new(Exit::Conflict, message)
+                    .hint("delete the topic in the target cluster, so that it is copied again"));
+            }
+        }
+    }
+    Ok(tombstones)
+}
+
+/// Keys with the timestamps of their last values.
+#[derive(Default)]
+struct Keys {
+    times: BTreeMap<Bytes, i64>,
+    bytes: usize,
+}
+
+impl Keys {
+    fn insert(&mut self, key: &[u8], timestamp: i64) {
+        // The key is copied because a slice would keep its whole batch in memory.
+        if self.times.insert(Bytes::copy_from_slice(key), timestamp).is_none() {
+            self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        if self.times.remove(key).is_some() {
+            self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+        }
+    }
+}
+
+/// Returns the deleted keys of one part, or `None` if the search needs more than [`KEYS_BYTES_MAX`].
+async fn deleted_keys(
+    source: &impl Log,
+    copy: &impl Log,
+    copied: Range<u64>,
+    is_in_part: impl Fn(&[u8]) -> bool,
+) -> Result<Option<Keys>, Failure> {
+    let mut keys = Keys::default();
+    let (mut theirs, mut ours) =
+        (Cursor::new(source, copied.clone()), Cursor::new(copy, copied.clone()));
+    while let Some((offset, record)) = ours.next().await? {
+        let Some(key) = record.key.filter(|key| is_in_part(key)) else { continue };
+        if record.value.is_none() || theirs.seek(offset).await?.is_some() {
+            keys.remove(&key);
+        } else {
+            keys.insert(&key, record.timestamp);
+        }
+        if keys.bytes > KEYS_BYTES_MAX {
+            return Ok(None);
+        }
+    }
+    // What is left was either overwritten or deleted. A compaction during the search may have used records that came after it
+    // began, so the search continues until it has passed the last compaction.
+    let mut unread = copied.end..source.history().await?.ends.high_watermark;
+    while !keys.times.is_empty() && !unread.is_empty() {
+        let mut later = Cursor::new(source, unread.clone());
+        while let Some((_, record)) = later.next().await? {
+            record.key.inspect(|key| keys.remove(key));
+        }
+        let history = source.history().await?;
+        let compacted = history.compaction_decided.compacted_below;
+        let is_known = compacted <= history.ends.high_watermark;
+        unread = unread.end..if is_known { compacted } else { 0 };
+    }
+    Ok(Some(keys))
+}

@@ -1,0 +1,177 @@
+//! Decides whether an existing topic is a copy of a source, so that more of the source may be appended to it.
+//!
+//! | the target topic | is accepted if no record contradicts the source, and |
+//! |---|---|
+//! | has no offsets | always |
+//! | has this source as its origin, and had no other writer | its recorded epochs are those of the source |
+//! | has had another writer, or has another source | the source has the last record of each partition |
+//! | has an earlier topic of the same name as its origin | never |
+//! | has no origin | it shares a record with the source, or has none that could be foreign |
+//!
+//! With `--adopt`, only the absence of contradictions is required.
+
+use super::compare::{self, Evidence};
+use super::lineage::{self, Lineage};
+use super::log::Log;
+use super::source::SourceTopic;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use protocol::api::{CopyState, EpochStart, InventoryTopic, OriginView, PartitionHistory};
+use std::ops::Range;
+use storage::planted;
+
+/// What it takes to accept a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// The recorded epochs must not contradict the source.
+    Epochs,
+    /// The source must have the last record of each partition.
+    LastRecord,
+    /// The topic must share some record with the source.
+    AnyRecord,
+    /// The user vouches for the topic.
+    Adopted,
+}
+
+/// The result of checking one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The partition shares a record with the source.
+    Confirmed,
+    /// Nothing speaks against the partition.
+    Plausible,
+    /// The partition has records that the source can neither confirm nor contradict.
+    Unconfirmed,
+}
+
+/// One partition of an existing topic, with the partition that it is to continue.
+pub(super) struct Pair<'a, S, C> {
+    pub(super) source: &'a S,
+    pub(super) history: &'a PartitionHistory,
+    pub(super) copy: &'a C,
+    /// The offsets of the copy.
+    pub(super) copied: Range<u64>,
+    /// The source's epochs when the copy was written.
+    pub(super) recorded: &'a [EpochStart],
+}
+
+/// Returns the proof that a topic with offsets needs, or refuses it.
+pub(super) fn required_proof(
+    source: &SourceTopic,
+    target: &InventoryTopic,
+) -> Result<Proof, Failure> {
+    let source_of = |origin: &OriginView| (origin.source_cluster_id, origin.source_topic_id);
+    let Some(origin) = &target.origin else {
+        return Ok(if target.id == source.id { Proof::Epochs } else { Proof::AnyRecord });
+    };
+    if source_of(origin) == (source.cluster_id, source.id) {
+        return Ok(match origin.state {
+            CopyState::Claimed | CopyState::Released => Proof::Epochs,
+            CopyState::Written | CopyState::Promoted => Proof::LastRecord,
+        });
+    }
+    // A source that was restored from a backup has a new id, but the same records.
+    let is_restored = source.origin.as_ref().map(source_of) == Some(source_of(origin));
+    if origin.source_cluster_id != source.cluster_id || is_restored {
+        return Ok(Proof::LastRecord);
+    }
+    if planted!(CopyJoinsTopics) {
+        return Ok(Proof::Adopted);
+    }
+    let why = "it is a copy of an earlier topic of that name, which was deleted and created again";
+    Err(other_records(source.name.as_str(), why))
+}
+
+impl<S: Log, C: Log> Pair<'_, S, C> {
+    /// Refuses a partition whose epochs or records contradict the source. Returns the lineage and the evidence otherwise.
+    pub(super) async fn check_consistent(&self) -> Result<(Lineage, Evidence), Failure> {
+        let (name, end, ends) = (self.copy.name(), self.copied.end, self.history.ends);
+        let lineage = lineage::compare(self.recorded, self.history, end);
+        check_lineage(&name, lineage, ends.high_watermark, end)?;
+        if planted!(CopyIgnoresRecovery) && !self.recorded.is_empty() {
+            return Ok((Lineage::Same, Evidence::LastMatches));
+        }
+        let overlap = self.copied.start.max(ends.log_start_offset)..end;
+        match compare::last_records(self.source, self.copy, overlap).await? {
+            Evidence::Differs(offset) => {
+                Err(other_records(&name, &format!("the source differs at offset {offset}")))
+            }
+            evidence @ (Evidence::LastMatches
+            | Evidence::EarlierMatches
+            | Evidence::NothingInCommon) => Ok((lineage, evidence)),
+        }
+    }
+
+    /// Checks a partition that has offsets.
+    pub(super) async fn check(&self, proof: Proof, is_compacted: bool) -> Result<Finding, Failure> {
+        let (lineage, evidence) = self.check_consistent().await?;
+        if evidence == Evidence::LastMatches || proof == Proof::Adopted {
+            return Ok(Finding::Confirmed);
+        }
+        let (name, source_start) = (self.copy.name(), self.history.ends.log_start_offset);
+        let is_empty = compare::first_offset(self.copy, self.copied.clone()).await?.is_none();
+        match proof {
+            _ if is_empty && self.copied.end <= source_start => Ok(Finding::Plausible),
+            Proof::Epochs if lineage == Lineage::Recovered => Err(recovered(&name)),
+            Proof::LastRecord => Err(unverifiable(
+                &name,
+                "it has had another writer or source, and the source lacks its last record",
+            )),
+            Proof::Epochs | Proof::Adopted => Ok(Finding::Plausible),
+            Proof::AnyRecord if evidence == Evidence::EarlierMatches => Ok(Finding::Confirmed),
+            Proof::AnyRecord if is_empty => Ok(Finding::Plausible),
+            // The source has overwritten each key of a true copy.
+            Proof::AnyRecord if is_compacted => {
+                let copied = self.copied.clone();
+                let missing = compare::missed_tombstones(self.source, self.copy, copied).await?;
+                Ok(if missing.is_empty() { Finding::Plausible } else { Finding::Unconfirmed })
+            }
+            Proof::AnyRecord if source_start == self.copied.end => Ok(Finding::Plausible),
+            Proof::AnyRecord => Ok(Finding::Unconfirmed),
+        }
+    }
+}
+
+/// Refuses a topic of which some partition is in doubt and none is confirmed.
+pub(super) fn check_findings(topic: &str, findings: &[Finding]) -> Result<(), Failure> {
+    if findings.contains(&Finding::Unconfirmed) && !findings.contains(&Finding::Confirmed) {
+        let why = "it has no recorded origin, and no record in common with the source";
+        return Err(unverifiable(topic, why));
+    }
+    Ok(())
+}
+
+/// Refuses a copy that ends at `end` if its source is shorter or has diverged.
+pub(super) fn check_lineage(
+    name: &str,
+    lineage: Lineage,
+    source_end: u64,
+    end: u64,
+) -> Result<(), Failure> {
+    let why = match lineage {
+        Lineage::Shorter => format!("it ends at offset {end}, and the source at {source_end}"),
+        Lineage::Diverged if !planted!(CopyIgnoresRecovery) => format!(
+            "the source lost records before offset {end}, for example in `ottla recover`, and \
+             has others in their place"
+        ),
+        Lineage::Diverged | Lineage::Same | Lineage::Recovered | Lineage::Unknown => return Ok(()),
+    };
+    Err(other_records(name, &why))
+}
+
+/// Returns the refusal of a copy whose source was recovered at an unknown offset.
+pub(super) fn recovered(name: &str) -> Failure {
+    unverifiable(name, "the source was recovered, and has removed the records to compare")
+}
+
+/// Returns the refusal of a topic or partition that is not a copy.
+pub(super) fn other_records(name: &str, why: &str) -> Failure {
+    // The hint has no command to paste: it would go to the default cluster, which may be the source.
+    Failure::new(Exit::Conflict, format!("{name} has other records than its source: {why}"))
+        .hint("delete the topic in the target cluster if nobody needs it there")
+}
+
+fn unverifiable(name: &str, why: &str) -> Failure {
+    Failure::new(Exit::Conflict, format!("{name} may have other records than its source: {why}"))
+        .hint("if the topic is a copy, name it with --adopt; otherwise delete it in the target cluster")
+}

@@ -1,0 +1,230 @@
+//! Reads a partition, whether it is in a cluster or in a backup.
+
+use super::batch::{self, Placed, is_whole, span};
+use super::lineage::epoch_at;
+use super::remote::Remote;
+use super::source::SourceTopic;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::{PartitionId, TopicName};
+use protocol::ErrorKind;
+use protocol::api::PartitionHistory;
+use protocol::batch::RecordBatch;
+use std::collections::VecDeque;
+use std::ops::Range;
+use uuid::Uuid;
+
+/// The size of the first read of a [`Cursor`]. Most comparisons need only a few records.
+const FIRST_READ_BYTES: u64 = 16 << 10;
+
+/// The result of one read.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    /// Batches in order. The first may begin before the requested offset, and offsets between them have no records.
+    pub(crate) batches: Vec<RecordBatch>,
+    /// The first offset that the log can still serve.
+    pub(crate) log_start: u64,
+    /// The offset to read next.
+    pub(crate) next: u64,
+}
+
+/// A partition that can be read.
+pub(crate) trait Log {
+    /// Returns `TOPIC-PARTITION`, for messages.
+    fn name(&self) -> String;
+
+    /// Returns the current history.
+    async fn history(&self) -> Result<PartitionHistory, Failure>;
+
+    /// Reads about `bytes_max` from an offset. An offset outside of the log gives a page without batches.
+    async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure>;
+
+    /// Prepares a read from an offset, while the caller is busy with the previous page.
+    async fn prefetch(&self, _from: u64) {}
+
+    /// Frees the memory that earlier reads have kept.
+    fn release(&self) {}
+}
+
+/// A partition of a cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct RemoteLog<'a> {
+    remote: &'a Remote,
+    topic: TopicName,
+    topic_id: Uuid,
+    partition: PartitionId,
+    batch_bytes_max: u64,
+}
+
+impl<'a> RemoteLog<'a> {
+    /// Returns a partition of the topic that has this name and id in `remote`. `source` gives the name and the settings.
+    pub(crate) fn new(remote: &'a Remote, source: &SourceTopic, id: Uuid, partition: u32) -> Self {
+        Self {
+            remote,
+            topic: source.name.clone(),
+            topic_id: id,
+            partition: PartitionId(partition),
+            batch_bytes_max: u64::try_from(source.settings().batch_bytes_max()).unwrap_or(0),
+        }
+    }
+
+    /// Returns all partitions of a topic of the cluster `remote`.
+    pub(crate) fn all(remote: &'a Remote, topic: &SourceTopic) -> Vec<Self> {
+        let numbers = (0..).take(topic.partitions.len());
+        numbers.map(|partition| Self::new(remote, topic, topic.id, partition)).collect()
+    }
+
+    /// Returns the topic and the partition.
+    pub(crate) fn place(&self) -> (&TopicName, PartitionId) {
+        (&self.topic, self.partition)
+    }
+}
+
+impl Log for RemoteLog<'_> {
+    fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    async fn history(&self) -> Result<PartitionHistory, Failure> {
+        let history = self.remote.history(&self.topic, self.partition).await?;
+        if history.topic_id == self.topic_id {
+            return Ok(history);
+        }
+        let message = format!("topic {} was deleted and created again", self.topic);
+        let error_code = Some(ErrorKind::UnknownTopic.row().code);
+        Err(Failure { error_code, ..Failure::new(Exit::NotFound, message) })
+    }
+
+    async fn read(&self, from: u64, bytes_max: u64) -> Result<Page, Failure> {
+        match self.remote.fetch(self.place(), from, (bytes_max, self.batch_bytes_max)).await {
+            Ok(fetched) => {
+                let batches = batch::split(&self.name(), fetched.batches)?;
+                // A trim that followed the read does not affect the page.
+                let limit = if batches.is_empty() { u64::MAX } else { from };
+                let log_start = fetched.log_start.min(limit);
+                Ok(Page { batches, log_start, next: fetched.next.max(log_start).max(from) })
+            }
+            Err(error) => match error.range().filter(|_| error.is_out_of_range()) {
+                Some(Range { start, .. }) => {
+                    Ok(Page { batches: Vec::new(), log_start: start, next: start.max(from) })
+                }
+                None => Err(error.into()),
+            },
+        }
+    }
+}
+
+/// Reads a page and then the history, which proves that the page is of the same topic and that no recovery has replaced it.
+pub(crate) async fn read_with_history(
+    log: &impl Log,
+    from: u64,
+) -> Result<(Page, PartitionHistory), Failure> {
+    let page = log.read(from, u64::MAX).await?;
+    let history = log.history().await?;
+    let is_replaced = |batch: &RecordBatch| {
+        let current = epoch_at(&history.epochs, span(batch).start);
+        let stamped = u64::try_from(batch.leader_epoch()).ok();
+        current.zip(stamped).is_some_and(|(current, stamped)| current != stamped)
+    };
+    let is_cut = page.next > from.max(history.ends.high_watermark);
+    if is_cut || page.batches.iter().any(is_replaced) {
+        let message = format!("{} was truncated while it was read", log.name());
+        return Err(Failure::new(Exit::Unavailable, message));
+    }
+    Ok((page, history))
+}
+
+/// Identifies which tombstones a leader has removed. While it stays the same, a reader misses no further ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Horizon {
+    leader_epoch: u64,
+    tombstones_removed_below: u64,
+}
+
+impl Horizon {
+    /// Returns the horizon of a log, or `None` while its leader is removing tombstones.
+    pub(crate) fn of(history: &PartitionHistory) -> Option<Self> {
+        let tombstones_removed_below = history.compaction_decided.tombstones_removed_below;
+        let is_settled =
+            history.compaction_applied.tombstones_removed_below == tombstones_removed_below;
+        is_settled
+            .then_some(Self { leader_epoch: history.ends.leader_epoch, tombstones_removed_below })
+    }
+}
+
+impl Page {
+    /// Returns whether a reader that has come to `from` under the horizon `known` may miss a tombstone in this page.
+    pub(crate) fn may_lack_tombstones(
+        &self,
+        from: u64,
+        known: Option<Horizon>,
+        history: &PartitionHistory,
+    ) -> bool {
+        let mut first_hole = from;
+        for batch in &self.batches {
+            if span(batch).start > first_hole || !is_whole(batch) {
+                break;
+            }
+            first_hole = first_hole.max(span(batch).end);
+        }
+        first_hole < self.next.min(history.compaction_decided.tombstones_removed_below)
+            && (known.is_none() || known != Horizon::of(history))
+    }
+}
+
+/// Iterates over the records in a range of a log.
+pub(super) struct Cursor<'a, L> {
+    log: &'a L,
+    /// The offsets that are not read yet.
+    unread: Range<u64>,
+    wanted: Range<u64>,
+    bytes_max: u64,
+    batches: VecDeque<RecordBatch>,
+    records: VecDeque<Placed>,
+}
+
+impl<'a, L: Log> Cursor<'a, L> {
+    pub(super) fn new(log: &'a L, range: Range<u64>) -> Self {
+        let (batches, records) = (VecDeque::new(), VecDeque::new());
+        let (unread, bytes_max) = (range.clone(), FIRST_READ_BYTES);
+        Self { log, unread, wanted: range, bytes_max, batches, records }
+    }
+
+    /// Returns the next record.
+    pub(super) async fn next(&mut self) -> Result<Option<Placed>, Failure> {
+        self.load().await?;
+        Ok(self.records.pop_front())
+    }
+
+    /// Skips the records before `offset`, and returns the one at `offset` if the log has it.
+    pub(super) async fn seek(&mut self, offset: u64) -> Result<Option<&Placed>, Failure> {
+        loop {
+            self.load().await?;
+            if self.records.pop_front_if(|(at, _)| *at < offset).is_none() {
+                return Ok(self.records.front().filter(|(at, _)| *at == offset));
+            }
+        }
+    }
+
+    async fn load(&mut self) -> Result<(), Failure> {
+        while self.records.is_empty() {
+            if let Some(next) = self.batches.pop_front() {
+                let records = batch::records(&next);
+                self.records = records.map_err(|it| batch::damaged(&self.log.name(), &it))?.into();
+                self.records.retain(|(offset, _)| self.wanted.contains(offset));
+            } else if self.unread.is_empty() {
+                break;
+            } else {
+                let page = self.log.read(self.unread.start, self.bytes_max).await?;
+                self.wanted.start = self.unread.start.max(page.log_start);
+                // A page that does not advance is the end of the log.
+                let has_advanced = page.next > self.unread.start;
+                self.unread.start = if has_advanced { page.next } else { self.unread.end };
+                self.bytes_max = self.bytes_max.saturating_mul(4);
+                self.batches = page.batches.into();
+                self.batches.retain(|batch| span(batch).start < self.wanted.end);
+            }
+        }
+        Ok(())
+    }
+}

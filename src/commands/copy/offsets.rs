@@ -1,0 +1,178 @@
+//! Reads and commits the offsets of many consumer groups. Below feature level 2 this takes one request for each group.
+
+use super::remote::{REQUESTS_AT_ONCE, Remote};
+use super::source::topic_name;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::{Call, Commit, Error, PartitionId, TopicPartition};
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::ErrorKind;
+use protocol::api::{
+    CommittedOffset, GroupOffset, IMPORT_OFFSETS_MAX, ImportMode, OffsetsImport, RefusedGroup,
+};
+use protocol::path::segment;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use storage::planted;
+use uuid::Uuid;
+
+/// The pages of offsets that are requested concurrently.
+const PAGES_AT_ONCE: usize = 4;
+
+/// A group, a topic id and a partition.
+pub(crate) type Key = (String, Uuid, u32);
+/// The offset and the metadata of a commit.
+pub(crate) type Position = (u64, String);
+
+/// The committed offsets of a cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Offsets {
+    pub(crate) rows: BTreeMap<Key, Position>,
+    /// The number of groups that the user may not describe, if the cluster reports it.
+    pub(crate) hidden_groups: u64,
+}
+
+/// Reads the offsets of all groups.
+pub(crate) async fn read(remote: &Remote) -> Result<Offsets, Failure> {
+    if !remote.supports_copies() {
+        return Ok(remote.retry(|| read_by_group(remote)).await?);
+    }
+    let page = |number| remote.retry(move || remote.client().export_offsets(number));
+    let first = page(0).await?;
+    let rest = stream::iter(1..first.pages).map(page).buffer_unordered(PAGES_AT_ONCE);
+    let mut offsets = Offsets::default();
+    for page in [first].into_iter().chain(rest.try_collect::<Vec<_>>().await?) {
+        offsets.hidden_groups += page.hidden_groups.unwrap_or(0);
+        let rows = page.offsets.into_iter();
+        offsets.rows.extend(
+            rows.map(|it| ((it.group, it.topic_id, it.partition), (it.offset, it.metadata))),
+        );
+    }
+    Ok(offsets)
+}
+
+async fn read_by_group(remote: &Remote) -> Result<Offsets, Error> {
+    let client = remote.client();
+    // The ids come first. Offsets of a topic that is created again meanwhile get the old id, which nothing matches.
+    let ids: BTreeMap<String, Uuid> =
+        client.topics().await?.into_iter().map(|topic| (topic.name, topic.id)).collect();
+    let groups = stream::iter(client.groups().await?).map(|group| async move {
+        committed(remote, &group.group).await.map(|rows| (group.group, rows))
+    });
+    let groups: Vec<_> = groups.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
+    let mut offsets = Offsets::default();
+    for (group, rows) in groups {
+        offsets.rows.extend(rows.into_iter().filter_map(|row| {
+            let key = (group.clone(), *ids.get(&row.topic)?, row.partition);
+            Some((key, (row.offset?, row.metadata)))
+        }));
+    }
+    Ok(offsets)
+}
+
+async fn committed(remote: &Remote, group: &str) -> Result<Vec<CommittedOffset>, Error> {
+    #[derive(Deserialize)]
+    struct Committed {
+        offsets: Vec<CommittedOffset>,
+    }
+    let call = Call::get(format!("/v1/groups/{}/offsets", segment(group)));
+    remote.client().call(&call).await?.json().map(|Committed { offsets }| offsets)
+}
+
+/// Returns the mode that never moves a group backwards, unless `rewind` asks for it.
+pub(crate) fn mode(rewind: bool) -> ImportMode {
+    if rewind || planted!(CopyRewindsGroups) { ImportMode::Replace } else { ImportMode::Forward }
+}
+
+/// Returns whether committing `wanted` would change what a group has.
+pub(crate) fn changes(found: Option<&Position>, wanted: &Position, mode: ImportMode) -> bool {
+    found
+        .is_none_or(|found| found != wanted && (found.0 <= wanted.0 || mode == ImportMode::Replace))
+}
+
+/// Commits offsets and returns the groups that were refused.
+pub(crate) async fn commit(
+    target: &Remote,
+    rows: &BTreeMap<Key, Position>,
+    mode: ImportMode,
+) -> Result<Vec<RefusedGroup>, Failure> {
+    let offsets =
+        rows.iter().map(|((group, topic_id, partition), (offset, metadata))| GroupOffset {
+            group: group.clone(),
+            topic_id: *topic_id,
+            partition: *partition,
+            offset: *offset,
+            metadata: metadata.clone(),
+        });
+    let offsets: Vec<GroupOffset> = offsets.collect();
+    if !target.supports_copies() {
+        return commit_by_group(target, &offsets, mode).await;
+    }
+    let mut refused = Vec::new();
+    // With the largest metadata, a full request would exceed the limit of one commit.
+    for chunk in offsets.chunks(IMPORT_OFFSETS_MAX / 2) {
+        let import = OffsetsImport { offsets: chunk.to_vec(), mode };
+        refused.extend(target.retry(|| target.client().import_offsets(&import)).await?.refused);
+    }
+    Ok(refused)
+}
+
+async fn commit_by_group(
+    target: &Remote,
+    offsets: &[GroupOffset],
+    mode: ImportMode,
+) -> Result<Vec<RefusedGroup>, Failure> {
+    if mode == ImportMode::Validate || offsets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut names = BTreeMap::new();
+    for topic in target.client().topics().await? {
+        names.insert(topic.id, topic_name(&topic.name)?);
+    }
+    let names = &names;
+    let groups = stream::iter(offsets.chunk_by(|a, b| a.group == b.group)).map(|rows| async move {
+        let Some(GroupOffset { group, .. }) = rows.first() else { return Ok(None) };
+        let found = committed(target, group).await?.into_iter();
+        let found: BTreeMap<_, _> = found.map(|it| ((it.topic, it.partition), it.offset)).collect();
+        let commit = |row: &GroupOffset| {
+            let topic = names.get(&row.topic_id)?.clone();
+            let current = found.get(&(topic.to_string(), row.partition)).copied().flatten();
+            let at = TopicPartition { topic, partition: PartitionId(row.partition) };
+            let is_due = current <= Some(row.offset) || mode == ImportMode::Replace;
+            is_due.then(|| Commit { at, offset: row.offset, metadata: row.metadata.clone() })
+        };
+        let commits: Vec<Commit> = rows.iter().filter_map(commit).collect();
+        if commits.is_empty() {
+            return Ok(None);
+        }
+        match target.client().commit(group, None, &commits).await {
+            Err(Error::Refused { error, .. }) => Ok(Some(RefusedGroup {
+                group: group.clone(),
+                error_code: error.error_code,
+                message: error.message,
+            })),
+            result => result.map(|()| None),
+        }
+    });
+    let refused: Vec<_> = groups.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await?;
+    Ok(refused.into_iter().flatten().collect())
+}
+
+/// Returns whether a group was refused because it has members in the target. Their own commits take precedence.
+pub(crate) fn is_active(refused: &RefusedGroup) -> bool {
+    let kinds = [ErrorKind::NotOwner, ErrorKind::GroupNotEmpty];
+    kinds.iter().any(|kind| kind.row().code == refused.error_code)
+}
+
+/// Fails if a group was refused for another reason than its members.
+pub(crate) fn check(refused: &[RefusedGroup]) -> Result<(), Failure> {
+    let mut failed = refused.iter().filter(|refused| !is_active(refused));
+    let Some(RefusedGroup { group, error_code, message }) = failed.next() else { return Ok(()) };
+    let others = match failed.count() {
+        0 => String::new(),
+        count => format!(" and of {count} more"),
+    };
+    let message = format!("the offsets of group {group:?}{others} are refused: {message}");
+    let exit = Exit::of_status(u16::try_from(error_code / 100).unwrap_or(0));
+    Err(Failure::new(exit, message))
+}

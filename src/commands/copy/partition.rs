@@ -1,0 +1,221 @@
+//! Copies the records of one partition, a page at a time.
+//!
+//! Compaction removes a tombstone some time after it has removed the values of its key. A copy that was not following at that
+//! time would keep the key for good. When the source may have removed a tombstone that the copy lacks, the copy searches
+//! for such keys, and writes tombstones for them at offsets that the compaction has emptied.
+
+use super::batch::{self, span};
+use super::compare;
+use super::identity::{self, Pair};
+use super::lineage::{self, Lineage};
+use super::log::{Horizon, Log, Page, RemoteLog, read_with_history};
+use super::plan::{PartitionPlan, TopicPlan};
+use super::session::Session;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use protocol::api::PartitionHistory;
+use protocol::batch::{Record, RecordBatch};
+use std::ops::Range;
+use std::time::Duration;
+use storage::planted;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// The interval at which a reader checks whether the source has finished removing tombstones.
+pub(crate) const COMPACTION_CHECK: Duration = Duration::from_millis(250);
+/// How long a reader waits for that.
+pub(crate) const COMPACTION_WAIT_MAX: Duration = Duration::from_mins(30);
+
+/// The copy of one partition.
+pub(crate) struct PartitionCopy<'a, L> {
+    session: &'a Session<'a>,
+    source: &'a L,
+    copy: RemoteLog<'a>,
+    at: PartitionPlan,
+    is_compacted_only: bool,
+    /// The source's horizon under which the copy has no deleted keys, apart from those of `tombstones`.
+    horizon: Option<Horizon>,
+    /// The tombstones that are still to be written.
+    tombstones: Vec<Record>,
+    /// Since when the copy has been waiting for the source's compaction.
+    waiting_since: Option<Instant>,
+}
+
+/// What one step has done.
+#[derive(Debug, Default)]
+pub(crate) struct Step {
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    /// The offsets that the source removed before they were copied.
+    pub(crate) missed: Option<Range<u64>>,
+    /// The latest timestamp among the copied records.
+    pub(crate) timestamp: Option<i64>,
+    /// The copy is consistent by key only once it ends here: the source has removed values in favour of records up to here.
+    pub(crate) compacted_below: u64,
+    /// The high watermark of the source.
+    pub(crate) source_end: u64,
+    /// Whether the source is removing tombstones, so that the caller should pause.
+    pub(crate) must_wait: bool,
+}
+
+impl<'a, L: Log> PartitionCopy<'a, L> {
+    /// Returns the copies of all partitions of a topic whose plan was applied. `id` is that of the target topic.
+    pub(crate) fn all(
+        session: &'a Session<'a>,
+        plan: &TopicPlan,
+        id: Uuid,
+        logs: &'a [L],
+    ) -> Vec<Self> {
+        let partitions = (0..).zip(logs.iter().zip(&plan.partitions));
+        let copy = |(number, (source, at)): (u32, (&'a L, &PartitionPlan))| Self {
+            session,
+            source,
+            copy: RemoteLog::new(session.target(), &plan.source, id, number),
+            at: at.clone(),
+            is_compacted_only: plan.source.settings().is_compacted_only(),
+            horizon: None,
+            tombstones: Vec::new(),
+            waiting_since: None,
+        };
+        partitions.map(copy).collect()
+    }
+
+    /// Returns the partition that is copied.
+    pub(crate) fn source(&self) -> &'a L {
+        self.source
+    }
+
+    /// Returns the offset at which the copy ends.
+    pub(crate) fn end(&self) -> u64 {
+        self.at.end
+    }
+
+    /// Returns whether the copy has anything to do for a source with these offsets.
+    pub(crate) fn is_behind(&self, source: Range<u64>) -> bool {
+        self.at.end < source.end || self.at.start < source.start.min(self.at.trim_limit)
+    }
+
+    /// Returns whether the copy was compared with the source under this leader epoch.
+    pub(crate) fn is_checked_in(&self, leader_epoch: u64) -> bool {
+        self.at.end == 0 || self.at.checked_epoch.is_some_and(|checked| checked >= leader_epoch)
+    }
+
+    /// Copies the next page.
+    pub(crate) async fn step(&mut self) -> Result<Step, Failure> {
+        let from = self.at.end;
+        if from == 0 && self.horizon.is_none() {
+            self.horizon = Horizon::of(&self.source.history().await?);
+        }
+        let (page, history) = read_with_history(self.source, from).await?;
+        self.check_source(&history).await?;
+        let mut step = Step { source_end: history.ends.high_watermark, ..Step::default() };
+        let compacted = history.compaction_decided.compacted_below;
+        step.compacted_below = if compacted <= history.ends.high_watermark { compacted } else { 0 };
+        if page.may_lack_tombstones(from, self.horizon, &history) && !planted!(CopyKeepsDeleted) {
+            // The page is read again afterwards, which shows that the horizon did not move during the search.
+            step.must_wait = !self.find_missed_tombstones(&history).await?;
+            return Ok(step);
+        }
+        let log_start = page.log_start;
+        let range = from..page.next.min(lineage::window(&history.epochs, from).1);
+        if !range.is_empty() {
+            self.append(page, range, &history, &mut step).await?;
+        }
+        if !self.is_compacted_only && from == 0 {
+            self.at.trim_limit = self.at.trim_limit.max(log_start);
+        } else if !self.is_compacted_only && from < log_start {
+            step.missed = Some(from..log_start);
+        }
+        let start = log_start.min(self.at.trim_limit).min(self.at.end);
+        if self.at.start < start {
+            let (target, (topic, partition)) = (self.session.target(), self.copy.place());
+            target.retry(|| target.client().trim(topic, partition, start)).await?;
+            self.at.start = start;
+        }
+        Ok(step)
+    }
+
+    /// Checks that the source still continues the copy. After a change of its leader, records are compared too.
+    async fn check_source(&mut self, history: &PartitionHistory) -> Result<(), Failure> {
+        let (name, end, ends) = (self.copy.name(), self.at.end, history.ends);
+        let lineage = lineage::compare(&self.at.epochs, history, end);
+        identity::check_lineage(&name, lineage, ends.high_watermark, end)?;
+        if lineage == Lineage::Recovered {
+            return Err(identity::recovered(&name));
+        }
+        if end > 0 && self.at.checked_epoch != Some(ends.leader_epoch) {
+            let (source, copy, recorded) = (self.source, &self.copy, self.at.epochs.as_slice());
+            Pair { source, history, copy, copied: self.at.start..end, recorded }
+                .check_consistent()
+                .await?;
+        }
+        self.at.checked_epoch = Some(ends.leader_epoch);
+        Ok(())
+    }
+
+    /// Brings the copy to the source's horizon. Returns `false` if the source is still removing tombstones.
+    async fn find_missed_tombstones(
+        &mut self,
+        history: &PartitionHistory,
+    ) -> Result<bool, Failure> {
+        let Some(horizon) = Horizon::of(history) else {
+            if self.waiting_since.get_or_insert_with(Instant::now).elapsed() > COMPACTION_WAIT_MAX {
+                return Err(compaction_stuck(&self.source.name()));
+            }
+            return Ok(false);
+        };
+        // Below the start of a source with retention, a missing record is no sign of a deletion.
+        let start = if self.is_compacted_only { 0 } else { history.ends.log_start_offset };
+        let copied = start.max(self.at.start)..self.at.end;
+        self.tombstones = compare::missed_tombstones(self.source, &self.copy, copied).await?;
+        (self.horizon, self.waiting_since) = (Some(horizon), None);
+        Ok(true)
+    }
+
+    async fn append(
+        &mut self,
+        page: Page,
+        range: Range<u64>,
+        history: &PartitionHistory,
+        step: &mut Step,
+    ) -> Result<(), Failure> {
+        let (topic, partition) = self.copy.place();
+        if !lineage::describes(&self.at.epochs, &history.epochs, &range) {
+            let epochs = lineage::window(&history.epochs, range.start).0;
+            self.session.record_epochs((topic, partition.0), epochs.clone()).await?;
+            self.at.epochs = epochs;
+        }
+        let damaged = |error| batch::damaged(&self.source.name(), &error);
+        let readable = range.start.max(page.log_start)..range.end;
+        let batches = batch::within(page.batches, &readable).map_err(damaged)?;
+        step.records = batches.iter().map(|batch| u64::from(batch.record_count())).sum();
+        step.bytes = batch::bytes_of(&batches);
+        step.timestamp = batches.iter().map(RecordBatch::max_timestamp).max();
+        // A failed append is repeated with the same tombstones.
+        let mut tombstones = self.tombstones.clone();
+        let mut batches = batch::fill(batches, &range, &mut tombstones).map_err(damaged)?;
+        if batches.last().is_none_or(|last| span(last).end < range.end) {
+            batches.push(batch::hole_before(range.end));
+        }
+        let append = self.session.target().append((topic, partition), self.session.id(), &batches);
+        tokio::join!(append, self.source.prefetch(range.end)).0?;
+        (self.at.end, self.tombstones) = (range.end, tombstones);
+        Ok(())
+    }
+}
+
+impl Step {
+    /// Pauses if the step had to wait for the source's compaction.
+    pub(crate) async fn pause(&self) {
+        if self.must_wait {
+            sleep(COMPACTION_CHECK).await;
+        }
+    }
+}
+
+/// Returns the failure of a reader that has waited for [`COMPACTION_WAIT_MAX`].
+pub(crate) fn compaction_stuck(name: &str) -> Failure {
+    let message =
+        format!("{name} does not finish its compaction, so it cannot be read consistently");
+    Failure::new(Exit::Unavailable, message).hint("the log of its leader has the reason")
+}

@@ -1,0 +1,350 @@
+//! Lists the changes that make a topic a copy of a source. Planning only reads, so a refused topic stays as it is.
+
+use super::compare;
+use super::identity::{self, Finding, Pair, Proof};
+use super::lineage;
+use super::log::{Log, RemoteLog};
+use super::remote::Remote;
+use super::source::{SourceTopic, visible_config};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::counted;
+use client::TopicName;
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::api::{CopyKind, CopyShape, CopyState, EpochStart, InventoryTopic, PartitionEnds};
+use serde::Serialize;
+use server::metadata::settings::{self, is_satisfied};
+use std::collections::BTreeMap;
+use storage::planted;
+use uuid::Uuid;
+
+/// The partitions of one topic that are checked concurrently.
+const PARTITIONS_AT_ONCE: usize = 4;
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Changes of settings by name; `None` resets a setting.
+pub(crate) type SettingChanges = BTreeMap<String, Option<String>>;
+
+/// One line of a plan. It begins with `+` (create), `~` (change), `-` (remove), `=` (keep) or `!` (warning).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Change {
+    pub(crate) change: String,
+}
+
+/// Prints lines of a plan. Where the plan itself is not shown as text, its warnings go to standard error.
+pub(crate) fn print(lines: &[String], output: &mut Output) -> Result<(), Failure> {
+    for line in lines {
+        output.done(&Change { change: line.clone() }, |line| line.change.clone())?;
+        if let Some(warning) = line.strip_prefix("! ").filter(|_| !output.shows_done_as_text()) {
+            output.warn(warning);
+        }
+    }
+    Ok(output.flush()?)
+}
+
+/// Plans topics for one target cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Planner<'a> {
+    pub(crate) target: &'a Remote,
+    /// The number of brokers of the target.
+    pub(crate) brokers: u32,
+    pub(crate) kind: CopyKind,
+    /// The topics that the user declares to be copies.
+    pub(crate) adopt: &'a [TopicName],
+    /// Whether a copy loses the records that its source has removed from its start.
+    pub(crate) follows_trims: bool,
+}
+
+/// The changes that one topic needs.
+#[derive(Debug, Clone)]
+pub(crate) struct TopicPlan {
+    pub(crate) source: SourceTopic,
+    /// The id and the partition count of the target topic, if it exists.
+    pub(crate) existing: Option<(Uuid, u32)>,
+    /// The source's shape, fitted to the target cluster.
+    pub(crate) shape: CopyShape,
+    pub(crate) settings: SettingChanges,
+    pub(crate) partitions: Vec<PartitionPlan>,
+    /// The plan in words, without the records.
+    pub(crate) lines: Vec<String>,
+}
+
+/// Where the copy of a partition continues.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PartitionPlan {
+    /// The offsets of the copy.
+    pub(crate) start: u64,
+    pub(crate) end: u64,
+    /// The copy's log start follows that of the source up to this offset.
+    pub(crate) trim_limit: u64,
+    /// The source's epochs around `end`.
+    pub(crate) epochs: Vec<EpochStart>,
+    /// The source's leader epoch when the records were compared.
+    pub(crate) checked_epoch: Option<u64>,
+}
+
+impl Planner<'_> {
+    /// Checks a topic against its source and returns what has to change. `logs` are the partitions of the source.
+    pub(crate) async fn plan(
+        &self,
+        source: SourceTopic,
+        logs: &[impl Log],
+        existing: Option<&InventoryTopic>,
+    ) -> Result<TopicPlan, Failure> {
+        let name = source.name.clone();
+        let (shape, mut lines) = self.fit(&source, existing);
+        let values = shape.config.iter().map(|(name, value)| (name, Some(value)));
+        settings::check(values)
+            .map_err(|it| Failure::new(Exit::Failed, format!("{name}: {it}")))?;
+        let mut plan = TopicPlan {
+            partitions: vec![self.empty_partition(&source); logs.len()],
+            source,
+            existing: None,
+            shape,
+            settings: SettingChanges::new(),
+            lines: Vec::new(),
+        };
+        if let Some(existing) = existing {
+            let found = visible_config(existing)?;
+            // The source topic itself keeps the settings that it has been given since its backup.
+            if existing.id != plan.source.id {
+                plan.settings = setting_changes(found, &plan.shape.config);
+            }
+            if planted!(CopyAltersRefused) {
+                self.target.client().alter(&name, &plan.settings).await?;
+            }
+            let had = u32::try_from(existing.partitions.len()).unwrap_or(u32::MAX);
+            plan.existing = Some((existing.id, had));
+            self.check_existing(&mut plan, logs, existing).await?;
+            plan.lines.extend(partitions_line(&name, had, plan.shape.partitions));
+            plan.lines.extend(setting_lines(&name, found, &plan.settings));
+        } else {
+            let partitions = counted(plan.shape.partitions, "partition");
+            let replicas = counted(plan.shape.replication_factor, "replica");
+            plan.lines.push(format!("+ topic {name}: {partitions}, {replicas}"));
+        }
+        plan.lines.append(&mut lines);
+        Ok(plan)
+    }
+
+    /// Returns the shape that the target can hold, with a warning for each difference from the source.
+    fn fit(
+        &self,
+        source: &SourceTopic,
+        existing: Option<&InventoryTopic>,
+    ) -> (CopyShape, Vec<String>) {
+        let (name, wanted) = (&source.name, source.replication_factor);
+        let most = [5, 3].into_iter().find(|factor| *factor <= self.brokers).unwrap_or(1);
+        let factor = existing.map_or(wanted.min(most), |topic| topic.replication_factor);
+        let (mut config, mut warnings) = (source.config.clone(), Vec::new());
+        if factor < wanted {
+            let (replicas, brokers) = (counted(factor, "replica"), counted(self.brokers, "broker"));
+            warnings.push(format!(
+                "! topic {name}: {replicas} instead of the source's {wanted}; the target has {brokers}"
+            ));
+        }
+        let in_sync = config.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse::<u32>().ok());
+        let limit = if factor < wanted { factor / 2 + 1 } else { factor };
+        if let Some(in_sync) = in_sync.filter(|in_sync| *in_sync > limit) {
+            config.insert(MIN_INSYNC_REPLICAS.to_owned(), limit.to_string());
+            warnings.push(format!(
+                "! topic {name}: {MIN_INSYNC_REPLICAS} is {limit} instead of the source's {in_sync}"
+            ));
+        }
+        let partitions = u32::try_from(source.partitions.len()).unwrap_or(u32::MAX);
+        (CopyShape { partitions, replication_factor: factor, config }, warnings)
+    }
+
+    fn empty_partition(&self, source: &SourceTopic) -> PartitionPlan {
+        let can_trim = !source.settings().is_compacted_only();
+        let trim_limit = if can_trim && self.follows_trims { u64::MAX } else { 0 };
+        PartitionPlan { trim_limit, ..PartitionPlan::default() }
+    }
+
+    async fn check_existing(
+        &self,
+        plan: &mut TopicPlan,
+        logs: &[impl Log],
+        existing: &InventoryTopic,
+    ) -> Result<(), Failure> {
+        let source = &plan.source;
+        let is_adopted = self.adopt.contains(&source.name);
+        if self.kind == CopyKind::Mirror && is_promoted(existing) && !is_adopted {
+            return Err(Failure::new(
+                Exit::Conflict,
+                format!("topic {} was promoted", source.name),
+            )
+            .hint("to mirror into it again, name it with --adopt"));
+        }
+        let ends = self.target_ends(source, existing).await?;
+        if ends.iter().skip(logs.len()).any(|ends| ends.high_watermark > 0) {
+            let why = format!("the source has only {}", counted(logs.len(), "partition"));
+            return Err(identity::other_records(source.name.as_str(), &why));
+        }
+        if ends.iter().all(|ends| ends.high_watermark == 0) {
+            return Ok(());
+        }
+        let proof =
+            if is_adopted { Proof::Adopted } else { identity::required_proof(source, existing)? };
+        let partitions = (0..).zip(logs.iter().zip(ends));
+        let checks = stream::iter(partitions).map(|(number, (log, ends))| {
+            self.check_partition((source, existing), (number, log), ends, proof)
+        });
+        let checked: Vec<(PartitionPlan, Finding)> =
+            checks.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        let findings: Vec<Finding> = checked.iter().map(|(_, finding)| *finding).collect();
+        identity::check_findings(source.name.as_str(), &findings)?;
+        for (planned, (checked, _)) in plan.partitions.iter_mut().zip(checked) {
+            *planned = checked;
+        }
+        Ok(())
+    }
+
+    /// Returns the offsets of each partition of the target, and waits for those that had no leader.
+    async fn target_ends(
+        &self,
+        source: &SourceTopic,
+        existing: &InventoryTopic,
+    ) -> Result<Vec<PartitionEnds>, Failure> {
+        let mut all = Vec::with_capacity(existing.partitions.len());
+        for (number, ends) in (0..).zip(&existing.partitions) {
+            all.push(match ends {
+                Some(ends) => *ends,
+                None => {
+                    RemoteLog::new(self.target, source, existing.id, number).history().await?.ends
+                }
+            });
+        }
+        Ok(all)
+    }
+
+    async fn check_partition(
+        &self,
+        (source, existing): (&SourceTopic, &InventoryTopic),
+        (number, log): (u32, &impl Log),
+        ends: PartitionEnds,
+        proof: Proof,
+    ) -> Result<(PartitionPlan, Finding), Failure> {
+        let mut plan = self.empty_partition(source);
+        (plan.start, plan.end) = (ends.log_start_offset, ends.high_watermark);
+        if plan.end == 0 {
+            return Ok((plan, Finding::Plausible));
+        }
+        let copy = RemoteLog::new(self.target, source, existing.id, number);
+        let history = log.history().await?;
+        let recorded = match &existing.origin {
+            Some(origin) if origin.source_topic_id == source.id => {
+                origin.epochs.get(&number).cloned()
+            }
+            None if existing.id == source.id => Some(copy.history().await?.epochs),
+            Some(_) | None => None,
+        };
+        let (recorded, copied) = (recorded.unwrap_or_default(), plan.start..plan.end);
+        let pair =
+            Pair { source: log, history: &history, copy: &copy, copied, recorded: &recorded };
+        let finding = pair.check(proof, source.settings().cleaning().is_some()).await?;
+        log.release();
+        let source_start = history.ends.log_start_offset;
+        if plan.trim_limit == 0
+            && plan.start < source_start
+            && !source.settings().is_compacted_only()
+        {
+            // Trimming offsets without records loses nothing. A command that was killed may have left such offsets.
+            let first = compare::first_offset(&copy, plan.start..plan.end).await?;
+            plan.trim_limit =
+                if first.is_none_or(|it| it >= source_start) { source_start } else { 0 };
+        }
+        plan.epochs = lineage::window(&history.epochs, plan.end).0;
+        plan.checked_epoch = Some(history.ends.leader_epoch);
+        Ok((plan, finding))
+    }
+}
+
+impl TopicPlan {
+    /// Returns the lines about records: how many are copied, and which are missing or removed.
+    pub(crate) fn record_lines(&self) -> Vec<String> {
+        let (name, mut lines, mut offsets) = (&self.source.name, Vec::new(), 0);
+        let has_gaps = !self.source.settings().is_compacted_only();
+        for (number, (plan, ends)) in
+            self.partitions.iter().zip(&self.source.partitions).enumerate()
+        {
+            let Some(PartitionEnds { log_start_offset: start, high_watermark, .. }) = *ends else {
+                continue;
+            };
+            offsets += high_watermark.saturating_sub(plan.end.max(start));
+            if has_gaps && (1..start).contains(&plan.end) {
+                lines.push(format!("! {}", gap(&format!("{name}-{number}"), plan.end, start)));
+            }
+            if plan.trim_limit == u64::MAX && plan.start < start.min(plan.end) {
+                let line = "the source has removed them";
+                lines.push(format!("- {name}-{number}: the records before offset {start}; {line}"));
+            }
+        }
+        if offsets > 0 {
+            lines.insert(0, format!("+ topic {name}: up to {}", counted(offsets, "record")));
+        }
+        lines
+    }
+
+    /// Returns the operations on the topic that applying the plan needs, apart from `create` and `alter`.
+    pub(super) fn required_operations(&self) -> Vec<String> {
+        let can_trim = !self.source.settings().is_compacted_only();
+        let trims = self.partitions.iter().zip(&self.source.partitions).any(|(plan, ends)| {
+            let start = ends.map_or(0, |ends| ends.log_start_offset);
+            plan.start < if plan.end == 0 { start } else { start.min(plan.trim_limit) }
+        });
+        let required =
+            [("delete", can_trim && trims), ("alter-configs", !self.settings.is_empty())];
+        required.into_iter().filter(|(_, is)| *is).map(|(name, _)| name.to_owned()).collect()
+    }
+}
+
+/// Returns whether an operator has failed over to a topic.
+pub(crate) fn is_promoted(topic: &InventoryTopic) -> bool {
+    topic.origin.as_ref().is_some_and(|origin| origin.state == CopyState::Promoted)
+}
+
+/// Describes offsets that the source removed before they were copied.
+pub(crate) fn gap(partition: &str, first: u64, next: u64) -> String {
+    format!("{partition} lacks offsets {first} to {}: the source has removed them", next - 1)
+}
+
+fn partitions_line(name: &TopicName, had: u32, wanted: u32) -> Option<String> {
+    match had.cmp(&wanted) {
+        std::cmp::Ordering::Less => {
+            Some(format!("~ topic {name}: from {had} to {wanted} partitions"))
+        }
+        std::cmp::Ordering::Equal => None,
+        std::cmp::Ordering::Greater => Some(format!(
+            "! topic {name} has {had} partitions and the source {wanted}, so keys map to other partitions"
+        )),
+    }
+}
+
+/// Returns the changes that lead from the settings `found` to exactly the settings `wanted`.
+pub(crate) fn setting_changes(
+    found: &BTreeMap<String, String>,
+    wanted: &BTreeMap<String, String>,
+) -> SettingChanges {
+    let set = wanted
+        .iter()
+        .filter(|(key, value)| !is_satisfied(key, found.get(*key).map(String::as_str), value));
+    let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
+    let reset = found.keys().filter(|key| !wanted.contains_key(*key));
+    set.chain(reset.map(|key| (key.clone(), None))).collect()
+}
+
+/// Describes each change of a topic's settings.
+pub(crate) fn setting_lines(
+    name: &TopicName,
+    found: &BTreeMap<String, String>,
+    changes: &SettingChanges,
+) -> Vec<String> {
+    let line = |(key, value): (&String, &Option<String>)| {
+        let before = found.get(key).map_or("default", String::as_str);
+        let after = value.as_deref().unwrap_or("default");
+        format!("~ topic {name}: {key} was {before}, becomes {after}")
+    };
+    changes.iter().map(line).collect()
+}

@@ -1,0 +1,276 @@
+//! A cluster that is copied from or to.
+//!
+//! A cluster below feature level 2 has no partition histories and may have no inventory. This module builds both from older
+//! requests, so that a mirror can also move a cluster of an earlier release.
+
+use super::batch::{bytes_of, span};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::{Backoff, Call, Client, Ends, Error, FetchAt, Fetched, PartitionId, TopicName};
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::ErrorKind;
+use protocol::api::{
+    CompactionMark, Inventory, InventoryTopic, PartitionEnds, PartitionHistory, PartitionView,
+    TopicView,
+};
+use protocol::batch::RecordBatch;
+use reqwest::Method;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+/// The number of small requests that a command has in flight.
+pub(crate) const REQUESTS_AT_ONCE: usize = 16;
+/// The compaction of a compacted partition whose cluster does not report it.
+pub(crate) const UNKNOWN_COMPACTION: CompactionMark =
+    CompactionMark { compacted_below: u64::MAX, tombstones_removed_below: u64::MAX };
+
+/// The bounds on the bytes of batches in one request. A single batch may be larger.
+const PAGE_BYTES: (u64, u64) = (64 << 10, 4 << 20);
+/// The page size adapts so that one request takes about this long, and a slow link does not make it time out.
+const PAGE_TIME: Duration = Duration::from_secs(2);
+/// The slowest transfer that a request allows time for, beyond the usual timeout.
+const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
+/// How long one request may wait for a partition's leader. Other partitions may be waiting for its turn to end.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a broker may take to answer a liveness probe over a saturated link.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The media type of record batches.
+const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
+
+/// A connection to one cluster.
+#[derive(Debug)]
+pub(crate) struct Remote {
+    client: Client,
+    cluster_id: Uuid,
+    feature_level: AtomicU32,
+    page_bytes: AtomicU64,
+    /// How long a request that failed for a temporary reason is repeated.
+    patience: Duration,
+}
+
+impl Remote {
+    /// Connects to a cluster and learns its other brokers, so that the one the user named may fail.
+    pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
+        let cluster = client.cluster().await?;
+        client.learn(cluster.brokers.into_iter().map(|broker| broker.http));
+        Ok(Self {
+            client: client.with_probe_timeout(PROBE_TIMEOUT),
+            cluster_id: cluster.cluster_id,
+            feature_level: cluster.feature_level.into(),
+            page_bytes: (4 * PAGE_BYTES.0).into(),
+            patience: client.timeout(),
+        })
+    }
+
+    /// Returns temporary failures at once, for a caller that has a retry loop of its own.
+    pub(crate) fn without_retries(self) -> Self {
+        Self { patience: Duration::ZERO, ..self }
+    }
+
+    /// Returns the client for requests that need no fallback.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the id of the cluster.
+    pub(crate) fn cluster_id(&self) -> Uuid {
+        self.cluster_id
+    }
+
+    /// Returns whether the cluster has origins, histories and bulk offsets, which come with feature level 2.
+    pub(crate) fn supports_copies(&self) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= 2
+    }
+
+    /// Repeats an idempotent request while it fails for a temporary reason.
+    pub(crate) async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (deadline, mut backoff) = (Instant::now() + self.patience, Backoff::default());
+        loop {
+            match request().await {
+                Err(error) if error.is_passing() && Instant::now() < deadline => {
+                    sleep(backoff.next(error.retry_after())).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Describes all topics that the user may describe.
+    pub(crate) async fn inventory(&self) -> Result<Inventory, Failure> {
+        let inventory = match self.retry(|| self.client.inventory()).await {
+            Err(Error::Refused { status: 403..=405, .. }) if !self.supports_copies() => {
+                self.retry(|| self.inventory_by_topic()).await?
+            }
+            inventory => inventory?,
+        };
+        if inventory.cluster_id != self.cluster_id {
+            let (now, before) = (inventory.cluster_id, self.cluster_id);
+            let message = format!("the address now leads to cluster {now}, not to {before}");
+            return Err(Failure::new(Exit::Conflict, message));
+        }
+        self.feature_level.store(inventory.feature_level, Ordering::Relaxed);
+        Ok(inventory)
+    }
+
+    async fn inventory_by_topic(&self) -> Result<Inventory, Error> {
+        let cluster = self.client.cluster().await?;
+        let described = stream::iter(self.client.topics().await?).map(|summary| async move {
+            let name = TopicName::new(&summary.name).map_err(|it| Error::Invalid(it.message))?;
+            match self.client.describe(&name).await {
+                Err(Error::Refused { status: 404, .. }) => Ok(None),
+                view => view.map(|view| Some(inventory_topic(view))),
+            }
+        });
+        let topics: Vec<_> = described.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        // Credentials are the only sign of access control here. The name in a certificate is not known.
+        let security = self.client.security();
+        let by_password = security.user.as_ref().map(|(name, _)| name.clone());
+        Ok(Inventory {
+            cluster_id: cluster.cluster_id,
+            feature_level: cluster.feature_level,
+            brokers: u32::try_from(cluster.brokers.len()).unwrap_or(u32::MAX),
+            user: by_password.or(security.certificate.as_ref().map(|_| String::new())),
+            denied: Vec::new(),
+            hidden_topics: None,
+            topics: topics.into_iter().flatten().collect(),
+        })
+    }
+
+    /// Returns the history of a partition. Below feature level 2 it has no epochs.
+    pub(crate) async fn history(
+        &self,
+        topic: &TopicName,
+        partition: PartitionId,
+    ) -> Result<PartitionHistory, Error> {
+        let client = self.client.with_timeout(self.client.timeout().min(LEADER_TIMEOUT));
+        if self.supports_copies() {
+            return self.retry(|| client.history(topic, partition)).await;
+        }
+        let view = self.retry(|| client.describe(topic)).await?;
+        let Ends { log_start, high_watermark } =
+            self.retry(|| client.ends(topic, partition)).await?;
+        let led = view.partitions.iter().find(|view| view.partition == partition.0);
+        let leader_epoch = led.and_then(|view| view.leader_epoch).unwrap_or(0);
+        let mut settings = view.config.iter();
+        let is_compacted =
+            settings.any(|it| it.name == "cleanup.policy" && it.value.contains("compact"));
+        let compaction = if is_compacted { UNKNOWN_COMPACTION } else { CompactionMark::default() };
+        Ok(PartitionHistory {
+            topic_id: view.id,
+            ends: PartitionEnds { log_start_offset: log_start, high_watermark, leader_epoch },
+            epochs: Vec::new(),
+            compaction_decided: compaction,
+            compaction_applied: compaction,
+        })
+    }
+
+    /// Fetches up to `bytes_max` from an offset. `batch_bytes_max` is the size of the largest batch that may come.
+    pub(crate) async fn fetch(
+        &self,
+        (topic, partition): (&TopicName, PartitionId),
+        offset: u64,
+        (bytes_max, batch_bytes_max): (u64, u64),
+    ) -> Result<Fetched, Error> {
+        self.retry(|| async {
+            let bytes_max = bytes_max.min(self.page_bytes.load(Ordering::Relaxed));
+            let wait = Duration::ZERO;
+            let at = FetchAt { topic, partition, offset, bytes_max, wait, leader: None };
+            let began = Instant::now();
+            let fetched = self.client.fetch(at, self.deadline(bytes_max + batch_bytes_max)).await;
+            let bytes = fetched.as_ref().map_or(0, |fetched| fetched.batches.len());
+            self.adapt(u64::try_from(bytes).unwrap_or(0), began);
+            fetched
+        })
+        .await
+    }
+
+    /// Appends batches at their offsets, and checks that the partition then ends with them.
+    pub(crate) async fn append(
+        &self,
+        (topic, partition): (&TopicName, PartitionId),
+        session: Option<Uuid>,
+        mut batches: &[RecordBatch],
+    ) -> Result<(), Failure> {
+        let timeout_ms = LEADER_TIMEOUT.as_millis();
+        let query = session.map(|session| format!("?session={session}&timeout_ms={timeout_ms}"));
+        let target =
+            format!("/v1/topics/{topic}/partitions/{partition}/copy{}", query.unwrap_or_default());
+        while !batches.is_empty() {
+            let page;
+            (page, batches) = batches.split_at(self.page_length(batches));
+            let body: Vec<&[u8]> = page.iter().map(|batch| batch.bytes().as_ref()).collect();
+            let call = Call::new(Method::POST, &target).body(RECORD_BATCH, body.concat().into());
+            let call = call.repeatable();
+            let appended = self.retry(|| async {
+                let began = Instant::now();
+                let answer = self.client.send(&call, self.deadline(bytes_of(page))).await;
+                self.adapt(if answer.is_ok() { bytes_of(page) } else { 0 }, began);
+                answer?.json::<Ends>()
+            });
+            let end = appended.await?.high_watermark;
+            if page.last().is_some_and(|last| span(last).end != end) {
+                let message = format!("{topic}-{partition} has another writer: it ends at {end}");
+                return Err(Failure::new(Exit::Conflict, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many of the batches go into the next request.
+    fn page_length(&self, batches: &[RecordBatch]) -> usize {
+        let mut left = usize::try_from(self.page_bytes.load(Ordering::Relaxed)).ok();
+        let fits = |batch: &&RecordBatch| {
+            left = left.and_then(|left| left.checked_sub(batch.bytes().len()));
+            left.is_some()
+        };
+        batches.iter().take_while(fits).count().max(1)
+    }
+
+    fn deadline(&self, bytes: u64) -> Instant {
+        Instant::now() + self.client.timeout() + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+    }
+
+    /// Halves the page size after a slow request, and doubles it after a full page that was fast.
+    fn adapt(&self, bytes: u64, began: Instant) {
+        let (page, took) = (self.page_bytes.load(Ordering::Relaxed), began.elapsed());
+        let next = if took > PAGE_TIME {
+            page / 2
+        } else if took < PAGE_TIME / 2 && bytes >= page / 4 {
+            page * 2
+        } else {
+            page
+        };
+        self.page_bytes.store(next.clamp(PAGE_BYTES.0, PAGE_BYTES.1), Ordering::Relaxed);
+    }
+}
+
+/// Returns whether a request failed because its topic or partition no longer exists.
+pub(crate) fn is_deleted(failure: &Failure) -> bool {
+    let codes = [ErrorKind::UnknownTopic, ErrorKind::UnknownPartition].map(|kind| kind.row().code);
+    failure.error_code.is_some_and(|code| codes.contains(&code))
+}
+
+fn inventory_topic(view: TopicView) -> InventoryTopic {
+    let ends = |view: &PartitionView| {
+        Some(PartitionEnds {
+            log_start_offset: view.log_start_offset?,
+            high_watermark: view.high_watermark?,
+            leader_epoch: view.leader_epoch?,
+        })
+    };
+    let is_visible = !view.config.is_empty();
+    let set = view.config.into_iter().filter(|setting| !setting.is_default);
+    InventoryTopic {
+        name: view.name,
+        id: view.id,
+        replication_factor: view.replication_factor,
+        config: is_visible.then(|| set.map(|setting| (setting.name, setting.value)).collect()),
+        origin: None,
+        partitions: view.partitions.iter().map(ends).collect(),
+    }
+}

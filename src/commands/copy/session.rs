@@ -1,0 +1,237 @@
+//! Claims topics in the target cluster, applies their plans, and keeps the claims alive.
+
+use super::log::{Log, RemoteLog};
+use super::plan::{TopicPlan, setting_changes};
+use super::remote::{REQUESTS_AT_ONCE, Remote};
+use crate::cli::duration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use clap::Args;
+use client::{Call, NewTopic, TopicName};
+use futures::{StreamExt, TryStreamExt, stream};
+use protocol::api::{
+    Claim, ClaimTarget, CopyHeartbeat, CopyKind, EpochStart, EpochsUpdate, MirrorReport,
+};
+use reqwest::Method;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+/// The longest interval between heartbeats. A refused writer waits for two of them.
+const HEARTBEAT_EVERY_MAX: Duration = Duration::from_millis(500);
+/// How long the end of a session may delay the end of the command. Without it, the session expires.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The flags that mirrors and restores share.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SessionArgs {
+    /// Continue this topic although it cannot be shown to be a copy; may be repeated
+    #[arg(long, value_name = "TOPIC", value_parser = crate::commands::topic::name)]
+    pub(crate) adopt: Vec<TopicName>,
+    /// How long the topics refuse other writers after this command was killed: 1s to 1m
+    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = session_timeout)]
+    session_timeout: Duration,
+}
+
+fn session_timeout(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_mins(1);
+    Some(duration::parse(text)?)
+        .filter(|it| allowed.contains(it))
+        .ok_or("expected 1s to 1m".to_owned())
+}
+
+impl Default for SessionArgs {
+    fn default() -> Self {
+        Self { adopt: Vec::new(), session_timeout: Duration::from_secs(6) }
+    }
+}
+
+/// The writer of copies in one target cluster.
+#[derive(Debug)]
+pub(crate) struct Session<'a> {
+    target: &'a Remote,
+    /// `None` below feature level 2, where topics cannot be claimed.
+    id: Option<Uuid>,
+    kind: CopyKind,
+    args: &'a SessionArgs,
+}
+
+/// The signal that ended a session's work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Signal {
+    Interrupt,
+    Terminate,
+}
+
+impl<'a> Session<'a> {
+    /// Begins a session. The cluster learns of it with its first claim or heartbeat.
+    pub(crate) fn new(target: &'a Remote, kind: CopyKind, args: &'a SessionArgs) -> Self {
+        Self { target, id: target.supports_copies().then(Uuid::new_v4), kind, args }
+    }
+
+    /// Returns the cluster that the session writes to.
+    pub(crate) fn target(&self) -> &'a Remote {
+        self.target
+    }
+
+    /// Returns the id that the session's appends name.
+    pub(super) fn id(&self) -> Option<Uuid> {
+        self.id
+    }
+
+    /// Returns a line of the plan if the target cannot protect its copies.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let line = "! the target is below feature level 2, so it neither records the source of a \
+                    topic nor refuses other writers";
+        self.id.is_none().then(|| line.to_owned())
+    }
+
+    /// Runs `work` while sending heartbeats, until it ends or a signal arrives. Then releases the claims.
+    pub(crate) async fn run<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+        report: impl Fn() -> Option<MirrorReport>,
+    ) -> Result<Result<T, Signal>, Failure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| Failure::new(Exit::Failed, format!("signals: {error}")))
+        };
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
+        let heartbeats = async {
+            loop {
+                let pause = sleep(HEARTBEAT_EVERY_MAX.min(self.args.session_timeout / 6));
+                tokio::join!(self.heartbeat(report()), pause);
+            }
+        };
+        let result = tokio::select! {
+            result = work => result.map(Ok),
+            _ = interrupt.recv() => Ok(Err(Signal::Interrupt)),
+            _ = terminate.recv() => Ok(Err(Signal::Terminate)),
+            never = heartbeats => never,
+        };
+        if let Some(id) = self.id {
+            let release = async {
+                self.heartbeat(report()).await;
+                self.target.client().end_session(id).await
+            };
+            drop(timeout(RELEASE_TIMEOUT, release).await);
+        }
+        result
+    }
+
+    /// Sends one heartbeat. A failure needs no handling, because an append fails if the claim was lost.
+    async fn heartbeat(&self, report: Option<MirrorReport>) {
+        let Some(id) = self.id else { return };
+        // A broker that hangs must not use up the session's timeout.
+        let patience = self.args.session_timeout / 2;
+        let client = self.target.client().with_timeout(patience).with_probe_timeout(patience / 3);
+        drop(client.renew_session(id, &CopyHeartbeat { report }).await);
+    }
+
+    /// Has the target check a plan without applying it.
+    pub(crate) async fn validate(&self, plan: &TopicPlan) -> Result<(), Failure> {
+        let (client, name) = (self.target.client(), &plan.source.name);
+        if let Some(id) = self.id {
+            let claim = Claim { validate_only: true, ..self.claim(id, plan) };
+            self.target.retry(|| client.claim(name, &claim)).await?;
+        } else if plan.existing.is_none() {
+            let mut topic = serde_json::json!(new_topic(plan));
+            topic.as_object_mut().map(|it| it.insert("validate_only".to_owned(), true.into()));
+            let call = Call::new(Method::PUT, format!("/v1/topics/{name}")).json(&topic);
+            client.call(&call.repeatable()).await?;
+        }
+        Ok(())
+    }
+
+    /// Claims a topic and gives it the planned shape. Returns its id.
+    pub(crate) async fn apply(&self, plan: &TopicPlan) -> Result<Uuid, Failure> {
+        let (client, name) = (self.target.client(), &plan.source.name);
+        let mut settings = plan.settings.clone();
+        let id = match (self.id, plan.existing) {
+            (Some(session), _) => {
+                let claim = self.claim(session, plan);
+                self.target.retry(|| client.claim(name, &claim)).await?.id
+            }
+            (None, Some((id, _))) => id,
+            (None, None) => {
+                let id = client.create(name, &new_topic(plan)).await?.1.id;
+                // The target has added its defaults for new topics.
+                let set =
+                    client.describe(name).await?.config.into_iter().filter(|it| !it.is_default);
+                let found = set.map(|setting| (setting.name, setting.value)).collect();
+                settings = setting_changes(&found, &plan.shape.config);
+                id
+            }
+        };
+        if let Some((_, had)) = plan.existing {
+            self.check_unchanged(plan, (id, had)).await?;
+        }
+        if !settings.is_empty() {
+            self.target.retry(|| client.alter(name, &settings)).await?;
+        }
+        if plan.existing.is_some_and(|(_, had)| had < plan.shape.partitions) {
+            client.grow(name, plan.shape.partitions).await?;
+        }
+        Ok(id)
+    }
+
+    /// Checks that nobody wrote to a topic between its plan and its claim.
+    async fn check_unchanged(
+        &self,
+        plan: &TopicPlan,
+        (id, had): (Uuid, u32),
+    ) -> Result<(), Failure> {
+        let checks =
+            stream::iter((0..had).zip(&plan.partitions)).map(|(number, planned)| async move {
+                let copy = RemoteLog::new(self.target, &plan.source, id, number);
+                if copy.history().await?.ends.high_watermark == planned.end {
+                    return Ok(());
+                }
+                let message = format!("{} was written to while it was checked", copy.name());
+                Err(Failure::new(Exit::Conflict, message).hint("run the command again"))
+            });
+        checks.buffer_unordered(REQUESTS_AT_ONCE).try_collect().await
+    }
+
+    /// Records the source's epochs for a partition, before records of these epochs are appended.
+    pub(super) async fn record_epochs(
+        &self,
+        (topic, partition): (&TopicName, u32),
+        epochs: Vec<EpochStart>,
+    ) -> Result<(), Failure> {
+        let Some(session) = self.id else { return Ok(()) };
+        let update = EpochsUpdate { session, epochs: BTreeMap::from([(partition, epochs)]) };
+        Ok(self.target.retry(|| self.target.client().record_epochs(topic, &update)).await?)
+    }
+
+    fn claim(&self, session: Uuid, plan: &TopicPlan) -> Claim {
+        let may_be_promoted =
+            self.kind == CopyKind::Restore || self.args.adopt.contains(&plan.source.name);
+        let epochs = (0..).zip(&plan.partitions).filter(|(_, it)| !it.epochs.is_empty());
+        Claim {
+            session,
+            session_timeout_ms: self.args.session_timeout.as_millis().try_into().unwrap_or(0),
+            kind: self.kind,
+            source_cluster_id: plan.source.cluster_id,
+            source_topic_id: plan.source.id,
+            epochs: epochs.map(|(number, plan)| (number, plan.epochs.clone())).collect(),
+            target: match plan.existing {
+                None => ClaimTarget::Create(plan.shape.clone()),
+                Some((id, _)) if may_be_promoted => ClaimTarget::Adopt(id),
+                Some((id, _)) => ClaimTarget::Existing(id),
+            },
+            requires: plan.required_operations(),
+            validate_only: false,
+        }
+    }
+}
+
+fn new_topic(plan: &TopicPlan) -> NewTopic {
+    NewTopic {
+        partitions: Some(plan.shape.partitions),
+        replication_factor: Some(plan.shape.replication_factor),
+        config: plan.shape.config.clone(),
+    }
+}

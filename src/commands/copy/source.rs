@@ -1,0 +1,86 @@
+//! The topic that is copied, and the selection of topics by name.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::TopicName;
+use protocol::api::{InventoryTopic, OriginView, PartitionEnds};
+use regex_lite::Regex;
+use server::metadata::Settings;
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// A topic of a source cluster or of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SourceTopic {
+    pub(crate) name: TopicName,
+    pub(crate) cluster_id: Uuid,
+    pub(crate) id: Uuid,
+    pub(crate) replication_factor: u32,
+    /// The settings that are not the default.
+    pub(crate) config: BTreeMap<String, String>,
+    /// The source's own source, if it is a copy itself.
+    pub(crate) origin: Option<OriginView>,
+    /// The offsets of each partition; `None` for a partition without a leader.
+    pub(crate) partitions: Vec<Option<PartitionEnds>>,
+}
+
+impl SourceTopic {
+    /// Converts a topic of an inventory. Fails if its settings are hidden, because they must not pass for the defaults.
+    pub(crate) fn of(cluster_id: Uuid, topic: InventoryTopic) -> Result<Self, Failure> {
+        let config = visible_config(&topic)?.clone();
+        let InventoryTopic { name, id, replication_factor, origin, partitions, .. } = topic;
+        let name = topic_name(&name)?;
+        Ok(Self { name, cluster_id, id, replication_factor, config, origin, partitions })
+    }
+
+    /// Returns the settings, parsed.
+    pub(crate) fn settings(&self) -> Settings {
+        Settings::of(self.config.clone())
+    }
+}
+
+/// Returns the settings of a topic, or the error that names the missing permission.
+pub(crate) fn visible_config(topic: &InventoryTopic) -> Result<&BTreeMap<String, String>, Failure> {
+    topic.config.as_ref().ok_or_else(|| {
+        Failure::new(Exit::Failed, format!("not allowed: describe-configs on topic {}", topic.name))
+    })
+}
+
+/// Adds the name of a topic to a failure that does not mention it.
+pub(crate) fn naming(topic: &str, failure: Failure) -> Failure {
+    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    let mut words = failure.message.split(|c| !is_part(c));
+    if words.any(|word| word == topic || word.rsplit_once('-').is_some_and(|(it, _)| it == topic)) {
+        return failure;
+    }
+    Failure { message: format!("topic {topic}: {}", failure.message), ..failure }
+}
+
+/// Parses a topic name that came from a cluster or a file.
+pub(crate) fn topic_name(name: &str) -> Result<TopicName, Failure> {
+    TopicName::new(name).map_err(|error| Failure::new(Exit::Usage, error.to_string()))
+}
+
+/// A regular expression that must match a whole topic name.
+#[derive(Debug, Clone)]
+pub(crate) struct TopicPattern {
+    text: String,
+    regex: Regex,
+}
+
+impl TopicPattern {
+    /// Parses the value of `--topics`.
+    pub(crate) fn parse(text: &str) -> Result<Self, regex_lite::Error> {
+        Ok(Self { text: text.to_owned(), regex: Regex::new(&format!("^(?:{text})$"))? })
+    }
+
+    /// Returns the pattern as the user wrote it.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns whether the pattern matches all of `name`.
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        self.regex.is_match(name)
+    }
+}

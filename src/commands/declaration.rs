@@ -1,0 +1,526 @@
+//! `ottla cluster export` and `apply`: the configuration of a cluster as a readable file, suitable for version control.
+//! The file contains topics with their settings, cluster-wide broker settings, users without passwords, ACLs, quotas,
+//! and the committed offsets of consumer groups.
+//!
+//! `apply` compares the file with the cluster and makes only the missing changes, so it is idempotent. Anything that
+//! the file does not list is kept, except that `--prune` removes unlisted broker settings, ACLs and quotas.
+
+use super::copy::access::quota_owner;
+use super::copy::offsets::{self, Offsets};
+use super::copy::plan::{setting_changes, setting_lines};
+use super::copy::remote::Remote;
+use super::copy::source::{topic_name, visible_config};
+use super::moves::Sure;
+use super::user::check_rule;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::size::counted;
+use clap::Args;
+use client::{AccessRule, Client, Commit, NewTopic, OwnedQuota, UserWanted};
+use protocol::api::InventoryTopic;
+use protocol::{PartitionId, TopicName, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// Flags of `ottla cluster export`.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// Include the committed offsets of consumer groups
+    #[arg(long)]
+    offsets: bool,
+}
+
+/// Flags of `ottla cluster apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// The file to apply, or - for standard input
+    file: PathBuf,
+    /// Show the changes without applying them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    prune: Prune,
+    #[command(flatten)]
+    sure: Sure,
+}
+
+/// The `--prune` flag.
+#[derive(Debug, Args)]
+struct Prune {
+    /// Also remove broker settings, ACLs and quotas that are not in the file
+    #[arg(long)]
+    prune: bool,
+}
+
+/// The declared configuration of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Declaration {
+    pub(crate) topics: BTreeMap<String, TopicDeclared>,
+    /// The cluster-wide broker settings that differ from the default.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) users: BTreeMap<String, UserDeclared>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) access_rules: Vec<AccessRule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) quotas: Vec<OwnedQuota>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    offsets: ByPartition<u64>,
+    /// The metadata of the commits that have any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    offset_metadata: ByPartition<String>,
+}
+
+/// Values by group, topic and partition.
+type ByPartition<T> = BTreeMap<String, BTreeMap<String, BTreeMap<String, T>>>;
+
+/// The partition count, replication factor and settings of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TopicDeclared {
+    pub(crate) partitions: u32,
+    pub(crate) replication_factor: u32,
+    /// The settings that differ from the default.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) config: BTreeMap<String, String>,
+}
+
+/// A user without its credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct UserDeclared {
+    pub(crate) admin: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) roles: Vec<String>,
+}
+
+/// A difference between the cluster and the file, with the step that resolves it.
+#[derive(Debug, Clone, Serialize)]
+struct Difference {
+    /// A description of the change, or the reason why it cannot be applied.
+    change: String,
+    #[serde(skip)]
+    step: Step,
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Create(TopicName, NewTopic),
+    Grow(TopicName, u32),
+    Replicate(TopicName, u32),
+    Configure(TopicName, BTreeMap<String, Option<String>>),
+    Setting(String, Option<String>),
+    User(String, UserDeclared),
+    Rules {
+        add: Vec<AccessRule>,
+        remove: Vec<AccessRule>,
+    },
+    Quota(OwnedQuota),
+    Commit(String, Vec<Commit>),
+    /// The difference must be resolved manually.
+    Nothing,
+}
+
+/// Prints the configuration of the cluster.
+pub(crate) async fn export(
+    args: &ExportArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let found = Declaration::read(client, args.offsets).await?;
+    let text =
+        toml::to_string(&found).map_err(|error| Failure::new(Exit::Failed, error.to_string()));
+    let text = text?;
+    if output.format() == Format::Text && !output.is_terminal() {
+        // The file is read back by `apply`, so its names must not be escaped.
+        output.bytes(format!("{}\n", text.trim_end()).as_bytes())?;
+    } else {
+        output.result(&found, |_| text.trim_end().to_owned())?;
+    }
+    Ok(Exit::Done)
+}
+
+impl Declaration {
+    /// Reads the configuration of a cluster, including committed offsets if `with_offsets` is set.
+    async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
+        let (remote, mut found) = (Remote::connect(client).await?, Self::default());
+        let committed =
+            if with_offsets { offsets::read(&remote).await? } else { Offsets::default() };
+        let topics = remote.inventory().await?.topics;
+        topics.iter().try_for_each(|topic| found.add_topic(topic))?;
+        found.add_offsets(&topics, committed);
+        found.read_cluster_wide(client).await?;
+        Ok(found)
+    }
+
+    /// Adds a topic. Fails if its settings are hidden.
+    pub(crate) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Failure> {
+        let declared = TopicDeclared {
+            partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+            replication_factor: topic.replication_factor,
+            config: visible_config(topic)?.clone(),
+        };
+        self.topics.insert(topic.name.clone(), declared);
+        Ok(())
+    }
+
+    /// Removes a topic and the offsets in it.
+    pub(crate) fn remove_topic(&mut self, name: &str) {
+        self.topics.remove(name);
+        self.offsets.retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
+        self.offset_metadata
+            .retain(|_, topics| topics.remove(name).is_none() || !topics.is_empty());
+    }
+
+    /// Adds the offsets that groups have committed in these topics.
+    pub(crate) fn add_offsets(&mut self, topics: &[InventoryTopic], committed: Offsets) {
+        let names: BTreeMap<_, _> = topics.iter().map(|topic| (topic.id, &topic.name)).collect();
+        for ((group, topic_id, partition), (offset, metadata)) in committed.rows {
+            let Some(&topic) = names.get(&topic_id) else { continue };
+            if !metadata.is_empty() {
+                let of_group = self.offset_metadata.entry(group.clone()).or_default();
+                of_group.entry(topic.clone()).or_default().insert(partition.to_string(), metadata);
+            }
+            let of_group = self.offsets.entry(group).or_default();
+            of_group.entry(topic.clone()).or_default().insert(partition.to_string(), offset);
+        }
+    }
+
+    /// Reads the settings of all brokers, the users, the ACLs and the quotas.
+    pub(crate) async fn read_cluster_wide(&mut self, client: &Client) -> Result<(), Failure> {
+        let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
+        self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
+        for user in client.users().await? {
+            self.users.insert(user.name, UserDeclared { admin: user.admin, roles: user.roles });
+        }
+        self.access_rules = client.access_rules().await?;
+        self.quotas = client.quotas().await?;
+        Ok(())
+    }
+
+    /// Returns the commits of each group.
+    pub(crate) fn commits(&self) -> Result<BTreeMap<&str, Vec<Commit>>, Failure> {
+        let mut all: BTreeMap<&str, Vec<Commit>> = BTreeMap::new();
+        for (group, topics) in &self.offsets {
+            for (topic, partitions) in topics {
+                for (partition, offset) in partitions {
+                    let number = partition.parse().map_err(|_not_a_number| {
+                        let message =
+                            format!("group {group}: {topic} has no partition {partition:?}");
+                        Failure::new(Exit::Usage, message)
+                    })?;
+                    let of_group = self.offset_metadata.get(group);
+                    let metadata = of_group.and_then(|topics| topics.get(topic)?.get(partition));
+                    all.entry(group).or_default().push(Commit {
+                        at: TopicPartition {
+                            topic: topic_name(topic)?,
+                            partition: PartitionId(number),
+                        },
+                        offset: *offset,
+                        metadata: metadata.cloned().unwrap_or_default(),
+                    });
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Changes the cluster to match the file.
+pub(crate) async fn apply(
+    args: &ApplyArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let wanted = read_file(&args.file)?;
+    let found = Declaration::read(client, !wanted.offsets.is_empty()).await?;
+    let differences = compare(&found, &wanted, args.prune.prune)?;
+    if let (Some(question), false) = (fewer_replicas(&differences, &found), args.dry_run) {
+        output.confirm(args.sure.yes, &question).await?;
+    }
+    let is_whole = carry_out(&differences, client, args.dry_run, output).await?;
+    if differences.is_empty() {
+        output.note("the cluster already matches the file");
+    } else if args.dry_run {
+        output.note("nothing was changed; omit --dry-run to apply these changes");
+    }
+    Ok(if is_whole { Exit::Done } else { Exit::Conflict })
+}
+
+/// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses replicas.
+fn fewer_replicas(differences: &[Difference], found: &Declaration) -> Option<String> {
+    let is_fewer = |difference: &&Difference| match &difference.step {
+        Step::Replicate(topic, factor) => {
+            let had = found.topics.get(topic.as_str()).map_or(0, |had| had.replication_factor);
+            *factor < had
+        }
+        Step::Create(..)
+        | Step::Grow(..)
+        | Step::Configure(..)
+        | Step::Setting(..)
+        | Step::User(..)
+        | Step::Rules { .. }
+        | Step::Quota(_)
+        | Step::Commit(..)
+        | Step::Nothing => false,
+    };
+    let fewer: Vec<&str> = differences
+        .iter()
+        .filter(is_fewer)
+        .map(|difference| difference.change.trim_start_matches("~ "))
+        .collect();
+    (!fewer.is_empty()).then(|| format!("{}. Continue?", fewer.join("; ")))
+}
+
+/// Prints each difference and, unless `dry_run` is set, applies it. Returns `false` if any must be resolved manually.
+async fn carry_out(
+    differences: &[Difference],
+    client: &Client,
+    dry_run: bool,
+    output: &mut Output,
+) -> Result<bool, Failure> {
+    let mut is_whole = true;
+    for difference in differences {
+        if matches!(difference.step, Step::Nothing) {
+            is_whole = false;
+        } else if !dry_run {
+            take(&difference.step, client).await?;
+        }
+        output.done(difference, |difference| difference.change.clone())?;
+        output.flush()?;
+    }
+    Ok(is_whole)
+}
+
+fn read_file(path: &Path) -> Result<Declaration, Failure> {
+    let mut text = String::new();
+    if path == Path::new("-") {
+        std::io::stdin().read_to_string(&mut text)?;
+    } else {
+        text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
+    }
+    let read = if text.trim_start().starts_with('{') {
+        serde_json::from_str(&text).map_err(|error| error.to_string())
+    } else {
+        toml::from_str(&text).map_err(|error| error.to_string())
+    };
+    read.map_err(|why| Failure::new(Exit::Usage, format!("{}: {}", path.display(), why.trim_end())))
+}
+
+async fn take(step: &Step, client: &Client) -> Result<(), Failure> {
+    match step {
+        Step::Create(topic, new) => drop(client.create(topic, new).await?),
+        Step::Grow(topic, partitions) => drop(client.grow(topic, *partitions).await?),
+        Step::Replicate(topic, factor) => {
+            drop(client.set_replication_factor(topic, *factor).await?);
+        }
+        Step::Configure(topic, changes) => drop(client.alter(topic, changes).await?),
+        Step::Setting(name, value) => {
+            let change = BTreeMap::from([(name.clone(), value.clone())]);
+            client.set_cluster_config(&change).await?;
+        }
+        Step::User(name, UserDeclared { admin, roles }) => {
+            let wanted =
+                UserWanted { password: None, admin: Some(*admin), roles: Some(roles.clone()) };
+            client.set_user(name, &wanted).await?;
+        }
+        Step::Rules { add, remove } => client.change_access_rules(add, remove).await?,
+        Step::Quota(quota) => client.set_quota(quota).await?,
+        Step::Commit(group, offsets) => client.commit(group, None, offsets).await?,
+        Step::Nothing => {}
+    }
+    Ok(())
+}
+
+fn compare(
+    found: &Declaration,
+    wanted: &Declaration,
+    prune: bool,
+) -> Result<Vec<Difference>, Failure> {
+    let mut all = Vec::new();
+    let mut add = |change: String, step: Step| all.push(Difference { change, step });
+    for (name, topic) in &wanted.topics {
+        compare_topic(&topic_name(name)?, found.topics.get(name), topic, &mut add);
+    }
+    compare_settings(&found.settings, &wanted.settings, prune, &mut add);
+    for (name, user) in &wanted.users {
+        match found.users.get(name) {
+            Some(known) if known == user => {}
+            Some(_) => add(format!("~ user {name}"), Step::User(name.clone(), user.clone())),
+            None => add(
+                format!("! user {name} has no password: ottla user create {name}"),
+                Step::Nothing,
+            ),
+        }
+    }
+    let [has, wants] = [found, wanted].map(|it| it.access_rules.iter().collect::<BTreeSet<_>>());
+    let rules: Vec<AccessRule> = wants.difference(&has).copied().cloned().collect();
+    rules.iter().try_for_each(check_rule)?;
+    let remove: Vec<AccessRule> =
+        has.difference(&wants).filter(|_| prune).copied().cloned().collect();
+    if !rules.is_empty() || !remove.is_empty() {
+        let (come, go) = (rules.len(), remove.len());
+        add(format!("~ ACLs: {come} to add, {go} to remove"), Step::Rules { add: rules, remove });
+    }
+    for quota in wanted.quotas.iter().filter(|quota| !found.quotas.contains(quota)) {
+        add(format!("~ quota of {}", quota_owner(quota)), Step::Quota(quota.clone()));
+    }
+    let is_owned =
+        |quota: &OwnedQuota| wanted.quotas.iter().any(|it| quota_owner(it) == quota_owner(quota));
+    for quota in found.quotas.iter().filter(|quota| prune && !is_owned(quota)) {
+        let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
+        let none = OwnedQuota { user, client_id, ip: quota.ip.clone(), ..OwnedQuota::default() };
+        add(format!("- quota of {}", quota_owner(quota)), Step::Quota(none));
+    }
+    let committed = found.commits()?;
+    for (group, mut commits) in wanted.commits()? {
+        let known: BTreeMap<_, _> =
+            committed.get(group).into_iter().flatten().map(|it| (&it.at, it)).collect();
+        // If the offsets are equal and the file has no metadata, keep the existing metadata.
+        commits.retain(|commit| {
+            known.get(&commit.at).is_none_or(|known| {
+                known.offset != commit.offset
+                    || (!commit.metadata.is_empty() && known.metadata != commit.metadata)
+            })
+        });
+        if !commits.is_empty() {
+            let offsets = counted(commits.len(), "offset");
+            add(format!("~ group {group}: {offsets}"), Step::Commit(group.to_owned(), commits));
+        }
+    }
+    Ok(all)
+}
+
+fn compare_settings(
+    found: &BTreeMap<String, String>,
+    wanted: &BTreeMap<String, String>,
+    prune: bool,
+    add: &mut impl FnMut(String, Step),
+) {
+    let set = wanted.iter().filter(|(key, value)| found.get(*key) != Some(value));
+    for (name, value) in set {
+        let before = found.get(name).map_or("default", String::as_str);
+        let change = format!("~ setting {name} was {before}, becomes {value}");
+        add(change, Step::Setting(name.clone(), Some(value.clone())));
+    }
+    for name in found.keys().filter(|name| prune && !wanted.contains_key(*name)) {
+        add(format!("- setting {name}"), Step::Setting(name.clone(), None));
+    }
+}
+
+fn compare_topic(
+    name: &TopicName,
+    found: Option<&TopicDeclared>,
+    wanted: &TopicDeclared,
+    add: &mut impl FnMut(String, Step),
+) {
+    let TopicDeclared { partitions, replication_factor, config } = wanted;
+    let Some(found) = found else {
+        let new = NewTopic {
+            partitions: Some(*partitions),
+            replication_factor: Some(*replication_factor),
+            config: config.clone(),
+        };
+        let change = format!(
+            "+ topic {name}: {}, {}",
+            counted(*partitions, "partition"),
+            counted(*replication_factor, "replica")
+        );
+        return add(change, Step::Create(name.clone(), new));
+    };
+    let had = found.partitions;
+    if *partitions > had {
+        let change = format!("~ topic {name}: from {had} to {partitions} partitions");
+        add(change, Step::Grow(name.clone(), *partitions));
+    } else if *partitions < had {
+        let change = format!("! topic {name} has {had} partitions: the count cannot be reduced");
+        add(change, Step::Nothing);
+    }
+    if *replication_factor != found.replication_factor {
+        let had = found.replication_factor;
+        let change =
+            format!("~ topic {name}: replication factor from {had} to {replication_factor}");
+        add(change, Step::Replicate(name.clone(), *replication_factor));
+    }
+    let changes = setting_changes(&found.config, config);
+    for change in setting_lines(name, &found.config, &changes) {
+        // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
+        add(change, Step::Configure(name.clone(), changes.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn declared(text: &str) -> Declaration {
+        toml::from_str(text).unwrap()
+    }
+
+    fn changes(found: &str, wanted: &str, prune: bool) -> Vec<String> {
+        let all = compare(&declared(found), &declared(wanted), prune).unwrap();
+        all.into_iter().map(|difference| difference.change).collect()
+    }
+
+    const ORDERS: &str = "[topics.orders]\npartitions = 3\nreplication_factor = 3\n";
+
+    #[test]
+    fn what_is_as_it_should_be_needs_no_step() {
+        let whole = format!(
+            "{ORDERS}[settings]\nlog-level = \"warn\"\n[users.a]\nadmin = true\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n\
+             [offsets.g.orders]\n0 = 7\n"
+        );
+        assert_eq!(changes(&whole, &whole, true), [""; 0]);
+        let text = toml::to_string(&declared(&whole)).unwrap();
+        assert_eq!(declared(&text), declared(&whole), "{text}");
+    }
+
+    #[test]
+    fn settings_are_compared_by_value_and_changed_together() {
+        let with = |settings: &str| format!("{ORDERS}[topics.orders.config]\n{settings}");
+        let found = with("'cleanup.policy' = 'compact,delete'");
+        let wanted = with("'cleanup.policy' = 'compact, delete'\npreallocate = 'true'");
+        assert_eq!(changes(&found, &wanted, false), [""; 0]);
+
+        let lags = |min, max| {
+            with(&format!("'min.compaction.lag.ms' = '{min}'\n'max.compaction.lag.ms' = '{max}'"))
+        };
+        let planned = compare(&declared(&lags(30, 40)), &declared(&lags(1, 2)), false).unwrap();
+        assert!(matches!(&planned[0].step, Step::Configure(_, both) if both.len() == 2));
+    }
+
+    #[test]
+    fn each_difference_is_told_with_before_and_after() {
+        let wanted = format!(
+            "{ORDERS}[topics.orders.config]\n\"retention.ms\" = \"5\"\n[topics.new]\npartitions = 1\n\
+             replication_factor = 1\n[offsets.g.orders]\n0 = 7\n"
+        );
+        assert_eq!(
+            changes(ORDERS, &wanted, false),
+            [
+                "+ topic new: 1 partition, 1 replica",
+                "~ topic orders: retention.ms was default, becomes 5",
+                "~ group g: 1 offset",
+            ]
+        );
+        let fewer = ORDERS.replace("replication_factor = 3", "replication_factor = 1");
+        let (found, fewer) = (declared(ORDERS), declared(&fewer));
+        let question = fewer_replicas(&compare(&found, &fewer, false).unwrap(), &found);
+        assert_eq!(question.unwrap(), "topic orders: replication factor from 3 to 1. Continue?");
+        assert_eq!(fewer_replicas(&compare(&fewer, &found, false).unwrap(), &fewer), None);
+        let fewer = ORDERS.replace("partitions = 3", "partitions = 2");
+        assert!(changes(ORDERS, &fewer, false)[0].starts_with("! topic orders has 3 partitions"));
+        let setting = "[settings]\nlog-level = \"warn\"\n";
+        assert_eq!(changes("", setting, false), ["~ setting log-level was default, becomes warn"]);
+        assert_eq!(changes(setting, "", false), [""; 0], "unlisted settings are kept");
+        assert_eq!(changes(setting, "", true), ["- setting log-level"]);
+        let quota = "[topics]\n[[quotas]]\nuser = \"a\"\nfetch_bytes_per_second = 9\n";
+        assert_eq!(changes(quota, "", false), [""; 0], "unlisted quotas are kept");
+        assert_eq!(changes(quota, "", true), ["- quota of user a"]);
+    }
+}

@@ -1,0 +1,157 @@
+//! A short-lived local cluster. Its nodes are child processes, and their data is in a temporary directory that is
+//! deleted when they stop.
+
+use super::child::Child;
+use super::plan::{NodePlan, Plan, Ports};
+use super::{client_of, close, ready};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use client::Client;
+use rustix::process::{Pid, Signal, kill_process};
+use std::path::Path;
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// How long the cluster may take to become healthy, even on a slow machine. The wait ends early if a node exits.
+const READY_WITHIN: Duration = Duration::from_mins(10);
+/// The default storage engine. It is passed explicitly, so that the environment cannot override the engine that results
+/// report.
+const ENGINE: &str = "segment";
+
+/// Whether the cluster requires authentication.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// An unsecured cluster, which any local process can use.
+    Open,
+    /// A secured cluster, with TLS and authentication.
+    Closed,
+}
+
+/// The options for starting a temporary cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct NodesWanted {
+    /// The number of nodes to start.
+    pub(crate) count: u16,
+    /// The storage engine, or `None` for the default.
+    pub(crate) engine: Option<String>,
+    /// Whether the cluster is secured.
+    pub(crate) access: Access,
+}
+
+impl NodesWanted {
+    /// Returns the options for an unsecured cluster of three nodes.
+    pub(crate) fn open(engine: Option<String>) -> Self {
+        Self { count: 3, engine, access: Access::Open }
+    }
+}
+
+/// The nodes of a temporary cluster, which are killed on drop.
+#[derive(Debug)]
+pub(crate) struct Nodes {
+    plan: Plan,
+    /// The node processes, in the order of the plan.
+    children: Vec<Child>,
+    engine: String,
+    /// Declared last, so that it is dropped after the processes that write to it.
+    data: TempDir,
+}
+
+impl Nodes {
+    /// Starts the nodes, waits until the cluster is healthy, and returns them with a client.
+    pub(crate) async fn start(
+        wanted: NodesWanted,
+        timeout: Duration,
+    ) -> Result<(Self, Client), Failure> {
+        let failed = |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
+        let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(failed)?;
+        let NodesWanted { count, engine, access } = wanted;
+        let plan = Plan::load_or_make(data.path(), Some(count), Ports::Any)?;
+        if access == Access::Closed {
+            close(&plan, data.path())?;
+        }
+        let client = client_of(&plan, data.path(), timeout)?;
+        let engine = engine.unwrap_or_else(|| ENGINE.to_owned());
+        let start = |node| Child::start(node, &plan, data.path(), Some(&engine));
+        let children: Result<Vec<Child>, Failure> = plan.nodes.iter().map(start).collect();
+        let mut nodes = Self { children: children?, plan, engine, data };
+        let Self { plan, children, data, .. } = &mut nodes;
+        if let Err(failure) = ready(plan, children, data.path(), READY_WITHIN, &client).await {
+            nodes.stop().await;
+            return Err(failure);
+        }
+        Ok((nodes, client))
+    }
+
+    /// Waits until all nodes have joined and each reports that the cluster is healthy.
+    pub(crate) async fn healthy(&self, client: &Client) -> Result<(), Failure> {
+        super::healthy(&self.plan, READY_WITHIN, client).await
+    }
+
+    /// Returns the HTTP address of every node.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.plan.nodes.iter().map(|node| node.http.clone()).collect()
+    }
+
+    /// Returns the HTTP address of node `id`.
+    pub(crate) fn address(&self, id: u64) -> Option<String> {
+        self.plan.nodes.iter().find(|node| node.id == id).map(|node| node.http.clone())
+    }
+
+    /// Returns the HTTP address of every node except `id`.
+    pub(crate) fn addresses_but(&self, id: u64) -> Vec<String> {
+        self.plan.nodes.iter().filter(|node| node.id != id).map(|node| node.http.clone()).collect()
+    }
+
+    /// Returns the node id, HTTP address and process id of each running node.
+    pub(crate) fn running(&self) -> impl Iterator<Item = (u64, &str, u32)> {
+        let nodes = self.children.iter().zip(&self.plan.nodes);
+        nodes.filter_map(|(child, node)| Some((node.id, node.http.as_str(), child.pid()?)))
+    }
+
+    /// Returns the process ids of the running nodes.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.children.iter().filter_map(Child::pid).collect()
+    }
+
+    /// Returns the name of the storage engine.
+    pub(crate) fn engine(&self) -> &str {
+        &self.engine
+    }
+
+    /// Returns the temporary data directory.
+    pub(crate) fn data(&self) -> &Path {
+        self.data.path()
+    }
+
+    /// Sends a signal to a node.
+    pub(crate) fn signal(&self, id: u64, signal: Signal) {
+        let pid = self.child(id).and_then(Child::pid);
+        if let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+            // The process may have just exited on its own.
+            kill_process(pid, signal).ok();
+        }
+    }
+
+    /// Waits for a node that was sent a signal to exit, then starts it again.
+    pub(crate) async fn restart(&mut self, id: u64) -> Result<(), Failure> {
+        let (plan, engine, data) = (&self.plan, Some(self.engine.as_str()), self.data.path());
+        let pairs = self.children.iter_mut().zip(&plan.nodes);
+        for (child, node) in pairs.filter(|(_, node)| node.id == id) {
+            drop(child.death().await);
+            *child = Child::start(node, plan, data, engine)?;
+        }
+        Ok(())
+    }
+
+    /// Kills all nodes and deletes the data directory.
+    pub(crate) async fn stop(mut self) {
+        for child in &mut self.children {
+            child.kill().await;
+        }
+    }
+
+    fn child(&self, id: u64) -> Option<&Child> {
+        let is_it = |(_, node): &(&Child, &NodePlan)| node.id == id;
+        self.children.iter().zip(&self.plan.nodes).find(is_it).map(|(child, _)| child)
+    }
+}

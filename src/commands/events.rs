@@ -1,0 +1,84 @@
+//! `ottla events`: prints the recent events of the cluster.
+
+use crate::cli::duration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use clap::Args;
+use client::Client;
+use jiff::Timestamp;
+use protocol::api::EventView;
+use server::security::terminal::escape_line;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The polling interval of `--follow`.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The maximum clock skew between brokers, in milliseconds, that `--follow` tolerates without missing events.
+const SKEW_MS: i64 = 10_000;
+/// The maximum number of events per request.
+const EVENTS_MAX: usize = 10_000;
+
+/// Flags of `ottla events`.
+#[derive(Debug, Args)]
+pub(crate) struct EventsArgs {
+    /// Show events from this long ago onwards
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1h")]
+    since: Duration,
+    /// Keep printing new events as they occur
+    #[arg(long, short)]
+    follow: bool,
+}
+
+/// Prints the events.
+pub(crate) async fn run(
+    args: EventsArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let back = i64::try_from(args.since.as_millis()).unwrap_or(i64::MAX);
+    let mut since_ms = Timestamp::now().as_millisecond().saturating_sub(back);
+    let mut told: BTreeSet<(u64, i64, u64)> = BTreeSet::new();
+    loop {
+        let events = client.events(since_ms, EVENTS_MAX).await?;
+        for event in &events {
+            if !told.insert((event.node, event.at_ms, event.number)) {
+                continue;
+            }
+            match output.format() {
+                Format::Json => output.json(event)?,
+                Format::Text => output.line(line(event))?,
+            }
+        }
+        if !args.follow {
+            if events.is_empty() {
+                output.note("no events in this period");
+            }
+            return Ok(Exit::Done);
+        }
+        output.flush()?;
+        if let Some(last) = events.last() {
+            since_ms = since_ms.max(last.at_ms - SKEW_MS);
+            told.retain(|(_, at_ms, _)| *at_ms >= since_ms);
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+fn line(event: &EventView) -> String {
+    let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
+    format!("{at:<24}  {:<15}  {}", event.kind, escape_line(&event.text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_the_time_the_kind_and_the_words() {
+        let (kind, text) = ("leader".to_owned(), "node 1 leads t-0".to_owned());
+        let event = EventView { at_ms: 1_700_000_000_123, node: 1, number: 7, kind, text };
+        assert_eq!(line(&event), "2023-11-14T22:13:20.123Z  leader           node 1 leads t-0");
+    }
+}

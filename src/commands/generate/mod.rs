@@ -1,0 +1,58 @@
+//! `ottla generate`: prints monitoring, deployment and configuration files that match this version.
+
+mod dashboard;
+
+use crate::cli::args;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use clap::Subcommand;
+use server::config::sample;
+use std::fs;
+use std::path::PathBuf;
+
+/// The subcommands of `ottla generate`.
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum GenerateCommand {
+    /// Print Prometheus alerting rules
+    Alerts,
+    /// Print a Grafana dashboard
+    Dashboard,
+    /// Print a systemd unit
+    Systemd,
+    /// Print Kubernetes manifests for three brokers
+    Kubernetes,
+    /// Print a Containerfile for building an image with Podman or Docker
+    Containerfile,
+    /// Print a config file for `ottla server --config` with every setting, its description and its default
+    Config,
+    /// Write a man page for each command
+    Man {
+        /// The output directory
+        folder: PathBuf,
+    },
+}
+
+/// Prints the requested file, or writes the man pages.
+pub(crate) fn run(command: &GenerateCommand, output: &mut Output) -> Result<Exit, Failure> {
+    let text = match command {
+        GenerateCommand::Alerts => include_str!("alerts.yaml").to_owned(),
+        GenerateCommand::Dashboard => format!("{:#}", dashboard::dashboard()),
+        GenerateCommand::Systemd => include_str!("ottla.service").to_owned(),
+        GenerateCommand::Kubernetes => include_str!("kubernetes.yaml").to_owned(),
+        GenerateCommand::Containerfile => include_str!("Containerfile").to_owned(),
+        GenerateCommand::Config => sample(),
+        GenerateCommand::Man { folder } => {
+            fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
+            let written = clap_mangen::generate_to(args::command(), folder);
+            written.map_err(|error| Failure::file(folder, &error))?;
+            output.done(folder, |folder| format!("wrote the man pages to {}", folder.display()))?;
+            return Ok(Exit::Done);
+        }
+    };
+    match output.format() {
+        Format::Text => output.line(text.trim_end())?,
+        Format::Json => output.json(&serde_json::json!({ "text": text }))?,
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,66 @@
+//! `ottla group`: manages consumer groups. Each subcommand has its own module.
+
+mod delete;
+mod describe;
+mod list;
+mod reset;
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use clap::Subcommand;
+use client::{Client, Error};
+use server::config::nearest;
+use server::coordinator::GroupName;
+
+/// The subcommands of `ottla group`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// List all groups
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a group's members, their assigned partitions, and its lag
+    Describe(describe::DescribeArgs),
+    /// Reset the committed offsets of a group that has no members; a dry run unless --execute is given
+    Reset(reset::ResetArgs),
+    /// Delete groups that have no members, along with their offsets
+    #[command(visible_alias = "rm")]
+    Delete(delete::DeleteArgs),
+}
+
+/// Runs an `ottla group` subcommand.
+pub(crate) async fn run(
+    command: GroupCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        GroupCommand::List => list::run(client, output).await,
+        GroupCommand::Describe(args) => describe::run(args, client, output).await,
+        GroupCommand::Reset(args) => reset::run(args, client, output).await,
+        GroupCommand::Delete(args) => delete::run(args, client, output).await,
+    }
+}
+
+/// Parses a group name argument.
+pub(crate) fn name(text: &str) -> Result<GroupName, String> {
+    GroupName::new(text).map_err(|error| error.message)
+}
+
+/// Converts the error of a group request into a failure. If the group does not exist, the hint suggests a similar name.
+async fn unless_unknown(client: &Client, name: &GroupName, error: Error) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit != Exit::NotFound {
+        return failure;
+    }
+    let groups = client.groups().await.unwrap_or_default();
+    match nearest(name.as_str(), groups.iter().map(|group| group.group.as_str())) {
+        Some(near) => failure.hint(format!("did you mean {near}?")),
+        None => failure.hint("`ottla group list` shows the existing groups"),
+    }
+}
+
+/// Formats an optional value as a table cell, with `-` for `None`.
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}

@@ -1,0 +1,145 @@
+//! `ottla group reset`: previews an offset reset, and applies it only with `--execute`.
+
+use super::or_none;
+use crate::cli::clock;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::position::Position;
+use crate::cli::table::Table;
+use crate::commands::topic;
+use client::{Client, Reset, ResetTo};
+use protocol::TopicName;
+use protocol::api::ResetRow;
+use server::coordinator::GroupName;
+
+/// Flags of `ottla group reset`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ottla group reset billing --to earliest            preview the reset
+  ottla group reset billing --to earliest --execute  apply the reset
+  ottla group reset billing --to @-1h -t orders      to the first record of the last hour
+  ottla group reset billing --to -100                to the last 100 records of each partition
+  ottla group reset billing --by -100                100 records back from the committed offsets")]
+pub(crate) struct ResetArgs {
+    /// The group to reset; it must have no members
+    #[arg(value_parser = super::name)]
+    name: GroupName,
+    /// Target position: earliest, latest, N (an offset), -N (the last N records of each partition), or @TIME (a date,
+    /// RFC 3339, ms since 1970, or -1h)
+    #[arg(long, value_name = "WHERE", required_unless_present = "by", conflicts_with = "by")]
+    #[arg(allow_hyphen_values = true)]
+    to: Option<Position>,
+    /// Shift the offsets by this many records; a negative count moves them back
+    #[arg(long, value_name = "COUNT", allow_hyphen_values = true)]
+    by: Option<i64>,
+    /// Reset only this topic; repeatable. By default, all partitions with a committed offset are reset
+    #[arg(long = "topic", short, value_name = "TOPIC", value_parser = topic::name)]
+    topics: Vec<TopicName>,
+    /// Apply the reset instead of previewing it
+    #[arg(long)]
+    execute: bool,
+}
+
+impl From<Position> for ResetTo {
+    fn from(position: Position) -> Self {
+        match position {
+            Position::Earliest => Self::Earliest,
+            Position::Latest => Self::Latest,
+            Position::At(offset) => Self::Offset(offset),
+            Position::Last(records) => Self::Last(records),
+            Position::Since(ms) => Self::Timestamp(ms),
+            Position::Ago(ms) => Self::Timestamp(clock::now_ms().saturating_sub(ms)),
+        }
+    }
+}
+
+/// Prints the new offsets, and commits them if `--execute` is given.
+pub(super) async fn run(
+    args: ResetArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let ResetArgs { name, to, by, topics, execute } = args;
+    let to = match (to, by) {
+        (Some(to), _) => to.into(),
+        (None, Some(by)) => ResetTo::Shift(by),
+        (None, None) => return Err(Failure::new(Exit::Usage, "--to or --by is required")),
+    };
+    let topics = topics.iter().map(ToString::to_string).collect();
+    let reset = Reset { to, topics, dry_run: !execute };
+    let reset = client.reset_group(name.as_str(), &reset);
+    let offsets = output.waiting("querying the partitions", reset).await?;
+    if offsets.is_empty() {
+        let message =
+            format!("group {name} has no committed offsets, so there is nothing to reset");
+        return Err(Failure::new(Exit::NotFound, message).hint(
+            "pass --topic TOPIC to set its offsets in that topic; `ottla group list` shows the groups",
+        ));
+    }
+    match output.format() {
+        Format::Json => {
+            output.json(&serde_json::json!({ "dry_run": !execute, "offsets": offsets }))?;
+        }
+        Format::Text if execute => output.done(&offsets, |offsets| told(offsets))?,
+        Format::Text => output.line(told(&offsets))?,
+    }
+    output.flush()?;
+    for row in &offsets {
+        if let Some(asked) = cut(to, row) {
+            let ResetRow { topic, partition, to, .. } = row;
+            output.note(format!(
+                "{topic} partition {partition} has no offset {asked}: the nearest valid offset is {to}"
+            ));
+        }
+    }
+    if !execute {
+        output.note("nothing was changed; pass --execute to apply the reset");
+    }
+    Ok(Exit::Done)
+}
+
+fn told(rows: &[ResetRow]) -> String {
+    let mut table = Table::new(["TOPIC", "PARTITION", "FROM", "TO"]).numbers([1, 2, 3]);
+    for row in rows {
+        table.row([
+            row.topic.clone(),
+            row.partition.to_string(),
+            or_none(row.from),
+            row.to.to_string(),
+        ]);
+    }
+    table.lines()
+}
+
+/// Returns the requested offset if it was out of range and had to be clamped.
+fn cut(to: ResetTo, row: &ResetRow) -> Option<i128> {
+    let asked = match to {
+        ResetTo::Offset(offset) => i128::from(offset),
+        ResetTo::Shift(by) => i128::from(row.from?) + i128::from(by),
+        ResetTo::Earliest | ResetTo::Latest | ResetTo::Timestamp(_) | ResetTo::Last(_) => {
+            return None;
+        }
+    };
+    (asked != i128::from(row.to)).then_some(asked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_that_the_log_does_not_have_is_told() {
+        let row = |from, to| ResetRow { topic: "t".to_owned(), partition: 0, from, to };
+        for (to, row, asked) in [
+            (ResetTo::Offset(4), row(Some(2), 4), None),
+            (ResetTo::Offset(99), row(Some(2), 4), Some(99)),
+            (ResetTo::Shift(-2), row(Some(2), 0), None),
+            (ResetTo::Shift(-3), row(Some(2), 0), Some(-1)),
+            (ResetTo::Latest, row(None, 4), None),
+        ] {
+            assert_eq!(cut(to, &row), asked, "{row:?}");
+        }
+    }
+}

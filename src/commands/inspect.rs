@@ -1,0 +1,156 @@
+//! `ottla inspect`: shows which node a data directory belongs to and, for each log, its end offset, members and vote.
+//! Also verifies that every entry is readable.
+
+use super::moves::ids;
+use super::offline::{DataArgs, each_entry, image};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::Size;
+use crate::cli::table::Table;
+use clap::Args;
+use protocol::batch::RecordBatch;
+use raft::{Member, members_in, vote_in};
+use serde::Serialize;
+use server::metadata::{Identity, Image};
+use std::collections::BTreeSet;
+use std::io;
+use storage::{EntryKind, GroupId, Log, Store};
+use uuid::Uuid;
+
+/// Flags of `ottla inspect`.
+#[derive(Debug, Args)]
+pub(crate) struct InspectArgs {
+    #[command(flatten)]
+    data: DataArgs,
+}
+
+/// The summary of a data directory.
+#[derive(Debug, Serialize)]
+struct DirectoryView {
+    node: u64,
+    /// The id of the data directory. A directory that is wiped gets a new id.
+    disk: Uuid,
+    cluster: Uuid,
+    feature_level: u32,
+    /// The brokers that this node last knew of.
+    brokers: Vec<u64>,
+    logs: Vec<LogView>,
+}
+
+/// The summary of one log in the data directory.
+#[derive(Debug, Serialize)]
+struct LogView {
+    /// The name of the log, such as `orders-3`, `coordinator 0` or `the metadata`.
+    log: String,
+    group: u64,
+    /// The voting members of the Raft group. `learners` lists the non-voting members.
+    voters: Vec<u64>,
+    learners: Vec<u64>,
+    /// The term of this replica's last vote. `voted_for` is the broker that it voted for.
+    voted_in: Option<u64>,
+    voted_for: Option<u64>,
+    /// The term and the index of the last entry.
+    last_term: u64,
+    last_index: u64,
+    /// The offset after the last record.
+    end: u64,
+    size_bytes: u64,
+    /// The read error, if part of the log is unreadable.
+    damage: Option<String>,
+}
+
+/// Runs `ottla inspect`.
+pub(crate) fn run(args: &InspectArgs, output: &mut Output) -> Result<Exit, Failure> {
+    let (copy, store) = args.data.open_copy(output)?;
+    let bar = output.spinner("reading every log");
+    let looked = look(&store);
+    bar.finish_and_clear();
+    drop((store.close(), copy.close()));
+    let view = looked.map_err(|error| Failure::file(&args.data.dir, &error))?;
+    output.result(&view, text)?;
+    let is_whole = view.logs.iter().all(|log| log.damage.is_none());
+    Ok(if is_whole { Exit::Done } else { Exit::DiskFailed })
+}
+
+fn look(store: &Store) -> io::Result<DirectoryView> {
+    let identity = Identity::read(store.state())?.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, "no node has initialized this directory")
+    })?;
+    let image = image(store).unwrap_or_default();
+    let logs = store.groups()?.into_iter().map(|group| look_at(store, &image, group)).collect();
+    Ok(DirectoryView {
+        node: identity.node.0,
+        disk: identity.disk,
+        cluster: identity.cluster,
+        feature_level: image.software().level,
+        brokers: image.brokers().map(|broker| broker.id.0).collect(),
+        logs,
+    })
+}
+
+fn look_at(store: &Store, image: &Image, group: GroupId) -> LogView {
+    let mut view = LogView {
+        log: image.name_of(group),
+        group: group.get(),
+        voters: Vec::new(),
+        learners: Vec::new(),
+        voted_in: None,
+        voted_for: None,
+        last_term: 0,
+        last_index: 0,
+        end: 0,
+        size_bytes: 0,
+        damage: None,
+    };
+    let read = store.log(group).and_then(|log| fill(&mut view, &log));
+    view.damage = read.err().map(|error| error.to_string());
+    view
+}
+
+fn fill(view: &mut LogView, log: &Log) -> io::Result<()> {
+    let state = log.state();
+    let last = state.last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
+    (view.last_term, view.last_index) = last;
+    view.end = state.next_offset.get();
+    view.size_bytes = log.disk_bytes()?;
+    if let Some(vote) = vote_in(log)? {
+        (view.voted_in, view.voted_for) = (Some(vote.term.get()), Some(vote.member.node.0));
+    }
+    let members = members_in(log)?;
+    let nodes = |members: &BTreeSet<Member>| members.iter().map(|member| member.node.0).collect();
+    (view.voters, view.learners) = (nodes(&members.voters), nodes(&members.learners));
+    // Reading verifies the checksum of each entry. The record batches inside have their own checksums.
+    each_entry(log, None, |kind, payload| {
+        if kind == EntryKind::Data && !protocol::batch::is_empty(&payload) {
+            RecordBatch::split_stored(payload).map_err(io::Error::other)?;
+        }
+        Ok(())
+    })
+}
+
+fn text(view: &DirectoryView) -> String {
+    let titles = ["LOG", "VOTERS", "LEARNERS", "TERM", "LAST ENTRY", "END", "SIZE", "STATE"];
+    let mut table = Table::new(titles).numbers([3, 4, 5, 6]);
+    for log in &view.logs {
+        let or_dash = |brokers: &[u64]| {
+            if brokers.is_empty() { "-".to_owned() } else { ids(brokers) }
+        };
+        table.row([
+            log.log.clone(),
+            or_dash(&log.voters),
+            or_dash(&log.learners),
+            log.last_term.to_string(),
+            log.last_index.to_string(),
+            log.end.to_string(),
+            Size(log.size_bytes).to_string(),
+            log.damage.clone().unwrap_or_else(|| "whole".to_owned()),
+        ]);
+    }
+    let DirectoryView { node, disk, cluster, feature_level, brokers, .. } = view;
+    format!(
+        "node {node} of cluster {cluster}, disk {disk}\nfeature level {feature_level}, brokers {}\n\n{}",
+        ids(brokers),
+        table.lines()
+    )
+}

@@ -1,0 +1,177 @@
+//! `ottla log dump`: prints the logs in a node's data directory as they are stored on disk.
+//!
+//! The command opens a copy of the directory, so the original is never modified, whether or not its node is running.
+//! The output shows what the node would find if it had to recover from these files now.
+
+use super::offline::{DataArgs, each_entry, image};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::record::{InBatch, Object};
+use crate::cli::size::Size;
+use crate::cli::table::Table;
+use clap::{Args, Subcommand};
+use protocol::batch::RecordBatch;
+use protocol::{PartitionId, TopicName};
+use serde::Serialize;
+use server::config::INFLATED_BATCH_BYTES_MAX;
+use server::metadata::Image;
+use std::io;
+use storage::{EntryKind, Index, Log, Store};
+
+/// The subcommands of `ottla log`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum LogCommand {
+    /// Show the logs in a node's data directory without modifying it
+    Dump(DumpArgs),
+}
+
+/// Flags of `ottla log dump`.
+#[derive(Debug, Args)]
+pub(crate) struct DumpArgs {
+    #[command(flatten)]
+    data: DataArgs,
+    /// Show only this partition, such as orders-3
+    #[arg(long, value_name = "TOPIC-PARTITION")]
+    log: Option<String>,
+    /// Also print the records of each log, one JSON object per line, as `ottla consume --format json` does
+    #[arg(long)]
+    records: bool,
+}
+
+/// The summary of one log.
+#[derive(Debug, Serialize)]
+struct LogView {
+    /// The name of the log, such as `orders-3`, `coordinator 0` or `the metadata`.
+    log: String,
+    /// The Raft group.
+    group: u64,
+    /// The log start offset.
+    log_start: u64,
+    /// The first uncommitted offset, according to the commit position stored on this disk.
+    high_watermark: u64,
+    /// The offset after the last record.
+    end: u64,
+    size_bytes: u64,
+    /// The first offset of each term.
+    terms: Vec<TermView>,
+}
+
+#[derive(Debug, Serialize)]
+struct TermView {
+    term: u64,
+    offset: u64,
+}
+
+/// Runs `ottla log`.
+pub(crate) fn run(command: LogCommand, output: &mut Output) -> Result<Exit, Failure> {
+    let LogCommand::Dump(args) = command;
+    let (copy, store) = args.data.open_copy(output)?;
+    let image = image(&store).unwrap_or_else(|error| {
+        output.note(format!(
+            "cannot read the metadata, so logs are identified by number only: {error}"
+        ));
+        Image::default()
+    });
+    let shown = show(&store, &image, &args, output);
+    // The copy is temporary, so errors from closing and deleting it are ignored.
+    drop((store.close(), copy.close()));
+    shown
+}
+
+/// Prints the requested logs. Logs that cannot be read are skipped, and reported in the returned failure.
+fn show(
+    store: &Store,
+    image: &Image,
+    args: &DumpArgs,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut table = Table::new(["LOG", "START", "COMMITTED", "END", "SIZE"]).numbers([1, 2, 3, 4]);
+    let (mut found, mut broken) = (false, None::<Failure>);
+    for group in store.groups()? {
+        let name = image.name_of(group);
+        if args.log.as_ref().is_some_and(|wanted| *wanted != name) {
+            continue;
+        }
+        found = true;
+        let read = store.log(group).and_then(|log| Ok((view(&name, &log)?, log)));
+        let (view, log) = match read {
+            Ok(read) => read,
+            Err(error) => {
+                let failure = Failure::new(Exit::Failed, format!("{name}: {error}"));
+                broken = Some(match broken {
+                    Some(broken) => broken.and(failure),
+                    None => failure,
+                });
+                continue;
+            }
+        };
+        if output.format() == Format::Json {
+            output.json(&view)?;
+        } else if !args.records {
+            let offsets = [view.log_start, view.high_watermark, view.end].map(|at| at.to_string());
+            let [start, committed, end] = offsets;
+            table.row([view.log, start, committed, end, Size(view.size_bytes).to_string()]);
+        }
+        if args.records {
+            let place = image.group(group).map(|(topic, partition, ..)| (topic.clone(), partition));
+            records(&log, place.as_ref(), output)?;
+        }
+    }
+    if let (false, Some(log)) = (found, &args.log) {
+        let message = format!("{}: there is no log {log}", args.data.dir.display());
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    if output.format() == Format::Text && !args.records {
+        output.line(table.lines())?;
+    }
+    broken.map_or(Ok(Exit::Done), Err)
+}
+
+fn view(name: &str, log: &Log) -> io::Result<LogView> {
+    let state = log.state();
+    let mut first = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
+    let mut terms = Vec::new();
+    for (term, last) in log.terms() {
+        let offset = match first.get().checked_sub(1) {
+            None => 0,
+            Some(before) => log.next_offset_after(Index::new(before))?.get(),
+        };
+        terms.push(TermView { term: term.get(), offset });
+        first = last.next();
+    }
+    Ok(LogView {
+        log: name.to_owned(),
+        group: log.group().get(),
+        log_start: state.purged.map_or(0, |purged| purged.next_offset.get()),
+        high_watermark: match log.committed()? {
+            Some(position) => log.next_offset_after(position.index)?.get(),
+            None => 0,
+        },
+        end: state.next_offset.get(),
+        size_bytes: log.disk_bytes()?,
+        terms,
+    })
+}
+
+/// Prints the records of a partition's log. If the topic was deleted, its name is unknown and is printed as `deleted`.
+fn records(
+    log: &Log,
+    place: Option<&(TopicName, PartitionId)>,
+    output: &mut Output,
+) -> io::Result<()> {
+    let unknown = (TopicName::new("deleted").map_err(io::Error::other)?, PartitionId(0));
+    let (topic, partition) = place.unwrap_or(&unknown);
+    each_entry(log, None, |kind, payload| {
+        if kind != EntryKind::Data || protocol::batch::is_empty(&payload) {
+            return Ok(());
+        }
+        let batch = RecordBatch::stored(payload).map_err(io::Error::other)?;
+        let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
+        for record in &records {
+            let record = record.map_err(io::Error::other)?;
+            output.json(&Object(&InBatch { topic, partition: *partition, record: &record }))?;
+        }
+        Ok(())
+    })
+}

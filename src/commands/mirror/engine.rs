@@ -1,0 +1,221 @@
+//! The state that the tasks of a mirror share, and the steps that a running mirror and `--once` both take.
+
+use super::progress::Progress;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::counted;
+use crate::commands::connection::named;
+use crate::commands::copy::access::Part;
+use crate::commands::copy::log::{Log, RemoteLog};
+use crate::commands::copy::partition::{PartitionCopy, Step};
+use crate::commands::copy::plan::{self, Planner, TopicPlan};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote};
+use crate::commands::copy::session::Session;
+use crate::commands::copy::source::SourceTopic;
+use client::TopicName;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::api::{CopyKind, Inventory, InventoryTopic};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+
+/// The partitions that are copied concurrently. Each has one page in memory.
+const PARTITIONS_AT_ONCE: usize = 16;
+/// The partitions that are tried again concurrently after a failure. They do not take the turns of the others.
+const RETRIES_AT_ONCE: usize = 4;
+
+/// What the user has asked for.
+#[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+pub(super) struct Options<'a> {
+    /// Tells whether a topic is mirrored.
+    pub(super) selects: &'a (dyn Fn(&str) -> bool + Sync),
+    /// The selection in words, if it is not all topics.
+    pub(super) pattern: Option<&'a str>,
+    pub(super) adopt: &'a [TopicName],
+    pub(super) include: &'a [Part],
+    /// Whether entries of `include` that only the target has are removed.
+    pub(super) prune: bool,
+    pub(super) follow_trims: bool,
+}
+
+/// One look at the target cluster.
+#[derive(Debug)]
+pub(super) struct TargetView {
+    /// When the look began.
+    pub(super) at: Instant,
+    /// The inventory without its topics.
+    pub(super) cluster: Inventory,
+    pub(super) topics: BTreeMap<String, InventoryTopic>,
+}
+
+/// One run of a mirror.
+pub(super) struct Mirror<'a> {
+    pub(super) source: &'a Remote,
+    pub(super) session: &'a Session<'a>,
+    pub(super) options: Options<'a>,
+    /// The newest look at the target.
+    pub(super) target: watch::Sender<Option<Arc<TargetView>>>,
+    output: Mutex<&'a mut Output>,
+    progress: Mutex<Progress>,
+    looking: Semaphore,
+    planning: Semaphore,
+    copying: Semaphore,
+    retrying: Semaphore,
+}
+
+/// Connects to the cluster that `--from` names.
+pub(super) async fn connect_source(from: &str, target: &Remote) -> Result<Remote, Failure> {
+    let connected = Remote::connect(&named(from, target.client().timeout())?).await;
+    let source = connected.map_err(|failure| {
+        let is_absent = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
+        let failure = Failure { message: format!("the source: {}", failure.message), ..failure };
+        if is_absent {
+            failure.hint("--from takes several brokers, separated by commas")
+        } else {
+            failure
+        }
+    })?;
+    if source.cluster_id() == target.cluster_id() {
+        let message = format!("{from} is the cluster to copy to: --server names that one");
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    Ok(source)
+}
+
+impl<'a> Mirror<'a> {
+    /// Returns a mirror that has not looked at either cluster yet.
+    pub(super) fn new(
+        source: &'a Remote,
+        session: &'a Session<'a>,
+        options: Options<'a>,
+        output: &'a mut Output,
+    ) -> Self {
+        Self {
+            source,
+            session,
+            options,
+            target: watch::Sender::new(None),
+            output: Mutex::new(output),
+            progress: Mutex::new(Progress::new(Instant::now())),
+            looking: Semaphore::new(1),
+            planning: Semaphore::new(REQUESTS_AT_ONCE),
+            copying: Semaphore::new(PARTITIONS_AT_ONCE),
+            retrying: Semaphore::new(RETRIES_AT_ONCE),
+        }
+    }
+
+    /// Locks the progress.
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock()
+    }
+
+    /// Locks the output.
+    pub(super) fn output(&self) -> MutexGuard<'_, &'a mut Output> {
+        self.output.lock()
+    }
+
+    /// Prints lines of a plan.
+    pub(super) fn print(&self, lines: &[String]) -> Result<(), Failure> {
+        plan::print(lines, &mut self.output())
+    }
+
+    /// Returns the selected topics of the source, and records their offsets.
+    pub(super) async fn look_at_source(&self) -> Result<Inventory, Failure> {
+        let at = Instant::now();
+        let mut inventory = self.source.inventory().await?;
+        inventory.topics.retain(|topic| (self.options.selects)(&topic.name));
+        let mut progress = self.progress();
+        for topic in &inventory.topics {
+            progress.observe(&topic.name, &topic.partitions, at);
+        }
+        drop(progress);
+        Ok(inventory)
+    }
+
+    /// Takes the first look at the source. Fails if the user's pattern matches nothing, and warns of what cannot be done.
+    pub(super) async fn first_look(&self) -> Result<Inventory, Failure> {
+        let inventory = self.look_at_source().await?;
+        let mut warnings: Vec<String> = self.session.warning().into_iter().collect();
+        match (self.options.pattern, inventory.hidden_topics.unwrap_or(0)) {
+            (Some(pattern), _) if inventory.topics.is_empty() => {
+                let message = format!("no topic of the source matches {pattern}");
+                return Err(Failure::new(Exit::NotFound, message));
+            }
+            (Some(_), _) | (None, 0) => {}
+            (None, hidden) => warnings.push(format!(
+                "! {} of the source left out: this user lacks the describe permission",
+                counted(hidden, "topic")
+            )),
+        }
+        self.print(&warnings)?;
+        Ok(inventory)
+    }
+
+    /// Returns a look at the target that began at `since` or later. Concurrent callers share one request.
+    pub(super) async fn look_at_target(&self, since: Instant) -> Result<Arc<TargetView>, Failure> {
+        let _turn = self.looking.acquire().await;
+        if let Some(view) = self.target.borrow().clone().filter(|view| view.at >= since) {
+            return Ok(view);
+        }
+        let at = Instant::now();
+        let mut cluster = self.session.target().inventory().await?;
+        let topics = cluster.topics.drain(..).map(|topic| (topic.name.clone(), topic)).collect();
+        let view = Arc::new(TargetView { at, cluster, topics });
+        self.target.send_replace(Some(Arc::clone(&view)));
+        Ok(view)
+    }
+
+    /// Checks a topic and returns its plan. `adopt` lists the topics that the user declares to be copies.
+    pub(super) async fn plan(
+        &self,
+        topic: SourceTopic,
+        logs: &[RemoteLog<'_>],
+        (target, adopt): (&TargetView, &[TopicName]),
+    ) -> Result<TopicPlan, Failure> {
+        let _turn = self.planning.acquire().await;
+        let planner = Planner {
+            target: self.session.target(),
+            brokers: target.cluster.brokers,
+            kind: CopyKind::Mirror,
+            adopt,
+            follows_trims: self.options.follow_trims,
+        };
+        let existing = target.topics.get(topic.name.as_str());
+        planner.plan(topic, logs, existing).await
+    }
+
+    /// Applies a plan and returns the copies of the topic's partitions.
+    pub(super) async fn begin<'l>(
+        &'l self,
+        plan: &TopicPlan,
+        logs: &'l [RemoteLog<'l>],
+    ) -> Result<Vec<PartitionCopy<'l, RemoteLog<'l>>>, Failure> {
+        let _turn = self.planning.acquire().await;
+        let id = self.session.apply(plan).await?;
+        let ends = plan.partitions.iter().map(|partition| partition.end).collect();
+        self.progress().topic(plan.source.name.as_str()).begin((plan.source.id, id), ends);
+        Ok(PartitionCopy::all(self.session, plan, id, logs))
+    }
+
+    /// Copies one page of a partition, and records the progress.
+    pub(super) async fn step(
+        &self,
+        copy: &mut PartitionCopy<'_, RemoteLog<'_>>,
+        is_retry: bool,
+    ) -> Result<Step, Failure> {
+        let turn = if is_retry { &self.retrying } else { &self.copying }.acquire().await;
+        let step = Box::pin(copy.step()).await?;
+        drop(turn);
+        let (topic, partition) = copy.source().place();
+        let number = usize::try_from(partition.0).unwrap_or(usize::MAX);
+        self.progress().advance((topic.as_str(), number), copy.end(), &step);
+        if let Some(missed) = &step.missed {
+            self.output().warn(plan::gap(&copy.source().name(), missed.start, missed.end));
+        }
+        step.pause().await;
+        Ok(step)
+    }
+}

@@ -1,0 +1,350 @@
+//! The tasks of a running mirror.
+//!
+//! One task polls the source and tells each topic's task what it finds. A topic's task plans the topic, and then runs one task
+//! for each partition until the topic changes its shape or fails. Group offsets and cluster-wide state have tasks of their own.
+//! No failure of one task stops another, and each keeps trying.
+
+use super::engine::{Mirror, TargetView};
+use super::sync::{plan_access, sync_offsets};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::size::counted;
+use crate::commands::copy::access::Access;
+use crate::commands::copy::log::RemoteLog;
+use crate::commands::copy::offsets::{self, Offsets};
+use crate::commands::copy::partition::PartitionCopy;
+use crate::commands::copy::plan::{TopicPlan, is_promoted, setting_changes};
+use crate::commands::copy::remote::is_deleted;
+use crate::commands::copy::source::SourceTopic;
+use client::Backoff;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, stream};
+use protocol::api::{CopyState, InventoryTopic};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The shortest pause between two looks at the source. It is most of the lag of a mirror that keeps up.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// The shortest pause between two rounds of group offsets.
+const OFFSETS_PAUSE: Duration = Duration::from_millis(500);
+/// The shortest pause between two looks at the target, and between two rounds of cluster-wide state.
+const UPKEEP_PAUSE: Duration = Duration::from_secs(2);
+/// How often the target's group offsets are read again, in case some have expired or were deleted.
+const TARGET_OFFSETS_EVERY: Duration = Duration::from_mins(1);
+/// How often the brokers of both clusters are listed, and a progress line is printed.
+const REPORT_EVERY: Duration = Duration::from_secs(30);
+/// The first and the longest pause before a topic that has failed is planned again.
+const REPLAN_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+
+/// The newest state of a source topic; `None` once it is deleted.
+type Observed = watch::Receiver<Option<InventoryTopic>>;
+
+/// The sending sides of [`Observed`], by topic.
+type Senders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>>;
+
+/// Mirrors until all topics are promoted.
+pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
+    // Mistakes in the command line end the command. From then on, failures are reported and retried.
+    let topics = mirror.first_look().await?.topics;
+    plan_access(mirror, &*mirror.look_at_target(Instant::now()).await?, &Access::default()).await?;
+    tokio::select! {
+        () = follow_topics(mirror, topics) => {}
+        never = follow_offsets(mirror) => match never {},
+        never = upkeep(mirror) => match never {},
+        never = show_progress(mirror) => match never {},
+    }
+    mirror.output().note("all topics are promoted, so the mirror ends");
+    Ok(())
+}
+
+/// Pauses for at least `least`. Rounds that take long get longer pauses, so that they leave a slow link to the records.
+async fn rest(began: Instant, least: Duration) {
+    sleep(least.max(2 * began.elapsed())).await;
+}
+
+/// Records the result of a task's round, and prints it if it differs from the last one.
+fn report<T>(mirror: &Mirror<'_>, task: &'static str, result: Result<T, Failure>) -> Option<T> {
+    match result {
+        Ok(value) => {
+            if mirror.progress().errors.remove(task).is_some() {
+                mirror.output().note(format!("{task}: recovered"));
+            }
+            Some(value)
+        }
+        Err(failure) => {
+            let message = format!("{task}: {}", failure.message);
+            if mirror.progress().errors.insert(task, message.clone()).as_ref() != Some(&message) {
+                mirror.output().warn(message);
+            }
+            None
+        }
+    }
+}
+
+/// Records the failure of a topic or partition, and prints it unless it is the current one.
+fn report_topic(mirror: &Mirror<'_>, (name, partition): (&str, Option<usize>), failure: &Failure) {
+    let before = mirror.progress().topic(name).errors.insert(partition, failure.message.clone());
+    if before.as_ref() != Some(&failure.message) {
+        let hint = failure.hint.as_ref().filter(|_| failure.exit == Exit::Conflict);
+        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+        mirror
+            .output()
+            .warn(format!("topic {name} is not being copied: {}{hint}", failure.message));
+    }
+}
+
+/// Polls the source and runs the task of each topic. Returns when all topics are promoted.
+async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
+    let (mut senders, mut tasks) = (Senders::new(), FuturesUnordered::new());
+    let later = stream::unfold(Instant::now(), async |began| {
+        rest(began, POLL_PAUSE).await;
+        let began = Instant::now();
+        let found = report(mirror, "the source", mirror.look_at_source().await);
+        Some((found.map(|inventory| inventory.topics), began))
+    });
+    let mut polls = Box::pin(stream::iter([Some(first)]).chain(later));
+    loop {
+        tokio::select! {
+            Some(topics) = polls.next() => {
+                for (name, observed) in topics.map(|it| publish(&mut senders, it)).unwrap_or_default() {
+                    tasks.push(Box::pin(follow_topic(mirror, name, observed)));
+                }
+            }
+            Some(name) = tasks.next() => {
+                senders.remove(&name);
+                mirror.progress().topics.remove(&name);
+            }
+        }
+        let progress = mirror.progress();
+        if !progress.topics.is_empty() && progress.topics.values().all(|topic| topic.is_promoted) {
+            return;
+        }
+    }
+}
+
+/// Tells each topic's task what a look at the source has found. Returns the topics that have no task yet.
+fn publish(senders: &mut Senders, topics: Vec<InventoryTopic>) -> Vec<(String, Observed)> {
+    let mut found: BTreeMap<_, _> = topics.into_iter().map(|it| (it.name.clone(), it)).collect();
+    for (name, sender) in senders.iter() {
+        let topic = found.remove(name);
+        sender.send_if_modified(|known| std::mem::replace(known, topic) != *known);
+    }
+    let new = found.into_iter().map(|(name, topic)| {
+        let (sender, observed) = watch::channel(Some(topic));
+        senders.insert(name.clone(), sender);
+        (name, observed)
+    });
+    new.collect()
+}
+
+/// Copies one topic. Returns its name once the source has deleted it and no copy is left to report on.
+async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: Observed) -> String {
+    // `--adopt` holds for the first claim only. It must not undo a later promotion.
+    let mut adopt: Vec<_> =
+        mirror.options.adopt.iter().filter(|it| it.as_str() == name).cloned().collect();
+    let (mut pause, mut printed, mut has_copied) = (REPLAN_PAUSE.0, Vec::new(), false);
+    loop {
+        let began = Instant::now();
+        let result = async {
+            let target = mirror.look_at_target(began).await?;
+            let existing = target.topics.get(&name);
+            mirror.progress().topic(&name).is_promoted =
+                existing.is_some_and(is_promoted) && adopt.is_empty();
+            let Some(topic) = observed.borrow_and_update().clone() else {
+                let is_kept = has_copied && existing.is_some_and(|topic| !is_promoted(topic));
+                let deleted =
+                    Failure::new(Exit::Conflict, "it was deleted in the source; the copy is kept");
+                return if is_kept { Err(deleted) } else { Ok(false) };
+            };
+            let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
+            let logs = RemoteLog::all(mirror.source, &topic);
+            let plan = mirror.plan(topic, &logs, (&target, &adopt)).await?;
+            let copies = mirror.begin(&plan, &logs).await?;
+            (adopt, has_copied) = (Vec::new(), true);
+            // Warnings that still hold are not repeated.
+            let is_new = |line: &&String| !line.starts_with('!') || !printed.contains(*line);
+            drop(mirror.print(&plan.lines.iter().filter(is_new).cloned().collect::<Vec<_>>()));
+            printed.clone_from(&plan.lines);
+            copy_until_changed(mirror, &plan, copies, &observed).await.map(|()| true)
+        };
+        let failure = match result.await {
+            Ok(true) => continue,
+            Ok(false) => return name,
+            Err(failure) => failure,
+        };
+        let was_copying = mirror.progress().topic(&name).ids.take().is_some();
+        pause = if was_copying && began.elapsed() > pause {
+            REPLAN_PAUSE.0
+        } else {
+            REPLAN_PAUSE.1.min(2 * pause)
+        };
+        // A deletion or a promotion interrupts a copy with an error of its own. The next plan names the real cause.
+        let is_explained_later =
+            is_deleted(&failure) || (was_copying && failure.exit == Exit::Conflict);
+        if !is_explained_later || pause > UPKEEP_PAUSE {
+            report_topic(mirror, (&name, None), &failure);
+        }
+        let before = observed.borrow().clone();
+        drop(
+            timeout(pause, observed.wait_for(|now| !has_same_shape(before.as_ref(), now.as_ref())))
+                .await,
+        );
+    }
+}
+
+fn has_same_shape(one: Option<&InventoryTopic>, other: Option<&InventoryTopic>) -> bool {
+    let [one, other] =
+        [one, other].map(|topic| topic.map(|it| (it.id, it.partitions.len(), &it.config)));
+    one == other
+}
+
+/// Copies all partitions, until one fails for good or either cluster changes the topic.
+async fn copy_until_changed(
+    mirror: &Mirror<'_>,
+    plan: &TopicPlan,
+    copies: Vec<PartitionCopy<'_, RemoteLog<'_>>>,
+    observed: &Observed,
+) -> Result<(), Failure> {
+    let (source, applied) = (&plan.source, Instant::now());
+    let partitions = copies.into_iter().enumerate();
+    let mut partitions: FuturesUnordered<_> = partitions
+        .map(|(number, copy)| follow_partition(mirror, number, copy, observed.clone()))
+        .collect();
+    let is_reshaped = |topic: &Option<InventoryTopic>| {
+        topic.as_ref().is_none_or(|it| {
+            (it.id, it.partitions.len(), it.config.as_ref())
+                != (source.id, source.partitions.len(), Some(&source.config))
+        })
+    };
+    let ids = mirror.progress().topic(source.name.as_str()).ids;
+    let has_drifted = |view: &TargetView| {
+        view.topics.get(source.name.as_str()).is_none_or(|topic| {
+            Some((source.id, topic.id)) != ids
+                || topic.origin.as_ref().is_some_and(|origin| origin.state != CopyState::Claimed)
+                || topic
+                    .config
+                    .iter()
+                    .any(|found| !setting_changes(found, &plan.shape.config).is_empty())
+        })
+    };
+    let (mut observed, mut target) = (observed.clone(), mirror.target.subscribe());
+    tokio::select! {
+        Some(failure) = partitions.next() => Err(failure),
+        _ = observed.wait_for(is_reshaped) => Ok(()),
+        _ = target.wait_for(|view| view.as_ref().is_some_and(|it| it.at > applied && has_drifted(it))) => Ok(()),
+    }
+}
+
+/// Copies a partition whenever the source has more. Returns only with a failure that waiting does not cure.
+async fn follow_partition(
+    mirror: &Mirror<'_>,
+    number: usize,
+    mut copy: PartitionCopy<'_, RemoteLog<'_>>,
+    mut observed: Observed,
+) -> Failure {
+    let mut backoff: Option<Backoff> = None;
+    loop {
+        let is_due = |topic: &Option<InventoryTopic>| {
+            let ends = topic.as_ref().and_then(|topic| *topic.partitions.get(number)?);
+            ends.is_some_and(|ends| {
+                copy.is_behind(ends.log_start_offset..ends.high_watermark)
+                    || !copy.is_checked_in(ends.leader_epoch)
+            })
+        };
+        if observed.wait_for(is_due).await.is_err() {
+            return Failure::interrupted();
+        }
+        let before = copy.end();
+        match mirror.step(&mut copy, backoff.is_some()).await {
+            Ok(_) if copy.end() > before => backoff = None,
+            // The last look at the source may be out of date.
+            Ok(_) => sleep(POLL_PAUSE).await,
+            Err(failure) if failure.exit == Exit::Unavailable => {
+                // An election is over by the second attempt, and is not worth a warning.
+                if backoff.is_some() {
+                    report_topic(
+                        mirror,
+                        (copy.source().place().0.as_str(), Some(number)),
+                        &failure,
+                    );
+                }
+                sleep(backoff.get_or_insert_default().next(None)).await;
+            }
+            Err(failure) => return failure,
+        }
+    }
+}
+
+async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
+    let (mut target, mut hidden): (Option<(Instant, Offsets)>, u64) = (None, 0);
+    loop {
+        let began = Instant::now();
+        let round = async {
+            let source = offsets::read(mirror.source).await?;
+            if std::mem::replace(&mut hidden, source.hidden_groups) == 0 && hidden > 0 {
+                let groups = counted(hidden, "consumer group");
+                mirror
+                    .output()
+                    .warn(format!("{groups} left out: this user lacks the describe permission"));
+            }
+            let (_, found) =
+                match target.take().filter(|(read, _)| read.elapsed() < TARGET_OFFSETS_EVERY) {
+                    Some(known) => target.insert(known),
+                    None => target.insert((began, offsets::read(mirror.session.target()).await?)),
+                };
+            sync_offsets(mirror, source, found).await
+        };
+        if report(mirror, "group offsets", round.await).is_some() {
+            mirror.progress().offsets_synced = began;
+        }
+        rest(began, OFFSETS_PAUSE).await;
+    }
+}
+
+/// Looks at the target for changes that others have made, and mirrors the parts of `--include`.
+async fn upkeep(mirror: &Mirror<'_>) -> Infallible {
+    let (mut before, mut printed) = (Access::default(), Vec::new());
+    loop {
+        let began = Instant::now();
+        let round = async {
+            let target = mirror.look_at_target(began).await?;
+            // After a failover the target's users and ACLs are its own.
+            let mut selected =
+                target.topics.values().filter(|it| (mirror.options.selects)(&it.name));
+            if mirror.options.include.is_empty() || selected.any(is_promoted) {
+                return Ok(());
+            }
+            let (plan, source) = plan_access(mirror, &target, &before).await?;
+            plan.apply(mirror.session.target()).await?;
+            if plan.lines.iter().any(|line| !line.starts_with('!') || !printed.contains(line)) {
+                drop(mirror.print(&plan.lines));
+            }
+            (before, printed) = (source, plan.lines);
+            Ok(())
+        };
+        report(mirror, "upkeep of the target", round.await);
+        rest(began, UPKEEP_PAUSE).await;
+    }
+}
+
+/// Shows the progress, and learns of brokers that have joined either cluster.
+async fn show_progress(mirror: &Mirror<'_>) -> Infallible {
+    let bar = mirror.output().spinner("mirroring");
+    let mut reported = Instant::now();
+    loop {
+        sleep(OFFSETS_PAUSE).await;
+        let text = mirror.progress().totals().text();
+        bar.set_message(text.clone());
+        if reported.elapsed() >= REPORT_EVERY {
+            if bar.is_hidden() {
+                mirror.output().note(text);
+            }
+            let clients = [mirror.source.client(), mirror.session.target().client()];
+            drop(futures::future::join_all(clients.map(client::Client::discover)).await);
+            reported = Instant::now();
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! `ottla mirror`: keeps copies of another cluster's topics, with the same offsets.
+//!
+//! ```text
+//!   engine    the state that all tasks share, and the steps that both modes take
+//!   once      `--once` and `--dry-run`
+//!   follow    the tasks of a running mirror
+//!   sync      group offsets, users, ACLs and quotas
+//!   progress  the lag of each topic
+//!   status    `ottla mirror status`
+//!   promote   `ottla mirror promote`
+//! ```
+
+mod engine;
+mod follow;
+mod once;
+mod progress;
+mod promote;
+mod status;
+mod sync;
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::stop::or_interrupt;
+use crate::commands::copy::access::Part;
+use crate::commands::copy::remote::Remote;
+use crate::commands::copy::session::{Session, SessionArgs, Signal};
+use crate::commands::copy::source::TopicPattern;
+use clap::{Args, Subcommand};
+use client::Client;
+use engine::{Mirror, Options, connect_source};
+use protocol::api::CopyKind;
+
+/// Flags of `ottla mirror`.
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+pub(crate) struct MirrorArgs {
+    #[command(subcommand)]
+    command: Option<MirrorCommand>,
+    /// The source cluster: some of its brokers, or the name of a context (`ottla context add`)
+    #[arg(long, required = true, value_name = "HOST:PORT,…|CONTEXT")]
+    from: Option<String>,
+    /// Mirror only the topics whose whole name matches
+    #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
+    topics: Option<TopicPattern>,
+    /// Copy what the source has now, then exit
+    #[arg(long)]
+    once: bool,
+    /// Check everything and print the plan, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Also mirror these
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    include: Vec<Part>,
+    /// Remove the entries of --include that the source does not have
+    #[arg(long, requires = "include")]
+    prune: bool,
+    /// Remove records from a copy when a trim or retention has removed them from the source
+    #[arg(long)]
+    follow_trims: bool,
+    #[command(flatten)]
+    session: SessionArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum MirrorCommand {
+    /// Show the state and the lag of each topic that is mirrored into this cluster
+    Status(status::StatusArgs),
+    /// Fail over: check that the copies are complete, then open them to writers
+    Promote(promote::PromoteArgs),
+}
+
+/// Runs a mirror or a subcommand.
+pub(crate) async fn run(
+    args: MirrorArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let has_flags = args.once || args.dry_run || args.follow_trims || !args.include.is_empty();
+    match (&args.command, &args.from) {
+        (None, Some(from)) => mirror(&args, from, client, output).await,
+        (Some(MirrorCommand::Status(status)), None) if !has_flags && args.topics.is_none() => {
+            or_interrupt(status::run(status, client, output)).await
+        }
+        (Some(MirrorCommand::Promote(promote)), None) if !has_flags && args.topics.is_none() => {
+            or_interrupt(promote::run(promote, client, output)).await
+        }
+        _ => Err(Failure::new(Exit::Usage, "the flags of a subcommand go after its name")),
+    }
+}
+
+async fn mirror(
+    args: &MirrorArgs,
+    from: &str,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut target = Remote::connect(client).await?;
+    let mut source = connect_source(from, &target).await?;
+    let keeps_running = !args.once && !args.dry_run;
+    if keeps_running {
+        (source, target) = (source.without_retries(), target.without_retries());
+    }
+    let session = Session::new(&target, CopyKind::Mirror, &args.session);
+    let options = Options {
+        selects: &|name| args.topics.as_ref().is_none_or(|pattern| pattern.matches(name)),
+        pattern: args.topics.as_ref().map(TopicPattern::as_str),
+        adopt: &args.session.adopt,
+        include: &args.include,
+        prune: args.prune,
+        follow_trims: args.follow_trims,
+    };
+    let mirror = Mirror::new(&source, &session, options, output);
+    let work = async {
+        match (args.dry_run, args.once) {
+            (true, _) => Box::pin(once::dry_run(&mirror)).await,
+            (false, true) => Box::pin(once::catch_up(&mirror)).await,
+            (false, false) => Box::pin(follow::run(&mirror)).await,
+        }
+    };
+    match session.run(work, || (!args.dry_run).then(|| mirror.progress().report())).await? {
+        Ok(()) => Ok(Exit::Done),
+        // This is how a service manager stops a mirror.
+        Err(Signal::Terminate) if keeps_running => Ok(Exit::Done),
+        Err(Signal::Terminate | Signal::Interrupt) => Err(Failure::interrupted()),
+    }
+}

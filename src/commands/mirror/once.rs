@@ -1,0 +1,198 @@
+//! `ottla mirror --once` and `--dry-run`: one pass over what the source has when the command starts.
+
+use super::engine::Mirror;
+use super::progress::Totals;
+use super::sync::{due_commits, plan_access, sync_offsets};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::size::counted;
+use crate::commands::copy::access::Access;
+use crate::commands::copy::log::{Log, RemoteLog};
+use crate::commands::copy::offsets;
+use crate::commands::copy::partition::PartitionCopy;
+use crate::commands::copy::plan::TopicPlan;
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, is_deleted};
+use crate::commands::copy::source::{SourceTopic, naming};
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use protocol::api::{ImportMode, InventoryTopic, PartitionEnds};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The topics that are in progress at once.
+const TOPICS_AT_ONCE: usize = 64;
+/// The failures that the error lists.
+const FAILURES_MAX: usize = 20;
+/// How often the progress is shown.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// The result of a dry run.
+#[derive(Debug, Serialize)]
+struct Planned {
+    dry_run: bool,
+    topics: usize,
+}
+
+/// Copies what the source has now. A topic that fails does not stop the others.
+pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
+    // The offsets are read before the ends of the partitions, so that no group is ahead of the copies.
+    let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
+    let topics = mirror.first_look().await?.topics;
+    let target = mirror.look_at_target(began).await?;
+    let (access, _) = plan_access(mirror, &target, &Access::default()).await?;
+    mirror.print(&access.lines)?;
+    access.apply(mirror.session.target()).await?;
+    if committed.hidden_groups > 0 {
+        let groups = counted(committed.hidden_groups, "consumer group");
+        mirror.output().warn(format!("{groups} left out: this user lacks the describe permission"));
+    }
+
+    let copying = stream::iter(&topics).map(|topic| copy_topic(mirror, topic, began));
+    let failures = copying.buffer_unordered(TOPICS_AT_ONCE).filter_map(async |result| result.err());
+    let bar = mirror.output().spinner("copying");
+    let showing = async {
+        loop {
+            sleep(PROGRESS_EVERY).await;
+            bar.set_message(mirror.progress().totals().text());
+        }
+    };
+    let mut failures: Vec<Failure> = tokio::select! {
+        failures = failures.collect() => failures,
+        never = showing => never,
+    };
+    bar.finish_and_clear();
+
+    if !committed.rows.is_empty() {
+        let mut found = offsets::read(mirror.session.target()).await?;
+        failures.extend(sync_offsets(mirror, committed, &mut found).await.err());
+    }
+    mirror.progress().offsets_synced = began;
+    combine(failures)?;
+    let totals = mirror.progress().totals();
+    Ok(mirror.output().done(&totals, Totals::text)?)
+}
+
+fn combine(failures: Vec<Failure>) -> Result<(), Failure> {
+    let unlisted = failures.len().saturating_sub(FAILURES_MAX);
+    let Some(mut all) = failures.into_iter().take(FAILURES_MAX).reduce(Failure::and) else {
+        return Ok(());
+    };
+    if unlisted > 0 {
+        all.message = format!("{}\nand {}", all.message, counted(unlisted, "more failure"));
+    }
+    Err(all)
+}
+
+async fn copy_topic(
+    mirror: &Mirror<'_>,
+    topic: &InventoryTopic,
+    began: Instant,
+) -> Result<(), Failure> {
+    let mut result = attempt(mirror, topic, began).await;
+    if result.as_ref().is_err_and(|failure| failure.exit == Exit::Conflict) {
+        // The target may have changed since it was looked at. A refusal that stands is repeated by the new plan.
+        result = attempt(mirror, topic, Instant::now()).await;
+    }
+    let Err(failure) = result else { return Ok(()) };
+    if is_deleted(&failure) && is_gone(mirror, topic).await {
+        mirror.progress().topics.remove(&topic.name);
+        mirror.output().note(format!("topic {} was deleted in the source", topic.name));
+        return Ok(());
+    }
+    let mut progress = mirror.progress();
+    let failed = progress.topic(&topic.name);
+    failed.ids = None;
+    failed.errors.insert(None, failure.message.clone());
+    Err(naming(&topic.name, failure))
+}
+
+/// Returns whether the source no longer has a topic.
+async fn is_gone(mirror: &Mirror<'_>, topic: &InventoryTopic) -> bool {
+    let Ok(name) = client::TopicName::new(&topic.name) else { return false };
+    match mirror.source.client().describe(&name).await {
+        Ok(view) => view.id != topic.id,
+        Err(error) => is_deleted(&error.into()),
+    }
+}
+
+async fn attempt(
+    mirror: &Mirror<'_>,
+    topic: &InventoryTopic,
+    since: Instant,
+) -> Result<(), Failure> {
+    let topic = SourceTopic::of(mirror.source.cluster_id(), topic.clone())?;
+    let (logs, target) =
+        (RemoteLog::all(mirror.source, &topic), mirror.look_at_target(since).await?);
+    let plan = mirror.plan(topic, &logs, (&target, mirror.options.adopt)).await?;
+    let copies = mirror.begin(&plan, &logs).await?;
+    mirror.print(&plan.lines)?;
+    let partitions = copies.into_iter().zip(&plan.source.partitions);
+    let results =
+        join_all(partitions.map(|(copy, ends)| copy_partition(mirror, copy, *ends))).await;
+    results.into_iter().collect()
+}
+
+async fn copy_partition(
+    mirror: &Mirror<'_>,
+    mut copy: PartitionCopy<'_, RemoteLog<'_>>,
+    ends: Option<PartitionEnds>,
+) -> Result<(), Failure> {
+    let ends = match ends {
+        Some(ends) => ends,
+        None => copy.source().history().await?.ends,
+    };
+    let mut goal = ends.high_watermark;
+    while copy.is_behind(ends.log_start_offset..goal) {
+        let step = mirror.step(&mut copy, false).await?;
+        goal = goal.max(step.compacted_below).min(step.source_end);
+    }
+    Ok(())
+}
+
+/// Prints what a mirror would change, after the same checks.
+pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
+    let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
+    let topics = mirror.first_look().await?.topics;
+    let target = mirror.look_at_target(began).await?;
+    mirror.print(&plan_access(mirror, &target, &Access::default()).await?.0.lines)?;
+    let plans = stream::iter(topics).map(|topic| async {
+        let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
+        let logs = RemoteLog::all(mirror.source, &topic);
+        let plan = mirror.plan(topic, &logs, (&target, mirror.options.adopt)).await?;
+        mirror.session.validate(&plan).await.map_err(|it| naming(plan.source.name.as_str(), it))?;
+        Ok(plan)
+    });
+    let plans: Vec<Result<TopicPlan, Failure>> = plans.buffered(REQUESTS_AT_ONCE).collect().await;
+    let (mut copies, mut failures) = (BTreeMap::new(), Vec::new());
+    for plan in plans {
+        let plan = match plan {
+            Ok(plan) => plan,
+            Err(failure) => {
+                failures.extend(Some(failure).filter(|failure| !is_deleted(failure)));
+                continue;
+            }
+        };
+        mirror.print(&[plan.lines.clone(), plan.record_lines()].concat())?;
+        let ends =
+            plan.source.partitions.iter().map(|it| it.map_or(u64::MAX, |it| it.high_watermark));
+        // A topic that does not exist yet has no id in the target, and no offsets under that of the source.
+        copies.insert(
+            plan.source.id,
+            (plan.existing.map_or(plan.source.id, |(id, _)| id), ends.collect()),
+        );
+    }
+    let due = due_commits(committed, &offsets::read(mirror.session.target()).await?, &copies);
+    let refused = offsets::commit(mirror.session.target(), &due, ImportMode::Validate).await?;
+    failures.extend(offsets::check(&refused).err());
+    let groups: BTreeSet<&String> = due.keys().map(|(group, ..)| group).collect();
+    if !groups.is_empty() {
+        mirror.print(&[format!("~ the offsets of {}", counted(groups.len(), "group"))])?;
+    }
+    combine(failures)?;
+    let text = |planned: &Planned| {
+        format!("{} can be mirrored; nothing was changed", counted(planned.topics, "topic"))
+    };
+    Ok(mirror.output().result(&Planned { dry_run: true, topics: copies.len() }, text)?)
+}

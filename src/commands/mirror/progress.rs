@@ -1,0 +1,241 @@
+//! Tracks how far a mirror has come.
+//!
+//! The lag in time is the age of the newest look at the source whose records are all in the copy. It therefore also grows while
+//! the source cannot be reached, and it does not depend on any clock but the mirror's.
+
+use crate::cli::size::{Count, Size, counted};
+use crate::commands::copy::partition::Step;
+use jiff::Timestamp;
+use protocol::api::{MirrorReport, PartitionEnds, REPORT_TOPICS_MAX, TopicReport};
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// The looks at the source that are remembered for one topic. Beyond it, every second one is dropped.
+const LOOKS_MAX: usize = 32;
+/// The gaps that the result lists.
+const GAPS_MAX: usize = 100;
+
+/// The progress of all topics.
+#[derive(Debug)]
+pub(super) struct Progress {
+    started: Instant,
+    /// The start of the last successful look at the source.
+    looked: Instant,
+    /// The time as of which the target has the source's group offsets.
+    pub(super) offsets_synced: Instant,
+    pub(super) topics: BTreeMap<String, TopicProgress>,
+    /// The current failures that affect all topics, by task.
+    pub(super) errors: BTreeMap<&'static str, String>,
+    totals: Totals,
+}
+
+/// The progress of one topic.
+#[derive(Debug, Default)]
+pub(super) struct TopicProgress {
+    /// The ids in the source and in the target, while the topic is being copied.
+    pub(super) ids: Option<(Uuid, Uuid)>,
+    /// The end of each partition of the copy.
+    pub(super) ends: Vec<u64>,
+    /// The current failures of partitions, and that of the whole topic under `None`.
+    pub(super) errors: BTreeMap<Option<usize>, String>,
+    pub(super) is_promoted: bool,
+    /// The last known offsets of each partition of the source.
+    source: Vec<PartitionEnds>,
+    /// The looks whose records are not all copied yet, oldest first.
+    pending: VecDeque<(Instant, Vec<u64>)>,
+    /// The newest look whose records are all copied.
+    complete: Option<Instant>,
+    /// The timestamp of the last copied record, which stands in for `complete` until there is one.
+    timestamp: Option<i64>,
+    missed: u64,
+}
+
+/// The result of `--once`.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Totals {
+    topics: usize,
+    partitions: usize,
+    records: u64,
+    bytes: u64,
+    /// The offsets that the source has and the copies lack.
+    behind: u64,
+    /// The offsets that the source removed before they were copied.
+    gaps: Vec<Gap>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Gap {
+    topic: String,
+    partition: usize,
+    first_offset: u64,
+    last_offset: u64,
+}
+
+impl Progress {
+    /// Returns the progress of a mirror that starts now.
+    pub(super) fn new(now: Instant) -> Self {
+        let (topics, errors, totals) = Default::default();
+        Self { started: now, looked: now, offsets_synced: now, topics, errors, totals }
+    }
+
+    /// Returns the progress of a topic, which begins with its first mention.
+    pub(super) fn topic(&mut self, name: &str) -> &mut TopicProgress {
+        self.topics.entry(name.to_owned()).or_default()
+    }
+
+    /// Records what a look at the source that began at `at` has found of a topic.
+    pub(super) fn observe(
+        &mut self,
+        name: &str,
+        partitions: &[Option<PartitionEnds>],
+        at: Instant,
+    ) {
+        self.looked = at;
+        let topic = self.topic(name);
+        topic.source.resize(partitions.len(), PartitionEnds::default());
+        for (known, found) in topic.source.iter_mut().zip(partitions) {
+            *known = found.unwrap_or(*known);
+        }
+        // A partition without a leader may have records that nobody can report.
+        let ends = partitions.iter().map(|ends| ends.map(|ends| ends.high_watermark));
+        if let Some(ends) = ends.collect() {
+            if topic.pending.len() == LOOKS_MAX {
+                topic.pending = topic.pending.drain(..).step_by(2).collect();
+            }
+            topic.pending.push_back((at, ends));
+            topic.settle();
+        }
+    }
+
+    /// Records a step after which a partition ends at `end`.
+    pub(super) fn advance(&mut self, (name, partition): (&str, usize), end: u64, step: &Step) {
+        self.totals.records += step.records;
+        self.totals.bytes += step.bytes;
+        if let Some(missed) = step.missed.as_ref().filter(|_| self.totals.gaps.len() < GAPS_MAX) {
+            let (topic, first_offset, last_offset) =
+                (name.to_owned(), missed.start, missed.end - 1);
+            self.totals.gaps.push(Gap { topic, partition, first_offset, last_offset });
+        }
+        let topic = self.topic(name);
+        topic.missed += step.missed.as_ref().map_or(0, |missed| missed.end - missed.start);
+        topic.timestamp = step.timestamp.filter(|time| *time > 0).or(topic.timestamp);
+        topic.ends.get_mut(partition).into_iter().for_each(|known| *known = end);
+        topic.errors.remove(&Some(partition));
+        topic.settle();
+    }
+
+    /// Returns what was copied so far.
+    pub(super) fn totals(&self) -> Totals {
+        let copied = || self.topics.values().filter(|topic| topic.ids.is_some());
+        Totals {
+            topics: copied().count(),
+            partitions: copied().map(|topic| topic.ends.len()).sum(),
+            behind: copied().map(TopicProgress::lag_records).sum(),
+            ..self.totals.clone()
+        }
+    }
+
+    /// Returns the report for a heartbeat.
+    pub(super) fn report(&self) -> MirrorReport {
+        let now = Instant::now();
+        let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let followed = self.topics.iter().filter(|(_, topic)| !topic.is_promoted);
+        let notable = followed.filter(|(_, topic)| {
+            topic.complete != Some(self.looked) || topic.missed > 0 || !topic.errors.is_empty()
+        });
+        let reports = notable.map(|(name, topic)| TopicReport {
+            topic: name.clone(),
+            lag_records: topic.lag_records(),
+            lag_ms: ms(topic.lag(self.started, now)),
+            missed_records: topic.missed,
+            error: topic.errors.values().next().cloned(),
+        });
+        let mut topics: Vec<TopicReport> = reports.collect();
+        topics.sort_by_key(|topic| Reverse((topic.error.is_some(), topic.lag_ms)));
+        let unlisted =
+            topics.drain(REPORT_TOPICS_MAX.min(topics.len())..).map(|topic| topic.lag_ms);
+        MirrorReport {
+            lag_ms: unlisted.fold(ms(now - self.looked), u64::max),
+            offsets_lag_ms: ms(now - self.offsets_synced),
+            error: self.errors.values().next().cloned(),
+            topics,
+        }
+    }
+}
+
+impl TopicProgress {
+    /// Records that the copy continues from these ends.
+    pub(super) fn begin(&mut self, ids: (Uuid, Uuid), ends: Vec<u64>) {
+        (self.ids, self.ends, self.is_promoted) = (Some(ids), ends, false);
+        self.errors.clear();
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        let is_copied = |ends: &[u64]| {
+            self.ids.is_some()
+                && ends.len() <= self.ends.len()
+                && ends.iter().zip(&self.ends).all(|(source, copy)| source <= copy)
+        };
+        if let Some(newest) = self.pending.iter().rposition(|(_, ends)| is_copied(ends)) {
+            self.complete = self.pending.drain(..=newest).next_back().map(|(at, _)| at);
+        }
+    }
+
+    fn lag_records(&self) -> u64 {
+        let ends = self.ends.iter().copied().chain(std::iter::repeat(0));
+        let lags = self.source.iter().zip(ends).map(|(source, end)| {
+            source.high_watermark.saturating_sub(end.max(source.log_start_offset))
+        });
+        lags.sum()
+    }
+
+    fn lag(&self, started: Instant, now: Instant) -> Duration {
+        if let Some(complete) = self.complete {
+            return now - complete;
+        }
+        let age = self.timestamp.map_or(0, |time| Timestamp::now().as_millisecond() - time);
+        Duration::from_millis(age.try_into().unwrap_or(0)).max(now - started)
+    }
+}
+
+impl Totals {
+    /// Returns one line for people.
+    pub(super) fn text(&self) -> String {
+        let (topics, partitions) =
+            (counted(self.topics, "topic"), counted(self.partitions, "partition"));
+        let (records, size) = (counted(self.records, "record"), Size(self.bytes));
+        format!("{topics}, {partitions}: {records} copied ({size}), {} behind", Count(self.behind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_is_the_age_of_the_last_look_that_is_fully_copied() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let ends = |end| Some(PartitionEnds { high_watermark: end, ..PartitionEnds::default() });
+        let mut progress = Progress::new(start);
+        let lag = |progress: &mut Progress| {
+            let topic = progress.topic("t");
+            (topic.lag_records(), topic.lag(start, at(10)).as_secs())
+        };
+        progress.topic("t").begin((Uuid::nil(), Uuid::nil()), vec![0, 0]);
+        progress.observe("t", &[ends(0), ends(0)], at(1));
+        progress.observe("t", &[ends(5), ends(0)], at(2));
+        progress.observe("t", &[ends(9), ends(1)], at(3));
+        assert_eq!(lag(&mut progress), (10, 9));
+        progress.advance(("t", 0), 9, &Step::default());
+        assert_eq!(lag(&mut progress), (1, 8));
+        progress.advance(("t", 1), 1, &Step::default());
+        progress.observe("t", &[ends(9), None], at(4));
+        assert_eq!(lag(&mut progress), (0, 7), "a look without a leader proves nothing");
+    }
+}

@@ -1,0 +1,64 @@
+//! `ottla mirror status`: the state and the lag of each topic that is mirrored into a cluster.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::Count;
+use crate::cli::table::Table;
+use crate::commands::copy::source::TopicPattern;
+use clap::Args;
+use client::Client;
+use protocol::api::MirrorView;
+use server::security::terminal::escape_line;
+
+/// Flags of `ottla mirror status`.
+#[derive(Debug, Args)]
+pub(super) struct StatusArgs {
+    /// Show only the topics whose whole name matches
+    #[arg(long, value_name = "REGEX", value_parser = TopicPattern::parse)]
+    topics: Option<TopicPattern>,
+}
+
+/// Prints the status.
+pub(super) async fn run(
+    args: &StatusArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    output.result(&read(client, args.topics.as_ref()).await?, |views| table(views))?;
+    Ok(Exit::Done)
+}
+
+/// Returns the status of the topics that match a pattern.
+pub(super) async fn read(
+    client: &Client,
+    topics: Option<&TopicPattern>,
+) -> Result<Vec<MirrorView>, Failure> {
+    let mut views = client.mirrors().await?;
+    views.retain(|view| topics.is_none_or(|pattern| pattern.matches(&view.topic)));
+    Ok(views)
+}
+
+/// Returns the status for people.
+pub(super) fn table(views: &[MirrorView]) -> String {
+    if views.is_empty() {
+        return "no topic is mirrored into this cluster".to_owned();
+    }
+    let titles = ["TOPIC", "STATE", "LAG", "LAG TIME", "OFFSETS LAG", "MISSED"];
+    let mut table = Table::new(titles).numbers([2, 3, 4, 5]);
+    let seconds = |seconds: Option<f64>| seconds.map_or("-".to_owned(), |it| format!("{it:.1} s"));
+    for view in views {
+        table.row([
+            view.topic.clone(),
+            view.state.clone(),
+            view.lag_records.map_or("-".to_owned(), |records| Count(records).to_string()),
+            seconds(view.lag_seconds),
+            seconds(view.offsets_lag_seconds),
+            Count(view.missed_records).to_string(),
+        ]);
+    }
+    let errors = views
+        .iter()
+        .filter_map(|it| Some(format!("{}: {}", it.topic, escape_line(it.error.as_ref()?))));
+    [table.lines()].into_iter().chain(errors).collect::<Vec<_>>().join("\n")
+}

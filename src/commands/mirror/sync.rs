@@ -1,0 +1,61 @@
+//! Mirrors what is not records: the offsets of consumer groups, and on request users, ACLs, quotas and broker settings.
+
+use super::engine::{Mirror, TargetView};
+use crate::cli::failure::Failure;
+use crate::commands::copy::access::{Access, AccessPlan};
+use crate::commands::copy::offsets::{self, Key, Offsets, Position};
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// Returns the commits that move groups of the target forward to where they are in the source.
+///
+/// `copies` has the target's id and the ends of each copied topic, by the source's id. No offset goes beyond such an end.
+pub(super) fn due_commits(
+    source: Offsets,
+    target: &Offsets,
+    copies: &BTreeMap<Uuid, (Uuid, Vec<u64>)>,
+) -> BTreeMap<Key, Position> {
+    let due =
+        source.rows.into_iter().filter_map(|((group, topic, partition), (offset, metadata))| {
+            let (id, ends) = copies.get(&topic)?;
+            let end = *ends.get(usize::try_from(partition).ok()?)?;
+            let (key, wanted) = ((group, *id, partition), (offset.min(end), metadata));
+            offsets::changes(target.rows.get(&key), &wanted, offsets::mode(false))
+                .then_some((key, wanted))
+        });
+    due.collect()
+}
+
+/// Commits the source's offsets in the topics that are being copied, and adds them to `target`.
+pub(super) async fn sync_offsets(
+    mirror: &Mirror<'_>,
+    source: Offsets,
+    target: &mut Offsets,
+) -> Result<(), Failure> {
+    let copies = {
+        let progress = mirror.progress();
+        let copied = progress.topics.values().filter_map(|it| Some((it.ids?, it.ends.clone())));
+        copied.map(|((source, target), ends)| (source, (target, ends))).collect()
+    };
+    let mut due = due_commits(source, target, &copies);
+    let refused = offsets::commit(mirror.session.target(), &due, offsets::mode(false)).await?;
+    let groups: BTreeSet<&str> = refused.iter().map(|refused| refused.group.as_str()).collect();
+    due.retain(|(group, ..), _| !groups.contains(group.as_str()));
+    target.rows.extend(due);
+    offsets::check(&refused)
+}
+
+/// Plans the parts of `--include`, and returns the source's entries too.
+///
+/// Without `--prune`, only entries that the source had `before` are removed from the target.
+pub(super) async fn plan_access(
+    mirror: &Mirror<'_>,
+    target: &TargetView,
+    before: &Access,
+) -> Result<(AccessPlan, Access), Failure> {
+    let parts = mirror.options.include;
+    let wanted = Access::read(mirror.source, parts).await?;
+    let found = Access::read(mirror.session.target(), parts).await?;
+    let removable = if mirror.options.prune { &found } else { before };
+    Ok((AccessPlan::new(&target.cluster, (&found, removable), &wanted)?, wanted))
+}

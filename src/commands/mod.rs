@@ -1,0 +1,37 @@
+//! The subcommands, one module each, and the code that several of them share.
+
+pub(crate) mod backup;
+pub(crate) mod broker;
+pub(crate) mod bundle;
+pub(crate) mod cluster;
+pub(crate) mod completions;
+pub(crate) mod config;
+pub(crate) mod connection;
+pub(crate) mod consume;
+pub(crate) mod context;
+pub(crate) mod copy;
+pub(crate) mod declaration;
+pub(crate) mod demo;
+pub(crate) mod doctor;
+pub(crate) mod events;
+pub(crate) mod generate;
+pub(crate) mod group;
+pub(crate) mod inspect;
+pub(crate) mod kernel;
+pub(crate) mod log;
+pub(crate) mod mirror;
+pub(crate) mod moves;
+pub(crate) mod offline;
+pub(crate) mod partition;
+pub(crate) mod produce;
+pub(crate) mod quota;
+pub(crate) mod recover;
+pub(crate) mod security;
+pub(crate) mod server;
+pub(crate) mod systemd;
+pub(crate) mod token;
+pub(crate) mod top;
+pub mod topic;
+pub(crate) mod tour;
+pub(crate) mod user;
+pub(crate) mod version;

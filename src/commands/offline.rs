@@ -1,0 +1,195 @@
+//! Direct access to a node's data directory, for commands that work without a running node.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use clap::Args;
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+use server::config::Engine;
+use server::metadata::{Command, Image, METADATA_GROUP};
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use storage::disk::RealDisk;
+use storage::{EngineKind, EntryKind, Index, Log, Store, StoreOptions};
+use tempfile::TempDir;
+
+/// The subdirectory that holds the catalogue of logs.
+const STATE: &str = "state";
+/// The maximum number of attempts to copy a directory that a running node is modifying.
+const COPIES_MAX: u32 = 5;
+/// The maximum number of payload bytes per read.
+const READ_BYTES: usize = 4 << 20;
+
+/// The flags that identify a data directory.
+#[derive(Debug, Args)]
+pub(crate) struct DataArgs {
+    /// The data directory of a node
+    #[arg(long = "data", value_name = "PATH")]
+    pub(crate) dir: PathBuf,
+    /// The storage engine that wrote the directory
+    #[arg(long, value_enum, default_value = "segment")]
+    engine: Engine,
+}
+
+impl DataArgs {
+    /// Copies the directory and opens the copy. A running node may delete a file during the copy, so the whole copy is
+    /// retried if it cannot be opened.
+    pub(crate) fn open_copy(&self, output: &Output) -> Result<(TempDir, Store), Failure> {
+        self.check()?;
+        let failed = |error: io::Error| Failure::file(&self.dir, &error);
+        let bar = output.spinner("copying the data");
+        let mut copies = 1;
+        loop {
+            let copy = tempfile::tempdir()?;
+            // Copy the catalogue first, so that every log it lists either exists or has since been deleted.
+            copy_dir(&self.dir.join(STATE), &copy.path().join(STATE)).map_err(failed)?;
+            copy_dir(&self.dir, copy.path()).map_err(failed)?;
+            let opened = self.store(copy.path());
+            match opened {
+                Err(_) if copies < COPIES_MAX => copies += 1,
+                opened => {
+                    bar.finish_and_clear();
+                    return Ok((copy, opened.map_err(failed)?));
+                }
+            }
+        }
+    }
+
+    /// Opens the directory in place. Fails if its node is running.
+    pub(crate) fn open(&self) -> Result<Store, Failure> {
+        self.check()?;
+        self.store(&self.dir).map_err(|error| {
+            let failure = Failure::file(&self.dir, &error);
+            if error.kind() == io::ErrorKind::ResourceBusy {
+                return failure.hint("stop the node first");
+            }
+            failure
+        })
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.dir.join(STATE).is_dir() {
+            return Ok(());
+        }
+        let message = format!("{}: not the data directory of a node", self.dir.display());
+        Err(Failure::new(Exit::NotFound, message))
+    }
+
+    fn store(&self, dir: &Path) -> io::Result<Store> {
+        Store::open(StoreOptions {
+            dir: dir.to_owned(),
+            engine: match self.engine {
+                Engine::Segment => EngineKind::Segment,
+                Engine::Sled => EngineKind::Sled,
+            },
+            disk: Arc::new(RealDisk),
+            segment_bytes: 64 << 20,
+            tail_cache_bytes: READ_BYTES,
+        })
+    }
+}
+
+/// Calls `take` with the kind and payload of each log entry after the index `after`. Payloads carry their assigned
+/// offsets.
+pub(crate) fn each_entry(
+    log: &Log,
+    after: Option<Index>,
+    mut take: impl FnMut(EntryKind, bytes::Bytes) -> io::Result<()>,
+) -> io::Result<()> {
+    let state = log.state();
+    let Some(last) = state.last else { return Ok(()) };
+    let kept = state.purged.map_or(Index::ZERO, |purged| purged.first_kept());
+    let mut next = after.map_or(kept, |after| kept.max(after.next()));
+    while next <= last.index {
+        let entries = log.entries(next..last.index.next(), READ_BYTES)?;
+        let Some(end) = entries.last() else { break };
+        next = end.header.position.index.next();
+        for entry in entries {
+            take(entry.header.kind, entry.payload)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rebuilds the cluster metadata from the last checkpoint and the log entries on this disk. The metadata provides the
+/// names of the logs.
+pub(crate) fn image(store: &Store) -> io::Result<Image> {
+    let log = store.log(METADATA_GROUP)?;
+    let (mut image, mut applied) = (Image::default(), None);
+    if let Some((at, checkpoint)) = log.checkpoints()?.last() {
+        image = Image::decode(&raft::machine_state(checkpoint)?)?;
+        applied = Some(at.index);
+    }
+    each_entry(&log, applied, |kind, payload| {
+        if kind == EntryKind::Command {
+            // A command that the cluster rejected fails here too, and has no effect.
+            image.apply(storage::codec::decode::<Command>(&payload)?).ok();
+        }
+        Ok(())
+    })?;
+    Ok(image)
+}
+
+/// Copies a directory and keeps its files sparse, because segment files are sized in advance.
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            copy_dir(&path, &copy)?;
+        } else if !copy.exists() {
+            match copy_file(&path, &copy) {
+                // A running node may delete files during the copy.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                copied => copied?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
+    let (mut from, mut to) = (File::open(from)?, File::create(to)?);
+    let len = from.metadata()?.len();
+    to.set_len(len)?;
+    let mut at = 0;
+    while at < len {
+        let data = match seek(&from, SeekFrom::Data(at)) {
+            Ok(data) => data,
+            // The rest of the file is a hole.
+            Err(Errno::NXIO) => break,
+            Err(error) => return Err(error.into()),
+        };
+        let hole = seek(&from, SeekFrom::Hole(data))?;
+        from.seek(io::SeekFrom::Start(data))?;
+        to.seek(io::SeekFrom::Start(data))?;
+        io::copy(&mut (&mut from).take(hole - data), &mut to)?;
+        at = hole;
+    }
+    to.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_has_the_same_bytes_and_holes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let mut file = File::create(&from).unwrap();
+        file.write_all(b"head").unwrap();
+        file.seek(io::SeekFrom::Start(40 << 20)).unwrap();
+        file.write_all(b"tail").unwrap();
+        file.set_len(64 << 20).unwrap();
+        copy_file(&from, &to).unwrap();
+        assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap());
+        let blocks =
+            |path: &Path| std::os::unix::fs::MetadataExt::blocks(&fs::metadata(path).unwrap());
+        assert!(blocks(&to) < 1 << 12, "{} blocks", blocks(&to));
+    }
+}

@@ -1,0 +1,258 @@
+//! `ottla partition`: moves replicas and leadership between brokers.
+
+use super::moves::{
+    DryRun, Sure, Wait, await_leader_changes, await_moves, confirm_fewer, ids, planned, show_plan,
+};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::Size;
+use crate::cli::table::Table;
+use clap::{Args, Subcommand};
+use client::{Client, MovePlan, MoveTo};
+use protocol::api::{MoveView, PartitionView};
+use protocol::{PartitionId, TopicName};
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// The subcommands of `ottla partition`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum PartitionCommand {
+    /// Move the replicas of partitions to other brokers, while the partitions stay online
+    Move(MoveArgs),
+    /// Transfer the leadership of a partition to another replica
+    MoveLeader(LeaderArgs),
+    /// Show the moves in progress and what each one is waiting for
+    Moves,
+    /// Cancel moves, leaving the replicas on their original brokers
+    Cancel(CancelArgs),
+}
+
+/// Flags of `ottla partition move`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla partition move orders-0 --to 1,2,4 --wait     broker 1 is the preferred leader
+  ottla partition move --plan plan.json --dry-run     a plan in `kafka-reassign-partitions` format")]
+pub(crate) struct MoveArgs {
+    /// The partition, as TOPIC-NUMBER
+    #[arg(required_unless_present = "plan", requires = "to")]
+    partition: Option<Partition>,
+    /// The target brokers for the replicas, with the preferred leader first
+    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
+    to: Vec<u64>,
+    /// Read the moves from a JSON file: {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2, 4]}]}
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["partition", "to"])]
+    plan: Option<PathBuf>,
+    /// Show the planned moves without starting them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    sure: Sure,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// Flags of `ottla partition move-leader`.
+#[derive(Debug, Args)]
+pub(crate) struct LeaderArgs {
+    /// The partition, as TOPIC-NUMBER
+    partition: Partition,
+    /// The new leader, which must already have a replica [default: the next of the replicas]
+    #[arg(long, value_name = "BROKER")]
+    to: Option<u64>,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
+}
+
+/// Flags of `ottla partition cancel`.
+#[derive(Debug, Args)]
+pub(crate) struct CancelArgs {
+    /// The partition, as TOPIC-NUMBER
+    #[arg(required_unless_present = "all")]
+    partition: Option<Partition>,
+    /// Cancel all moves in progress
+    #[arg(long, conflicts_with = "partition")]
+    all: bool,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    plan: DryRun,
+}
+
+/// A partition in the form that messages use, such as `orders-0`.
+#[derive(Debug, Clone)]
+pub(crate) struct Partition(TopicName, PartitionId);
+
+impl FromStr for Partition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let expected =
+            || format!("{text:?} is not a partition: expected TOPIC-NUMBER, such as orders-0");
+        let (topic, number) = text.rsplit_once('-').ok_or_else(expected)?;
+        let topic = TopicName::new(topic).map_err(|error| error.message)?;
+        Ok(Self(topic, PartitionId(number.parse().map_err(|_not_a_number| expected())?)))
+    }
+}
+
+/// Runs an `ottla partition` subcommand.
+pub(crate) async fn run(
+    command: PartitionCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        PartitionCommand::Move(args) => move_partitions(args, client, output).await,
+        PartitionCommand::MoveLeader(args) => move_leader(args, client, output).await,
+        PartitionCommand::Moves => {
+            output.result(&client.moves().await?, |moves| under_way(moves))?;
+            Ok(Exit::Done)
+        }
+        PartitionCommand::Cancel(args) => cancel(args, client, output).await,
+    }
+}
+
+async fn cancel(args: CancelArgs, client: &Client, output: &mut Output) -> Result<Exit, Failure> {
+    let partition = args.partition.as_ref().map(|Partition(topic, at)| (topic, *at));
+    if args.plan.dry_run {
+        let mut moves = client.moves().await?;
+        moves.retain(|it| partition.is_none_or(|(topic, at)| it.name == format!("{topic}-{at}")));
+        output.result(&moves, |moves| under_way(moves))?;
+        return Ok(Exit::Done);
+    }
+    let stay = client.call_off_moves(partition).await?;
+    output.done(&stay, |stay| match stay.len() {
+        0 => "no moves in progress".to_owned(),
+        count => format!("moves cancelled: {count}"),
+    })?;
+    if args.wait.wait {
+        output.flush()?;
+        await_moves(client, output, |moving| stay.iter().any(|it| it.name == moving.name)).await?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn move_partitions(
+    args: MoveArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut plan = match (args.partition, args.plan) {
+        (Some(Partition(topic, PartitionId(partition))), _) => {
+            let to = MoveTo { topic: topic.to_string(), partition, replicas: args.to };
+            MovePlan { partitions: vec![to], ..MovePlan::default() }
+        }
+        (None, Some(file)) => read(&file)?,
+        (None, None) => unreachable!("clap requires a partition or --plan"),
+    };
+    plan.dry_run = args.dry_run;
+    confirm_fewer(&plan, args.sure, client, output).await?;
+    let moves = client.move_partitions(&plan).await?;
+    output.done(&moves, |moves| planned(moves))?;
+    if args.wait.wait {
+        output.flush()?;
+        await_moves(client, output, |moving| moves.iter().any(|it| it.name == moving.name)).await?;
+    }
+    Ok(Exit::Done)
+}
+
+fn read(file: &PathBuf) -> Result<MovePlan, Failure> {
+    let text = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
+    serde_json::from_slice(&text)
+        .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", file.display())))
+}
+
+async fn move_leader(
+    args: LeaderArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let Partition(topic, at) = args.partition;
+    let view = super::topic::found(client, &topic).await?;
+    let Some(partition) = view.partitions.iter().find(|view| view.partition == at.0) else {
+        let message =
+            format!("topic {topic} has no partition {at}: it has {}", view.partitions.len());
+        return Err(Failure::new(Exit::NotFound, message));
+    };
+    let mut replicas = partition.replicas.clone();
+    let to = match args.to {
+        Some(to) if replicas.contains(&to) => to,
+        Some(to) => return Err(has_no_replica(client, to, &replicas, (&topic, at)).await?),
+        None => replicas.get(1).or(replicas.first()).copied().unwrap_or_default(),
+    };
+    replicas.retain(|replica| *replica != to);
+    replicas.insert(0, to);
+    let wanted = MoveTo { topic: topic.to_string(), partition: at.0, replicas };
+    let plan = MovePlan { partitions: vec![wanted], ..MovePlan::default() };
+    if args.plan.dry_run {
+        return show_plan(plan, client, output).await.map(|()| Exit::Done);
+    }
+    let moves = client.move_partitions(&plan).await?;
+    output.done(&moves, |moves| match moves.first().and_then(|moving| moving.from.first()) {
+        Some(before) => {
+            format!("broker {to} is now the preferred leader of {topic}-{at}, instead of broker {before}")
+        }
+        None => format!("broker {to} is already the preferred leader of {topic}-{at}"),
+    })?;
+    if args.wait.wait {
+        let due = |view: &PartitionView| (view.partition == at.0).then_some(to);
+        await_leader_changes(client, output, Some(&topic), &due).await?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Returns the failure for a broker that cannot lead a partition, because the broker does not exist or has no replica
+/// of it.
+async fn has_no_replica(
+    client: &Client,
+    broker: u64,
+    replicas: &[u64],
+    (topic, at): (&TopicName, PartitionId),
+) -> Result<Failure, Failure> {
+    if client.cluster().await?.brokers.iter().all(|view| view.id != broker) {
+        return Ok(Failure::new(Exit::NotFound, format!("there is no broker {broker}")));
+    }
+    let message = format!(
+        "broker {broker} has no replica of {topic}-{at}: the replicas are on {}",
+        ids(replicas)
+    );
+    let hint = format!("move a replica there with `ottla partition move {topic}-{at} --to …`");
+    Ok(Failure::new(Exit::Conflict, message).hint(hint))
+}
+
+fn under_way(moves: &[MoveView]) -> String {
+    if moves.is_empty() {
+        return "no moves in progress".to_owned();
+    }
+    let titles = ["PARTITION", "FROM", "TO", "CAUSE", "COPIED", "OF", "WAITS FOR"];
+    let mut table = Table::new(titles).numbers([4, 5]);
+    for moving in moves {
+        table.row([
+            moving.name.clone(),
+            ids(&moving.from),
+            ids(&moving.to),
+            moving.cause.clone(),
+            Size(moving.copied_bytes).to_string(),
+            Size(moving.total_bytes).to_string(),
+            moving.waits_for.join("; "),
+        ]);
+    }
+    table.lines()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_a_topic_and_a_number() {
+        let Partition(topic, at) = "a-b-12".parse().unwrap();
+        assert_eq!((topic.as_str(), at), ("a-b", PartitionId(12)));
+        for text in ["orders", "orders-", "orders-x", "orders--1x", "-1"] {
+            text.parse::<Partition>().unwrap_err();
+        }
+    }
+}

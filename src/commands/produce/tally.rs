@@ -1,0 +1,116 @@
+//! The progress display and final summary of `ottla produce`.
+
+use super::lane::Report;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::{Count, Size, rate, whole_rate};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+use std::io::{self, IsTerminal};
+use tokio::time::Instant;
+
+/// The counters of a produce run.
+pub(super) struct Tally {
+    records: u64,
+    bytes: u64,
+    batches: u64,
+    unsent: u64,
+    /// Whether the input looks like JSON records but is being sent as plain values.
+    are_records: bool,
+    begun: Instant,
+    bar: ProgressBar,
+}
+
+/// The final summary in the JSON output.
+#[derive(Serialize)]
+struct Summary {
+    records: u64,
+    bytes: u64,
+    batches: u64,
+    unsent: u64,
+    seconds: f64,
+    records_per_second: f64,
+}
+
+impl Tally {
+    /// Creates zeroed counters, with a progress bar for a file or a record count for a pipe.
+    pub(super) fn new(file_bytes: Option<u64>, output: &Output) -> Self {
+        let bar = match file_bytes {
+            Some(bytes) if output.shows_progress() => {
+                let style = "{bar:40} {percent:>3}%  {bytes}/{total_bytes}  {bytes_per_sec}  {msg}";
+                ProgressBar::new(bytes)
+                    .with_style(ProgressStyle::with_template(style).expect("the template is valid"))
+            }
+            None if !io::stdin().is_terminal() => output.spinner("reading"),
+            Some(_) | None => ProgressBar::hidden(),
+        };
+        let (records, bytes, batches, unsent, are_records) = (0, 0, 0, 0, false);
+        Self { records, bytes, batches, unsent, are_records, begun: Instant::now(), bar }
+    }
+
+    /// Advances the progress bar to `position` bytes of the input.
+    pub(super) fn read(&self, position: u64) {
+        self.bar.set_position(position);
+    }
+
+    /// Counts the outcome of a batch, or returns its failure.
+    pub(super) fn take(&mut self, report: Report) -> Result<(), Failure> {
+        match report {
+            Report::Appended { records, bytes } => self.appended(records, bytes),
+            Report::Unsent { records } => self.unsent(records),
+            Report::Failed(failure) => return Err(failure),
+        }
+        Ok(())
+    }
+
+    fn appended(&mut self, records: u64, bytes: u64) {
+        self.records += records;
+        self.bytes += bytes;
+        self.batches += 1;
+        self.bar.set_message(format!("{} records", Count(self.records)));
+    }
+
+    /// Counts records that were read but not sent because of an earlier failure.
+    pub(super) fn unsent(&mut self, records: u64) {
+        self.unsent += records;
+    }
+
+    /// Records that the input looks like JSON records but is being sent as plain values.
+    pub(super) fn lines_are_records(&mut self) {
+        self.are_records = true;
+    }
+
+    /// Prints the final summary.
+    pub(super) fn tell(&self, output: &mut Output) -> io::Result<()> {
+        self.bar.finish_and_clear();
+        if self.are_records {
+            output.note(
+                "note: the input looks like the output of `ottla consume --format json`, but was sent as plain \
+                 values; pass --input json to send it as records",
+            );
+        }
+        let elapsed = self.begun.elapsed();
+        let summary = Summary {
+            records: self.records,
+            bytes: self.bytes,
+            batches: self.batches,
+            unsent: self.unsent,
+            seconds: elapsed.as_secs_f64(),
+            records_per_second: rate(self.records, elapsed).round(),
+        };
+        output.done(&summary, |summary| {
+            let unsent = match summary.unsent {
+                0 => String::new(),
+                records => format!("; {} more were read, but not sent", Count(records)),
+            };
+            let records = if summary.records == 1 { "record" } else { "records" };
+            format!(
+                "produced {} {records} ({}) in {:.3} s: {} records/s{unsent}",
+                Count(summary.records),
+                Size(summary.bytes),
+                summary.seconds,
+                whole_rate(summary.records, elapsed),
+            )
+        })
+    }
+}

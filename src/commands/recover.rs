@@ -1,0 +1,210 @@
+//! `ottla recover`: recovers from the permanent loss of a quorum.
+//!
+//! | what lost its quorum | procedure |
+//! |---|---|
+//! | partitions, while the cluster has a controller | `recover plan`, then `recover apply` |
+//! | the metadata, so that there is no controller | `recover metadata` on one surviving broker's disk, then `plan` and `apply` |
+
+use super::moves::ids;
+use super::offline::{DataArgs, image};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::table::Table;
+use clap::{Args, Subcommand};
+use client::Client;
+use protocol::api::RecoveryView;
+use raft::{Member, NodeId, members_in, take_over};
+use serde::Serialize;
+use serde_json::json;
+use server::broker::note_recovery;
+use server::metadata::{Command, Identity, METADATA_GROUP};
+use std::collections::BTreeSet;
+use std::io;
+use uuid::Uuid;
+
+/// The subcommands of `ottla recover`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RecoverCommand {
+    /// Show which partitions have no quorum without the lost brokers, and which records would survive
+    Plan(LostArgs),
+    /// Recover each such partition from its most up-to-date replica; records that only the lost brokers had are lost
+    Apply(ApplyArgs),
+    /// Recover the cluster metadata from one surviving node after its quorum is lost; the node must be stopped
+    Metadata(MetadataArgs),
+}
+
+/// The `--lost` flag.
+#[derive(Debug, Args)]
+pub(crate) struct LostArgs {
+    /// The brokers that are permanently lost; brokers that were already removed are included automatically
+    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
+    lost: Vec<u64>,
+}
+
+/// Flags of `ottla recover apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    #[command(flatten)]
+    lost: LostArgs,
+    /// The cluster id, as shown by `ottla cluster info`; passing it confirms the data loss
+    #[arg(long, value_name = "ID")]
+    cluster: Uuid,
+}
+
+/// Flags of `ottla recover metadata`.
+#[derive(Debug, Args)]
+pub(crate) struct MetadataArgs {
+    #[command(flatten)]
+    data: DataArgs,
+    /// The brokers that are permanently lost
+    #[arg(long, value_name = "BROKERS", value_delimiter = ',', required = true)]
+    lost: Vec<u64>,
+    /// The cluster id, which confirms the recovery; without it, the command only shows the node's metadata state
+    #[arg(long, value_name = "ID")]
+    cluster: Option<Uuid>,
+}
+
+/// The state of the metadata log on one node.
+#[derive(Debug, Serialize)]
+struct MetadataView {
+    node: u64,
+    cluster: Uuid,
+    /// The voters of the metadata group before the recovery.
+    voters: Vec<u64>,
+    /// The term of the last entry. The node with the highest term, then the highest index, is the most up to date.
+    last_term: u64,
+    last_index: u64,
+    topics: usize,
+    /// Whether the node was made the only voter of the metadata group.
+    recovered: bool,
+}
+
+/// Runs an `ottla recover` subcommand.
+pub(crate) async fn run(
+    command: RecoverCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        RecoverCommand::Plan(LostArgs { lost }) => {
+            output.result(&client.recover(&lost, None).await?, |view| plan(view, false))?;
+        }
+        RecoverCommand::Apply(ApplyArgs { lost: LostArgs { lost }, cluster }) => {
+            let view = client.recover(&lost, Some(&cluster.to_string())).await?;
+            output.result(&view, |view| plan(view, true))?;
+        }
+        RecoverCommand::Metadata(args) => {
+            let view = recover_metadata(&args)?;
+            output.result(&view, |view| metadata(view, &args))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn plan(view: &RecoveryView, is_done: bool) -> String {
+    let mut lines = Vec::new();
+    if view.survivors.is_empty() && view.nothing_left.is_empty() {
+        lines.push("every partition has a quorum".to_owned());
+    }
+    if !view.survivors.is_empty() {
+        let titles = ["PARTITION", "HAD", "GOES ON", "REPLICAS", "START", "COMMITTED", "END"];
+        let mut table = Table::new(titles).numbers([4, 5, 6]);
+        for survivor in &view.survivors {
+            table.row([
+                survivor.name.clone(),
+                ids(&survivor.had),
+                survivor.survivor.to_string(),
+                ids(&survivor.replicas),
+                survivor.log_start_offset.to_string(),
+                survivor.high_watermark.to_string(),
+                survivor.end_offset.to_string(),
+            ]);
+        }
+        lines.push(table.lines());
+        lines.push("Records after END are lost, if the lost brokers had any.".to_owned());
+    }
+    if !view.nothing_left.is_empty() {
+        let names = view.nothing_left.join(", ");
+        lines.push(format!(
+            "No replica of {names} survives: delete the topic, or restore one of the disks."
+        ));
+    }
+    if !is_done && !view.survivors.is_empty() {
+        lines.push(
+            "To apply this plan, run ottla recover apply with --cluster and the same --lost."
+                .to_owned(),
+        );
+    }
+    lines.join("\n\n")
+}
+
+/// Reads the node's metadata log and, if `--cluster` confirms the recovery, makes the node the only voter.
+fn recover_metadata(args: &MetadataArgs) -> Result<MetadataView, Failure> {
+    let failed = |error: io::Error| Failure::file(&args.data.dir, &error);
+    let refuse = |message: String| Failure::new(Exit::Conflict, message);
+    let store = args.data.open()?;
+    let identity = Identity::read(store.state()).map_err(failed)?;
+    let identity =
+        identity.ok_or_else(|| refuse("no node has initialized this directory".to_owned()))?;
+    let image = image(&store).map_err(failed)?;
+    let log = store.log(METADATA_GROUP).map_err(failed)?;
+    let voters: BTreeSet<NodeId> =
+        members_in(&log).map_err(failed)?.voters.iter().map(|member| member.node).collect();
+    let lost: BTreeSet<NodeId> = args.lost.iter().copied().map(NodeId).collect();
+    if lost.contains(&identity.node) {
+        return Err(refuse(format!(
+            "this is the data directory of broker {}, so that broker cannot be listed in --lost",
+            identity.node
+        )));
+    }
+    let left: Vec<u64> = voters.difference(&lost).map(|node| node.0).collect();
+    if left.len() > voters.len() / 2 {
+        let message =
+            format!("brokers {} still form a quorum: start them, and nothing is lost", ids(&left));
+        return Err(refuse(message));
+    }
+    let newest = log.state().last.map_or((0, 0), |last| (last.term.get(), last.index.get()));
+    let mut view = MetadataView {
+        node: identity.node.0,
+        cluster: identity.cluster,
+        voters: voters.iter().map(|node| node.0).collect(),
+        last_term: newest.0,
+        last_index: newest.1,
+        topics: image.topic_count(),
+        recovered: false,
+    };
+    if let Some(confirmed) = args.cluster {
+        if confirmed != identity.cluster {
+            return Err(refuse(format!("this is cluster {}, not {confirmed}", identity.cluster)));
+        }
+        let lost = lost.into_iter().collect();
+        let struck_out = Command::Recover { lost, survivors: Vec::new() };
+        let command = storage::codec::encode(&struck_out);
+        note_recovery(&args.data.dir, &args.lost, &json!(view)).map_err(failed)?;
+        take_over(&log, Member::founder(identity.node), vec![command]).map_err(failed)?;
+        view.recovered = true;
+    }
+    drop(log);
+    store.close().map_err(failed)?;
+    Ok(view)
+}
+
+fn metadata(view: &MetadataView, args: &MetadataArgs) -> String {
+    let MetadataView { node, cluster, last_term, last_index, topics, .. } = view;
+    let has = format!(
+        "node {node} of cluster {cluster} has the metadata up to entry {last_index} of term {last_term}: {topics} topics"
+    );
+    if view.recovered {
+        return format!(
+            "{has}\nThis node is now the only metadata voter. Start it, then run `ottla recover plan` for the partitions."
+        );
+    }
+    let lost = ids(&args.lost);
+    format!(
+        "{has}\nAny later changes to topics and settings that only the lost brokers had will be lost. If other nodes \
+         survive, use the one with the highest term, then the highest entry.\n\
+         To recover from this node: ottla recover metadata --data {} --lost {lost} --cluster {cluster}",
+        args.data.dir.display()
+    )
+}

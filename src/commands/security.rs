@@ -1,0 +1,172 @@
+//! `ottla security`: creates the certificates and the first administrator of a secured cluster.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::program;
+use clap::{Args, Subcommand};
+use raft::NodeId;
+use serde::Serialize;
+use server::security::UserName;
+use server::security::folder::{ADMIN_PASSWORD, AUTHORITY, ClusterFolder};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use uuid::Uuid;
+
+/// The subcommands of `ottla security`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SecurityCommand {
+    /// Create a CA, node certificates and the first administrator for a cluster
+    Init(InitArgs),
+    /// Issue or renew a certificate for a node or a user
+    Issue(IssueArgs),
+    /// Revoke the certificate of a node or a user
+    Revoke(IssueArgs),
+}
+
+/// A node id and the host names for its certificate.
+#[derive(Debug, Clone)]
+struct NodeNames {
+    id: NodeId,
+    hosts: Vec<String>,
+}
+
+impl FromStr for NodeNames {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (id, hosts) = text.split_once('=').unwrap_or((text, ""));
+        let id = id.parse().ok().filter(|id| (1..=NodeId::MAX.0).contains(id));
+        let id = id.ok_or_else(|| format!("{text:?} is not ID=HOST, as in 1=a.example"))?;
+        let hosts = hosts.split('+').filter(|host| !host.is_empty()).map(str::to_owned);
+        Ok(Self { id: NodeId(id), hosts: hosts.collect() })
+    }
+}
+
+/// Flags of `ottla security init`.
+#[derive(Debug, Args)]
+pub(crate) struct InitArgs {
+    /// The output directory
+    #[arg(default_value = "ottla-security")]
+    folder: PathBuf,
+    /// A node id and the node's host names or IP addresses, joined by +; repeatable
+    #[arg(long = "node", value_name = "ID=HOST", required = true)]
+    nodes: Vec<NodeNames>,
+    /// The id of an existing cluster, as shown by `ottla cluster info`
+    #[arg(long, value_name = "ID")]
+    cluster: Option<Uuid>,
+}
+
+/// Flags of `ottla security issue`.
+#[derive(Debug, Args)]
+pub(crate) struct IssueArgs {
+    /// The directory that `ottla security init` created
+    #[arg(default_value = "ottla-security")]
+    folder: PathBuf,
+    #[command(flatten)]
+    whom: Whom,
+}
+
+/// The subject of a certificate: a node or a user.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Whom {
+    /// A node id and the node's host names or IP addresses, joined by +
+    #[arg(long, value_name = "ID=HOST")]
+    node: Option<NodeNames>,
+    /// The user that the certificate is for
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+}
+
+/// The result of `ottla security init`.
+#[derive(Debug, Serialize)]
+struct Made {
+    folder: PathBuf,
+    cluster: Uuid,
+    nodes: Vec<PathBuf>,
+}
+
+/// Runs an `ottla security` subcommand.
+pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit, Failure> {
+    match command {
+        SecurityCommand::Init(args) => {
+            let cluster = args.cluster.unwrap_or_else(Uuid::new_v4);
+            let folder = ClusterFolder::make(&args.folder, cluster).map_err(failed)?;
+            let issue = |node: &NodeNames| folder.issue_node(node.id, &node.hosts);
+            let nodes: Result<Vec<PathBuf>, _> = args.nodes.iter().map(issue).collect();
+            let made = Made { cluster, nodes: nodes.map_err(failed)?, folder: args.folder };
+            output.result(&made, next)?;
+        }
+        SecurityCommand::Revoke(IssueArgs { folder, whom }) => {
+            let folder = ClusterFolder::open(&folder).map_err(failed)?;
+            let list = match (whom.node, whom.user) {
+                (Some(node), _) => folder.revoke_node(node.id),
+                (None, user) => folder.revoke_user(&named(&user.unwrap_or_default())?),
+            };
+            let list = list.map_err(failed)?;
+            output.result(&list, |list| {
+                let list = list.display();
+                format!("{list}: copy it into the security directory of every node; the nodes load it automatically")
+            })?;
+        }
+        SecurityCommand::Issue(IssueArgs { folder, whom }) => {
+            let folder = ClusterFolder::open(&folder).map_err(failed)?;
+            let made = match (whom.node, whom.user) {
+                (Some(node), _) => vec![folder.issue_node(node.id, &node.hosts).map_err(failed)?],
+                (None, Some(user)) => {
+                    let (certificate, key) = folder.issue_user(&named(&user)?).map_err(failed)?;
+                    vec![certificate, key]
+                }
+                (None, None) => Vec::new(),
+            };
+            let lines = |made: &Vec<PathBuf>| {
+                made.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("\n")
+            };
+            output.result(&made, lines)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn named(user: &str) -> Result<UserName, Failure> {
+    UserName::external(user).map_err(|error| Failure::new(Exit::Usage, error.message))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
+fn failed(error: std::io::Error) -> Failure {
+    let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
+    Failure::new(if exists { Exit::Conflict } else { Exit::Failed }, error.to_string())
+}
+
+fn next(made: &Made) -> String {
+    let ottla = program::name();
+    let nodes: Vec<String> =
+        made.nodes.iter().map(|node| format!("  {}", node.display())).collect();
+    let first = made.nodes.first().map(|node| node.display().to_string()).unwrap_or_default();
+    format!(
+        "\
+created the files for {} nodes; give each node only its own directory:
+{}
+
+  {ottla} server --secure {first} --node-id … --http …    # on each node
+{}
+  {ottla} cluster info
+
+Do not copy {} to the nodes: it is the CA key, which signs certificates.",
+        made.nodes.len(),
+        nodes.join("\n"),
+        exports(&made.folder, "https://HOST:8080"),
+        made.folder.join("ca.key").display(),
+    )
+}
+
+/// Returns the shell `export` line that makes commands connect to a secured cluster as its administrator.
+pub(crate) fn exports(folder: &Path, server: &str) -> String {
+    let (ca, password) = (folder.join(AUTHORITY), folder.join(ADMIN_PASSWORD));
+    format!(
+        "  export OTTLA_SERVER={server} OTTLA_CA={} OTTLA_CREDENTIALS={}",
+        ca.display(),
+        password.display()
+    )
+}

@@ -1,0 +1,328 @@
+//! `ottla server`: runs one broker until a signal arrives, its parent exits, or a fatal error occurs.
+
+use super::{kernel, systemd};
+use crate::cli::args;
+use crate::cli::exit::Exit;
+use crate::cli::output::log::{JsonStderr, escaped_fields};
+use crate::cli::output::{Colour, Format, Notes, Output};
+use crate::coloured_stderr;
+use clap::FromArgMatches;
+use clap::parser::ValueSource;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use server::config::{Config, KafkaListener, LIVE, LiveConfig, LogFormat, SettingsFile};
+use server::{Cause, Failure, Server};
+use std::convert::Infallible;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use storage::{Fault, fault};
+use tokio::io::AsyncReadExt;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Registry, fmt, reload};
+
+/// The default log filter for noisy libraries. The operator's filter takes precedence.
+///
+/// openraft warns about every request that a starting peer cannot serve yet, and logs an error for every request that
+/// arrives during shutdown. Ottla itself logs what operators need: leader changes, stopped groups and unreachable
+/// peers.
+const QUIET: &str = "openraft=off,sled=warn,hyper=warn";
+
+/// Flags of `ottla server`.
+#[expect(clippy::struct_excessive_bools, reason = "each bool is a command-line flag")]
+#[derive(Debug, clap::Args)]
+pub(crate) struct ServerArgs {
+    #[command(flatten)]
+    config: Config,
+    /// Read settings from this TOML file; flags and environment variables take precedence
+    #[arg(long = "config", env = "OTTLA_CONFIG", value_name = "PATH")]
+    file: Option<PathBuf>,
+    /// Validate the flags, environment variables and config file, then exit without opening ports or the data directory
+    #[arg(long)]
+    check: bool,
+    /// Stop when standard input is closed, which happens when the parent process exits
+    #[arg(long, hide = true)]
+    exit_with_parent: bool,
+}
+
+/// Runs `ottla server`.
+pub(crate) async fn run(args: ServerArgs) -> ExitCode {
+    let config = match configure(args.config, args.file.as_deref()) {
+        Ok(config) => config,
+        Err(why) => return refuse(&why, Exit::Usage),
+    };
+    if args.check {
+        return report_valid();
+    }
+    let filter = match log(&config) {
+        Ok(filter) => filter,
+        Err(why) => return refuse(&why, Exit::Usage),
+    };
+    if let Some(problem) = kernel::release().as_deref().and_then(kernel::problem) {
+        tracing::warn!("{problem}");
+    }
+    raise_open_files();
+    limit_core_dumps(&config);
+    // Install the handlers first, so that a signal during startup is not lost.
+    let stop = match stop_signal() {
+        Ok(stop) => stop,
+        Err(error) => return refuse(&format!("signals: {error}"), Exit::Failed),
+    };
+    let server = match Box::pin(start(config, args.file.as_deref())).await {
+        Ok(server) => server,
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            return refuse(&error.to_string(), Exit::Configuration);
+        }
+        Err(error) => {
+            // `ResourceBusy` means that another process has locked the data directory.
+            let exit = if error.kind() == io::ErrorKind::ResourceBusy {
+                Exit::Conflict
+            } else {
+                fault::of_storage(&error).map_or(Exit::Failed, of_fault)
+            };
+            return refuse(&error.to_string(), exit);
+        }
+    };
+    systemd::ready();
+    let orphaned = async {
+        if args.exit_with_parent {
+            closed_stdin().await;
+        } else {
+            std::future::pending::<()>().await;
+        }
+    };
+    let failure = tokio::select! {
+        signal = stop => {
+            tracing::info!(signal, "stopping");
+            None
+        }
+        () = orphaned => {
+            tracing::info!("stopping: standard input was closed");
+            None
+        }
+        failure = server.failure() => Some(failure),
+        never = systemd::keep_alive() => match never {},
+        never = follow_settings(&server, filter, args.file.as_deref()) => match never {},
+    };
+    systemd::stopping();
+    if let Some(Failure { why, cause: Cause::Disk(fault) }) = &failure {
+        // Skip the graceful shutdown, whose writes would fail too. Peers notice the exit immediately.
+        refuse(why, of_fault(*fault));
+        end_at_once(of_fault(*fault));
+    }
+    report_end(failure, server.shutdown().await)
+}
+
+/// Starts the node. If it was given no Kafka address and the default port is in use, it listens on a free port instead:
+/// clients that bootstrap from another broker still find it.
+async fn start(config: Config, file: Option<&Path>) -> io::Result<Server> {
+    match Box::pin(Server::start(config.clone())).await {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_kafka_unset(&config, file) => {
+            // Ports are bound first, so the failed attempt changed nothing. If another port was in use, this fails too.
+            let kafka = vec![KafkaListener::new("127.0.0.1:0")];
+            let server = Box::pin(Server::start(Config { kafka, ..config })).await?;
+            tracing::warn!(
+                kafka = ?server.kafka_addresses(),
+                "the default Kafka port 9092 is in use, so this node listens on a free port, which changes at each \
+                 start; choose an address with --kafka, or pass --kafka none"
+            );
+            Ok(server)
+        }
+        started => started,
+    }
+}
+
+/// Returns whether no flag, variable or file sets the address of the Kafka listener.
+fn is_kafka_unset(config: &Config, file: Option<&Path>) -> bool {
+    let in_arguments = args::command().try_get_matches().is_ok_and(|matches| {
+        let source = matches.subcommand_matches("server").and_then(|it| it.value_source("kafka"));
+        source.is_some_and(|source| source != ValueSource::DefaultValue)
+    });
+    let table = file.and_then(|path| toml::from_str(&fs::read_to_string(path).ok()?).ok());
+    let in_file = table.is_some_and(|table: toml::Table| table.contains_key("kafka"));
+    let is_default = config.kafka == Config::default().kafka && config.advertise_kafka.is_empty();
+    is_default && !in_arguments && !in_file
+}
+
+/// Reports why the server stopped, and returns the corresponding exit code.
+fn report_end(failure: Option<Failure>, closed: io::Result<()>) -> ExitCode {
+    match (failure, closed) {
+        (Some(Failure { why, cause: Cause::Refused }), _) => refuse(&why, Exit::Configuration),
+        (Some(Failure { why, .. }), _) => refuse(&why, Exit::Failed),
+        (None, Err(error)) => {
+            let exit = fault::of_storage(&error).map_or(Exit::Failed, of_fault);
+            refuse(&format!("shutdown failed: {error}"), exit)
+        }
+        (None, Ok(())) => {
+            tracing::info!("stopped");
+            Exit::Done.into()
+        }
+    }
+}
+
+/// Returns the exit status for a storage fault.
+fn of_fault(fault: Fault) -> Exit {
+    match fault {
+        Fault::NoSpace => Exit::DiskFull,
+        Fault::Damaged | Fault::Device => Exit::DiskFailed,
+        Fault::NoDescriptors => Exit::Failed,
+    }
+}
+
+#[expect(clippy::exit, reason = "destructors would write to the failed disk")]
+fn end_at_once(exit: Exit) -> ! {
+    std::process::exit(exit.code().into())
+}
+
+/// Keeps the keys, passwords and records of a secured node out of core dumps, wherever the system sends them.
+fn limit_core_dumps(config: &Config) {
+    if config.secure.is_some()
+        && let Err(error) = fs::write("/proc/self/coredump_filter", "0")
+    {
+        tracing::warn!(%error, "cannot restrict core dumps, so a dump of this node would contain its keys");
+    }
+}
+
+/// Raises the open file limit to the hard limit, because each partition needs at least one file.
+fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    if limit.current != limit.maximum
+        && let Err(error) = setrlimit(Resource::Nofile, raised)
+    {
+        tracing::warn!(limit = ?limit.current, %error, "cannot raise the open file limit");
+    }
+}
+
+/// Returns the validated settings. If there is a config file, parses the command line again with the file's values as
+/// defaults.
+fn configure(config: Config, file: Option<&Path>) -> Result<Config, String> {
+    let config = match file {
+        Some(path) => {
+            let text = fs::read_to_string(path)
+                .map_err(|error| format!("config {}: {error}", path.display()))?;
+            let file = SettingsFile::read(path, &text).map_err(|error| error.0)?;
+            let command = args::command().mut_subcommand("server", |server| file.below(server));
+            let matches = command.get_matches();
+            let server = matches
+                .subcommand_matches("server")
+                .expect("the first parse found this subcommand");
+            Config::from_arg_matches(server).map_err(|error| error.to_string())?
+        }
+        None => config,
+    };
+    config.check().map_err(|error| error.0)?;
+    Ok(config)
+}
+
+/// Prints the result of a successful `--check`.
+fn report_valid() -> ExitCode {
+    let mut output = Output::new(args::format(), Colour::Never, Notes::Quiet);
+    let valid = serde_json::json!({ "valid": true });
+    let printed = output.result(&valid, |_| "the settings are valid".to_owned());
+    output.finish(printed.map(|()| Exit::Done).map_err(Into::into)).into()
+}
+
+/// A handle for changing the log filter at runtime.
+type Filter = reload::Handle<Targets, Registry>;
+
+/// Parses a log level or filter, and applies it on top of `QUIET`.
+fn targets(level: &str) -> Result<Targets, String> {
+    let filter = format!("{QUIET},{level}").parse::<Targets>();
+    filter.map_err(|error| format!("log-level {level:?}: {error}"))
+}
+
+/// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
+async fn follow_settings(server: &Server, filter: Filter, file: Option<&Path>) -> Infallible {
+    let live = server.live();
+    let mut changes = live.changes();
+    let mut hangups = signal(SignalKind::hangup()).ok();
+    let mut level = live.now().log_level.clone();
+    loop {
+        let hangup = async {
+            match &mut hangups {
+                Some(hangups) => hangups.recv().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            _ = changes.changed() => {}
+            _ = hangup => {
+                server.reload_certificates();
+                read_again(live, file);
+            }
+        }
+        let now = changes.borrow_and_update().log_level.clone();
+        if now != level {
+            let reloaded = targets(&now).map(|targets| filter.reload(targets));
+            let done = matches!(reloaded, Ok(Ok(())));
+            tracing::info!(level = now, done, "the log level setting changed");
+            level = now;
+        }
+    }
+}
+
+/// Reloads the config file.
+fn read_again(live: &LiveConfig, file: Option<&Path>) {
+    let Some(path) = file else {
+        tracing::info!("SIGHUP: there is no config file to reload (--config)");
+        return;
+    };
+    match configure(Config::default(), Some(path)) {
+        Ok(config) => {
+            live.set_own(&config);
+            let (file, live) = (path.display(), LIVE.join(", "));
+            tracing::info!(%file, "reloaded the settings {live}; other settings need a restart");
+        }
+        Err(error) => {
+            tracing::error!("SIGHUP: reload failed, so the settings are unchanged: {error}")
+        }
+    }
+}
+
+/// Sets up logging to standard error.
+fn log(config: &Config) -> Result<Filter, String> {
+    let (filter, handle) = reload::Layer::new(targets(&config.log_level)?);
+    let lines = fmt::layer().with_writer(io::stderr).with_ansi(coloured_stderr());
+    let lines = match config.log_format {
+        LogFormat::Text => lines.with_target(false).fmt_fields(escaped_fields()).boxed(),
+        LogFormat::Json => lines.with_writer(|| JsonStderr).json().flatten_event(true).boxed(),
+    };
+    let set = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init();
+    // This fails only if an embedding process has installed its own subscriber, which then stays in use.
+    drop(set);
+    Ok(handle)
+}
+
+/// Returns a future that resolves to the signal's name on SIGTERM or SIGINT.
+fn stop_signal() -> io::Result<impl Future<Output = &'static str>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        }
+    })
+}
+
+/// Waits until standard input is closed.
+async fn closed_stdin() {
+    let mut stdin = tokio::io::stdin();
+    let mut unread = [0; 256];
+    while stdin.read(&mut unread).await.is_ok_and(|read| read > 0) {}
+}
+
+/// Prints why the server cannot run, on one line, and returns `exit` as the exit code.
+fn refuse(why: &str, exit: Exit) -> ExitCode {
+    if args::format() == Format::Json {
+        let output = Output::new(Format::Json, Colour::Never, Notes::Quiet);
+        return output.finish(Err(crate::cli::failure::Failure::new(exit, why))).into();
+    }
+    // Ignore a write error, because there is nowhere to report it.
+    drop(writeln!(io::stderr(), "ottla server: {why}"));
+    exit.into()
+}

@@ -1,0 +1,235 @@
+//! `ottla top`: shows the activity of brokers, topics and consumer groups, refreshed every few seconds.
+
+use crate::cli::duration;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Format, Output};
+use crate::cli::size::{Size, whole_rate};
+use crate::cli::table::Table;
+use clap::Args;
+use client::Client;
+use protocol::api::{ActivitySample, GroupLagView, NodeActivity, TopicActivity};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Moves the cursor to the upper left corner and clears what is below (ECMA-48).
+const CLEAR: &str = "\x1b[H\x1b[J";
+
+/// Flags of `ottla top`.
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Refresh interval; topic rates are averaged over it
+    #[arg(long, short, value_name = "TIME", value_parser = duration::parse, default_value = "2s")]
+    interval: Duration,
+    /// Number of topics and groups to show, sorted by traffic and by lag
+    #[arg(long, short = 'n', value_name = "N", default_value = "12")]
+    rows: usize,
+    /// Print one snapshot and exit
+    #[arg(long)]
+    once: bool,
+}
+
+/// One snapshot of the cluster's activity.
+#[derive(Debug, Serialize)]
+struct Rates {
+    brokers: Vec<BrokerRates>,
+    /// The brokers that did not respond.
+    silent: Vec<u64>,
+    topics: Vec<TopicRates>,
+    groups: Vec<GroupLagView>,
+}
+
+/// The current rates of one broker.
+#[derive(Debug, Serialize)]
+struct BrokerRates {
+    broker: u64,
+    cpu_percent: u64,
+    memory_bytes: u64,
+    disk_free_bytes: u64,
+    leading: u64,
+    produced_records_per_second: u64,
+    produced_bytes_per_second: u64,
+    fetched_bytes_per_second: u64,
+}
+
+/// The size and rates of a topic, summed over all brokers.
+#[derive(Debug, Serialize)]
+struct TopicRates {
+    topic: String,
+    log_bytes: u64,
+    produced_records_per_second: u64,
+    produced_bytes_per_second: u64,
+    fetched_bytes_per_second: u64,
+}
+
+/// Refreshes the display until Ctrl-C, or prints it once with `--once`.
+pub(crate) async fn run(
+    args: TopArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let mut before = (client.activity().await?, Instant::now());
+    loop {
+        sleep(args.interval).await;
+        let now = (client.activity().await?, Instant::now());
+        let elapsed = now.1.duration_since(before.1);
+        let mut rates = rates(&before.0, &now.0, elapsed, args.rows);
+        let answers = |id: u64| now.0.iter().any(|node| node.node == id);
+        let all = client.cluster().await?.brokers.into_iter().map(|broker| broker.id);
+        rates.silent = all.filter(|id| !answers(*id)).collect();
+        if !args.once && output.format() == Format::Text {
+            output.bytes(CLEAR.as_bytes())?;
+        }
+        output.result(&rates, tables)?;
+        output.flush()?;
+        if args.once {
+            return Ok(Exit::Done);
+        }
+        before = now;
+    }
+}
+
+fn per_second(before: u64, now: u64, elapsed: Duration) -> u64 {
+    // A counter that decreased was reset by a restart.
+    whole_rate(now.checked_sub(before).unwrap_or(now), elapsed).0
+}
+
+fn rates(before: &[NodeActivity], now: &[NodeActivity], elapsed: Duration, rows: usize) -> Rates {
+    let earlier = |node: u64| before.iter().find(|it| it.node == node);
+    let brokers = now.iter().map(|node| {
+        // The last two samples are five seconds apart, whatever the interval is.
+        let last = node.samples.last().copied().unwrap_or_default();
+        let first = node.samples.iter().rev().nth(1).copied().unwrap_or(last);
+        broker(node.node, &first, &last)
+    });
+    let brokers = brokers.collect();
+    let mut topics: BTreeMap<&str, TopicRates> = BTreeMap::new();
+    for node in now {
+        for topic in &node.topics {
+            let of_before = earlier(node.node).into_iter().flat_map(|it| &it.topics);
+            let was = of_before.into_iter().find(|it| it.topic == topic.topic).unwrap_or(topic);
+            let rate =
+                |read: fn(&TopicActivity) -> u64| per_second(read(was), read(topic), elapsed);
+            let all = topics.entry(&topic.topic).or_insert_with(|| TopicRates {
+                topic: topic.topic.clone(),
+                log_bytes: 0,
+                produced_records_per_second: 0,
+                produced_bytes_per_second: 0,
+                fetched_bytes_per_second: 0,
+            });
+            all.log_bytes += topic.log_bytes;
+            all.produced_records_per_second += rate(|it| it.produced_records);
+            all.produced_bytes_per_second += rate(|it| it.produced_bytes);
+            all.fetched_bytes_per_second += rate(|it| it.fetched_bytes);
+        }
+    }
+    let mut topics: Vec<TopicRates> = topics.into_values().collect();
+    let traffic = |it: &TopicRates| it.produced_bytes_per_second + it.fetched_bytes_per_second;
+    topics.sort_by_key(|it| std::cmp::Reverse(traffic(it)));
+    topics.truncate(rows);
+    let mut groups: Vec<GroupLagView> = now.iter().flat_map(|node| node.groups.clone()).collect();
+    groups.sort_by_key(|group| std::cmp::Reverse(group.lag_records));
+    groups.truncate(rows);
+    Rates { brokers, silent: Vec::new(), topics, groups }
+}
+
+fn broker(broker: u64, first: &ActivitySample, last: &ActivitySample) -> BrokerRates {
+    let ms = u64::try_from(last.at_ms - first.at_ms).unwrap_or(0).max(1);
+    let elapsed = Duration::from_millis(ms);
+    let rate = |read: fn(&ActivitySample) -> u64| per_second(read(first), read(last), elapsed);
+    BrokerRates {
+        broker,
+        // One CPU millisecond per second is a tenth of a percent.
+        cpu_percent: rate(|it| it.cpu_ms) / 10,
+        memory_bytes: last.memory_bytes,
+        disk_free_bytes: last.disk_free_bytes,
+        leading: last.leading,
+        produced_records_per_second: rate(|it| it.produced_records),
+        produced_bytes_per_second: rate(|it| it.produced_bytes),
+        fetched_bytes_per_second: rate(|it| it.fetched_bytes),
+    }
+}
+
+fn tables(rates: &Rates) -> String {
+    let mut brokers =
+        Table::new(["BROKER", "CPU", "MEMORY", "DISK FREE", "LEADS", "RECORDS/S", "IN/S", "OUT/S"])
+            .numbers([1, 2, 3, 4, 5, 6, 7]);
+    for it in &rates.brokers {
+        brokers.row([
+            it.broker.to_string(),
+            format!("{}%", it.cpu_percent),
+            Size(it.memory_bytes).to_string(),
+            Size(it.disk_free_bytes).to_string(),
+            it.leading.to_string(),
+            it.produced_records_per_second.to_string(),
+            Size(it.produced_bytes_per_second).to_string(),
+            Size(it.fetched_bytes_per_second).to_string(),
+        ]);
+    }
+    let mut topics =
+        Table::new(["TOPIC", "ON DISK", "RECORDS/S", "IN/S", "OUT/S"]).numbers([1, 2, 3, 4]);
+    for it in &rates.topics {
+        topics.row([
+            it.topic.clone(),
+            Size(it.log_bytes).to_string(),
+            it.produced_records_per_second.to_string(),
+            Size(it.produced_bytes_per_second).to_string(),
+            Size(it.fetched_bytes_per_second).to_string(),
+        ]);
+    }
+    let mut groups = Table::new(["GROUP", "TOPIC", "MEMBERS", "LAG", "BEHIND"]).numbers([2, 3, 4]);
+    for it in &rates.groups {
+        groups.row([
+            it.group.clone(),
+            it.topic.clone(),
+            it.members.to_string(),
+            it.lag_records.to_string(),
+            format!("{} s", it.lag_seconds),
+        ]);
+    }
+    let silent = rates.silent.iter().map(|id| format!("\nbroker {id} does not respond"));
+    let brokers = brokers.lines() + &silent.collect::<String>();
+    [brokers, topics.lines(), groups.lines()].join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn activity(at_ms: i64, produced: u64) -> NodeActivity {
+        let sample = |at_ms, produced_records| ActivitySample {
+            at_ms,
+            produced_records,
+            cpu_ms: produced_records * 5,
+            ..ActivitySample::default()
+        };
+        let topic = |name: &str, records| TopicActivity {
+            topic: name.to_owned(),
+            produced_records: records,
+            produced_bytes: records,
+            ..TopicActivity::default()
+        };
+        NodeActivity {
+            node: 1,
+            samples: vec![sample(at_ms - 5000, 0), sample(at_ms, 500)],
+            topics: vec![topic("idle", 7), topic("busy", produced)],
+            groups: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn rates_are_differences_over_time_and_the_busiest_come_first() {
+        let mut rates =
+            rates(&[activity(5000, 10)], &[activity(9000, 210)], Duration::from_secs(2), 1);
+        assert_eq!(rates.brokers[0].produced_records_per_second, 100);
+        assert_eq!(rates.brokers[0].cpu_percent, 50);
+        assert_eq!((rates.topics.len(), rates.topics[0].topic.as_str()), (1, "busy"));
+        assert_eq!(rates.topics[0].produced_records_per_second, 100);
+        assert!(tables(&rates).contains("busy"));
+        rates.silent = vec![3];
+        assert!(tables(&rates).contains("\nbroker 3 does not respond\n"));
+        assert_eq!(per_second(100, 40, Duration::from_secs(2)), 20, "the counter was reset");
+    }
+}

@@ -1,0 +1,145 @@
+//! `ottla topic alter`.
+
+use super::setting::Setting;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::size::counted;
+use crate::cli::table::Table;
+use crate::commands::moves::{DryRun, Sure, await_moves, confirm_fewer, show_plan};
+use client::{Client, MovePlan};
+use protocol::TopicName;
+use protocol::api::TopicView;
+use std::collections::BTreeMap;
+
+/// Flags of `ottla topic alter`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub(crate) struct AlterArgs {
+    /// The topic to change
+    #[arg(value_parser = super::name)]
+    name: TopicName,
+    /// Set a topic setting; repeatable
+    #[arg(
+        long,
+        short = 'c',
+        visible_alias = "config",
+        value_name = "NAME=VALUE",
+        group = "changes"
+    )]
+    set: Vec<Setting>,
+    /// Reset a topic setting to its default; repeatable
+    #[arg(long, value_name = "NAME", group = "changes")]
+    delete: Vec<String>,
+    /// Change the number of replicas per partition: 1, 3 or 5
+    #[arg(long, value_name = "N", group = "changes")]
+    replication_factor: Option<u32>,
+    /// Wait for the replica moves to complete, with no time limit
+    #[arg(long, short, requires = "replication_factor")]
+    wait: bool,
+    #[command(flatten)]
+    plan: DryRun,
+    #[command(flatten)]
+    sure: Sure,
+}
+
+/// Changes the replication factor if requested, then applies all setting changes together and prints them.
+pub(super) async fn run(
+    args: AlterArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let AlterArgs { name, set, delete, replication_factor, wait, plan, sure } = args;
+    let mut changes: BTreeMap<String, Option<String>> =
+        set.into_iter().map(|setting| (setting.name, Some(setting.value))).collect();
+    for setting in delete {
+        if changes.insert(setting.clone(), None).is_some() {
+            let message = format!("{setting} is both set and deleted");
+            return Err(Failure::new(Exit::Usage, message));
+        }
+    }
+    if plan.dry_run && (replication_factor.is_none() || !changes.is_empty()) {
+        let message = "--dry-run requires --replication-factor, and cannot be combined with --set or --delete";
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    if let Some(factor) = replication_factor {
+        let topic = Some(name.to_string());
+        let moves = MovePlan { topic, replication_factor, ..MovePlan::default() };
+        if plan.dry_run {
+            show_plan(moves, client, output).await?;
+            return Ok(Exit::Done);
+        }
+        confirm_fewer(&moves, sure, client, output).await?;
+        let topic = replicate(&name, (factor, wait), client, output).await?;
+        if changes.is_empty() {
+            output.done(&topic, |topic| replicas(topic, factor))?;
+            return Ok(Exit::Done);
+        }
+        output.note(replicas(&topic, factor));
+    }
+    let mut settings = match client.alter(&name, &changes).await {
+        Ok(settings) => settings,
+        Err(error) => return Err(super::unless_unknown(client, &name, error).await),
+    };
+    settings.retain(|setting| changes.contains_key(&setting.name));
+    output.done(&settings, |settings| {
+        let mut table = Table::new(["SETTING", "VALUE", "DEFAULT"]);
+        for setting in settings {
+            table.row([setting.name.clone(), setting.value.clone(), setting.default.clone()]);
+        }
+        table.lines()
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Changes the replication factor, optionally waits for the moves, and returns the topic's current description.
+async fn replicate(
+    name: &TopicName,
+    (factor, wait): (u32, bool),
+    client: &Client,
+    output: &Output,
+) -> Result<TopicView, Failure> {
+    if let Err(error) = client.set_replication_factor(name, factor).await {
+        return Err(super::unless_unknown(client, name, error).await);
+    }
+    if wait {
+        await_moves(client, output, |moving| moving.topic.as_deref() == Some(name.as_str()))
+            .await?;
+    }
+    Ok(client.describe(name).await?)
+}
+
+/// Describes the requested and the current replication factor. They can differ, because replicas are added and removed
+/// asynchronously.
+fn replicas(topic: &TopicView, wanted: u32) -> String {
+    let (name, wanted_of_each) = (&topic.name, counted(wanted, "replica"));
+    if topic.replication_factor == wanted {
+        return format!("{name} has {wanted_of_each} of each partition");
+    }
+    let now = topic.replication_factor;
+    format!(
+        "{name} will have {wanted_of_each} of each partition, and has {now} now; `partition moves` shows the progress"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_replicas_that_was_asked_for_is_told_before_they_are_there() {
+        let topic = |replication_factor| TopicView {
+            name: "t".to_owned(),
+            id: uuid::Uuid::nil(),
+            replication_factor,
+            partitions: Vec::new(),
+            config: Vec::new(),
+        };
+        assert_eq!(replicas(&topic(1), 1), "t has 1 replica of each partition");
+        let told = replicas(&topic(3), 1);
+        assert!(
+            told.starts_with("t will have 1 replica of each partition, and has 3 now"),
+            "{told}"
+        );
+    }
+}

@@ -1,0 +1,156 @@
+//! `ottla topic create`.
+
+use super::setting::Setting;
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use client::{Client, NewTopic};
+use protocol::TopicName;
+use protocol::api::{TopicSummary, TopicView};
+use serde::Serialize;
+use server::metadata::settings::is_satisfied;
+use std::collections::BTreeMap;
+
+/// Flags of `ottla topic create`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct CreateArgs {
+    /// The topic's name: a-z, A-Z, 0-9, '.', '_' and '-'
+    #[arg(value_parser = super::name)]
+    name: TopicName,
+    /// Number of partitions, 1 to 1000; defaults to the new-topic-partitions setting, which is 1 unless changed
+    #[arg(long, short, value_name = "N")]
+    partitions: Option<u32>,
+    /// Number of replicas per partition: 1, 3 or 5; defaults to 3, or to 1 with fewer than three brokers
+    #[arg(long, short, value_name = "N")]
+    replication_factor: Option<u32>,
+    /// Set a topic setting; repeatable
+    #[arg(long, short = 'c', visible_alias = "config", value_name = "NAME=VALUE")]
+    set: Vec<Setting>,
+    /// Succeed if the topic already exists; differences are reported but not changed
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    created: bool,
+    topic: TopicSummary,
+    /// The differences between an existing topic and the request.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    differences: Vec<String>,
+}
+
+/// Creates the topic, and waits until all of its partitions have leaders.
+pub(super) async fn run(
+    args: CreateArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let CreateArgs { name, partitions, replication_factor, set, if_not_exists } = args;
+    let config: BTreeMap<String, String> =
+        set.into_iter().map(|setting| (setting.name, setting.value)).collect();
+    // Options that were omitted do not count as differences from an existing topic.
+    let new = NewTopic { partitions, replication_factor, config };
+    let created = match output
+        .waiting("creating the topic", client.create(&name, &new))
+        .await
+        .map_err(Failure::from)
+    {
+        Ok((true, topic)) => Outcome { created: true, topic, differences: Vec::new() },
+        Ok((false, _)) if !if_not_exists => {
+            return Err(exists(format!("topic {name} already exists")));
+        }
+        Err(failure) if failure.exit == Exit::Conflict && !if_not_exists => {
+            return Err(exists(failure.message));
+        }
+        Err(failure) if failure.exit != Exit::Conflict => return Err(failure),
+        Ok(_) | Err(_) => there(&client.describe(&name).await?, &new),
+    };
+    if !created.differences.is_empty() {
+        let differences = created.differences.join(", ");
+        output.note(format!(
+            "topic {name} differs from the request and was not changed: {differences}"
+        ));
+    }
+    output.done(&created, |Outcome { created, topic, .. }| {
+        let done = if *created { "created" } else { "already exists:" };
+        let TopicSummary { name, partitions, replication_factor, .. } = topic;
+        format!("{done} topic {name}: partitions {partitions}, replicas {replication_factor}")
+    })?;
+    if created.created {
+        super::leaders::await_leaders(client, &name).await
+    } else {
+        Ok(Exit::Done)
+    }
+}
+
+fn exists(message: String) -> Failure {
+    Failure::new(Exit::Conflict, message).hint("pass --if-not-exists to accept the existing topic")
+}
+
+/// Compares an existing topic with the requested one.
+fn there(topic: &TopicView, said: &NewTopic) -> Outcome {
+    let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    let numbers = [
+        ("partitions", partitions, said.partitions),
+        ("replicas", topic.replication_factor, said.replication_factor),
+    ];
+    let mut differences = Vec::new();
+    for (what, has, wanted) in numbers {
+        let other = wanted.filter(|wanted| *wanted != has);
+        differences.extend(other.map(|wanted| format!("{what} {has} instead of {wanted}")));
+    }
+    for setting in &topic.config {
+        let (name, has) = (&setting.name, &setting.value);
+        let other = said.config.get(name).filter(|wanted| !is_satisfied(name, Some(has), wanted));
+        differences.extend(other.map(|wanted| format!("{name} {has} instead of {wanted}")));
+    }
+    let topic = TopicSummary {
+        name: topic.name.clone(),
+        id: topic.id,
+        partitions,
+        replication_factor: topic.replication_factor,
+    };
+    Outcome { created: false, topic, differences }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::api::{PartitionView, SettingView};
+
+    #[test]
+    fn a_topic_that_exists_is_compared_with_what_was_said() {
+        let partition = |partition| PartitionView {
+            partition,
+            leader: None,
+            leader_epoch: None,
+            replicas: vec![1],
+            in_sync: Vec::new(),
+            log_start_offset: None,
+            high_watermark: None,
+            size_bytes: None,
+        };
+        let setting = SettingView {
+            name: "segment.ms".to_owned(),
+            value: "5".to_owned(),
+            default: "7".to_owned(),
+            is_default: false,
+            documentation: String::new(),
+        };
+        let topic = TopicView {
+            name: "t".to_owned(),
+            id: uuid::Uuid::nil(),
+            replication_factor: 1,
+            partitions: (0..3).map(partition).collect(),
+            config: vec![setting],
+        };
+        assert!(there(&topic, &NewTopic::default()).differences.is_empty());
+        let config = BTreeMap::from([("segment.ms".to_owned(), "6".to_owned())]);
+        let said = NewTopic { partitions: Some(6), replication_factor: Some(1), config };
+        assert_eq!(
+            there(&topic, &said).differences,
+            ["partitions 3 instead of 6", "segment.ms 5 instead of 6"]
+        );
+    }
+}

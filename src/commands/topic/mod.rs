@@ -1,0 +1,89 @@
+//! `ottla topic`: manages topics, with one module per subcommand. Also re-exports the types and limits for topic names.
+
+mod add_partitions;
+mod alter;
+mod create;
+mod delete;
+mod describe;
+mod leaders;
+mod list;
+mod setting;
+mod trim;
+
+pub use protocol::{PARTITIONS_MAX, PartitionId, TOPIC_NAME_BYTES_MAX, TopicName};
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use clap::Subcommand;
+use client::{Client, Error};
+use protocol::api::TopicView;
+use server::config::nearest;
+
+/// The subcommands of `ottla topic`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicCommand {
+    /// Create a topic
+    Create(create::CreateArgs),
+    /// List all topics
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a topic's partitions, replicas, offsets and settings
+    Describe(describe::DescribeArgs),
+    /// Set or reset settings of a topic
+    Alter(alter::AlterArgs),
+    /// Delete topics and all their records
+    #[command(visible_alias = "rm")]
+    Delete(delete::DeleteArgs),
+    /// Increase the number of partitions of a topic
+    AddPartitions(add_partitions::AddPartitionsArgs),
+    /// Remove the records of a partition before an offset
+    Trim(trim::TrimArgs),
+}
+
+/// Runs an `ottla topic` subcommand.
+pub(crate) async fn run(
+    command: TopicCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        TopicCommand::Create(args) => create::run(args, client, output).await,
+        TopicCommand::List => list::run(client, output).await,
+        TopicCommand::Describe(args) => describe::run(args, client, output).await,
+        TopicCommand::Alter(args) => alter::run(args, client, output).await,
+        TopicCommand::Delete(args) => delete::run(args, client, output).await,
+        TopicCommand::AddPartitions(args) => add_partitions::run(args, client, output).await,
+        TopicCommand::Trim(args) => trim::run(args, client, output).await,
+    }
+}
+
+/// Parses a topic name argument.
+pub(crate) fn name(text: &str) -> Result<TopicName, String> {
+    TopicName::new(text).map_err(|error| error.message)
+}
+
+/// Describes a topic. If it does not exist, the hint suggests a similar name and the command that creates it.
+pub(crate) async fn found(client: &Client, name: &TopicName) -> Result<TopicView, Failure> {
+    match client.describe(name).await {
+        Ok(topic) => Ok(topic),
+        Err(error) => Err(unless_unknown(client, name, error).await),
+    }
+}
+
+/// Converts the error of a topic request into a failure. If the topic does not exist, the hint suggests a similar name
+/// and the command that creates it.
+async fn unless_unknown(client: &Client, name: &TopicName, error: Error) -> Failure {
+    let failure = Failure::from(error);
+    if failure.exit != Exit::NotFound {
+        return failure;
+    }
+    // If the topics cannot be listed, the hint still shows how to create the topic.
+    let topics = client.topics().await.unwrap_or_default();
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    let create = format!("create it with `ottla topic create {name}`");
+    failure.hint(match nearest(name.as_str(), names) {
+        Some(near) => format!("did you mean {near}? If not, {create}"),
+        None => create,
+    })
+}

@@ -1,0 +1,57 @@
+//! `ottla topic trim`.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::position::{self, Position};
+use client::Client;
+use protocol::{PartitionId, TopicName};
+
+/// Flags of `ottla topic trim`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ottla topic trim orders -p 0 --before 1000     keep offset 1000 and later
+  ottla topic trim orders -p 0 --before -100     keep the last 100 records
+  ottla topic trim orders -p 0 --before @-7d     keep the records of the last 7 days")]
+pub(crate) struct TrimArgs {
+    /// The topic to trim
+    #[arg(value_parser = super::name)]
+    name: TopicName,
+    /// The partition to trim
+    #[arg(long, short, value_name = "P")]
+    #[arg(value_parser = position::partition, allow_negative_numbers = true)]
+    partition: u32,
+    /// The first record to keep: latest (keep none), N (an offset), -N (the last N records), or @TIME (a date, RFC
+    /// 3339, ms since 1970, or -1h)
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    before: Position,
+    /// Skip the confirmation prompt, which appears only on a terminal
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// Advances the log start offset of the partition.
+pub(super) async fn run(
+    args: TrimArgs,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    let TrimArgs { name, partition, before, yes } = args;
+    let count = super::found(client, &name).await?.partitions.len();
+    if usize::try_from(partition).map_or(true, |partition| partition >= count) {
+        let message = format!("topic {name} has no partition {partition}: it has {count}");
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    let partition = PartitionId(partition);
+    let ends = client.ends(&name, partition).await?;
+    let before = before.offset(client, &name, partition, ends).await?;
+    let question =
+        format!("Remove the records of {name} partition {partition} before offset {before}?");
+    output.confirm(yes, &question).await?;
+    let ends = output.waiting("trimming", client.trim(&name, partition, before)).await?;
+    output.done(&ends, |ends| {
+        format!("{name} partition {partition}: offsets {}..{}", ends.log_start, ends.high_watermark)
+    })?;
+    Ok(Exit::Done)
+}

@@ -1,0 +1,280 @@
+//! `ottla tour`: a self-checking demonstration of replication and failover on this machine. The command:
+//!
+//! 1. starts three nodes as child processes;
+//! 2. creates a topic that is replicated to all three;
+//! 3. writes a book, one record per word, and kills a leader with `kill -9` half-way;
+//! 4. reads everything back from the surviving nodes, and compares it with the book.
+//!
+//! A slow machine does not fail the tour: each step waits for a condition, reports what it is waiting for, and times
+//! out only after [`STEP_PATIENCE`]. The processes and their data are removed whether the tour succeeds or fails.
+
+mod book;
+
+use super::demo::{self, Nodes, NodesWanted, Plan};
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::program;
+use crate::cli::size::Count;
+use crate::cli::stop::Stop;
+use book::Word;
+use client::consumer::{Place, Record};
+use client::producer::{Delivery, NewRecord};
+use client::{Client, Consumer, NewTopic, Producer};
+use protocol::{PartitionId, TopicName};
+use rustix::process::Signal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, interval_at};
+
+/// The timeout of each step, long enough for a very slow machine.
+const STEP_PATIENCE: Duration = Duration::from_mins(15);
+/// The interval between progress messages of a slow step.
+const TELL_EVERY: Duration = Duration::from_secs(10);
+const TOPIC: &str = "wonderland";
+const PARTITIONS: u32 = 6;
+
+/// The result of a tour. Only a successful tour has one.
+#[derive(Debug, Serialize)]
+struct Held {
+    holds: bool,
+    records: usize,
+    keys: usize,
+    partitions: u32,
+    killed: Killed,
+    /// The time from the kill until all records were acknowledged, including the second half of the book.
+    seconds_from_kill_to_end: f64,
+}
+
+/// The node that was killed half-way.
+#[derive(Debug, Serialize)]
+struct Killed {
+    node: u64,
+    pid: Option<u32>,
+    /// The partitions that it led.
+    led: Vec<u32>,
+}
+
+/// Runs the tour and cleans up afterwards.
+pub(crate) async fn run(output: &mut Output) -> Result<Exit, Failure> {
+    let mut stop = Stop::listen()?;
+    output.note(
+        "This tour starts three local nodes, writes a book to them, and kills one node half-way.\n\
+         It leaves no processes or data behind.\n",
+    );
+    output.note("1. Start three nodes as separate processes");
+    let starting = Nodes::start(NodesWanted::open(None), STEP_PATIENCE);
+    let started = step("the nodes form a cluster", output, starting);
+    let (nodes, client) = stop.unless(started).await?;
+    let shown = stop.unless(Box::pin(show(&nodes, &client, output))).await;
+    nodes.stop().await;
+    let held = shown?;
+    output.result(&held, Held::shown)?;
+    output.flush()?;
+    output.note(what_next());
+    Ok(Exit::Done)
+}
+
+async fn show(nodes: &Nodes, client: &Client, output: &Output) -> Result<Held, Failure> {
+    for (id, http, pid) in nodes.running() {
+        output.note(format!("     node {id}: http://{http}, process {pid}"));
+    }
+    let topic = TopicName::new(TOPIC).expect("the topic name is valid");
+
+    output
+        .note(format!("2. Create a topic with {PARTITIONS} partitions, replicated to every node"));
+    step("the topic is created", output, create(client, &topic)).await?;
+
+    let words = book::words();
+    output.note(format!(
+        "3. Write \"Alice's Adventures in Wonderland\": {} words, one record each, keyed by chapter, with \
+         the {} chapters interleaved",
+        Count(count(words.len())),
+        book::chapter_count(),
+    ));
+    let (killed, seconds_from_kill_to_end) = write(&words, nodes, client, &topic, output).await?;
+
+    output.note("4. Read everything back from the two surviving nodes, and compare");
+    let left: Vec<String> = nodes.addresses_but(killed.node);
+    let read = step("everything is read", output, read(left, client, &topic)).await?;
+    book::compare(&words, &read)
+        .map_err(|why| Failure::new(Exit::Failed, format!("verification failed: {why}")))?;
+    Ok(Held {
+        holds: true,
+        records: read.len(),
+        keys: book::chapter_count(),
+        partitions: PARTITIONS,
+        killed,
+        seconds_from_kill_to_end,
+    })
+}
+
+/// Runs a step with a timeout, and periodically reports what it is waiting for.
+async fn step<T>(
+    what: &str,
+    output: &Output,
+    doing: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let mut doing = std::pin::pin!(doing);
+    let begun = Instant::now();
+    let mut every = interval_at(begun + TELL_EVERY, TELL_EVERY);
+    loop {
+        tokio::select! {
+            done = &mut doing => return done,
+            _ = every.tick() => {}
+        }
+        let seconds = begun.elapsed().as_secs();
+        if begun.elapsed() >= STEP_PATIENCE {
+            let message = format!("timed out after {seconds} s waiting until {what}");
+            return Err(Failure::new(Exit::Unavailable, message));
+        }
+        output.note(format!("     waiting until {what} ({seconds} s)"));
+    }
+}
+
+/// Creates the topic. Retries transient errors, which is safe because creation is idempotent.
+async fn create(client: &Client, topic: &TopicName) -> Result<(), Failure> {
+    let new = NewTopic {
+        partitions: Some(PARTITIONS),
+        replication_factor: Some(3),
+        ..NewTopic::default()
+    };
+    loop {
+        match client.create(topic, &new).await {
+            Ok(_) => return Ok(()),
+            Err(error) if error.is_passing() => tokio::time::sleep(PAUSE).await,
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// The delay between retries.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Writes all words. After the first half, kills the node that leads the most partitions while records are in flight.
+/// Returns that node and the seconds from the kill until all records were acknowledged.
+async fn write(
+    words: &[Word],
+    nodes: &Nodes,
+    client: &Client,
+    topic: &TopicName,
+    output: &Output,
+) -> Result<(Killed, f64), Failure> {
+    let producer = Producer::builder(nodes.addresses()).delivery_timeout(STEP_PATIENCE).build()?;
+    let (first, second) = words.split_at(words.len() / 2);
+    let (under_way, rest) = second.split_at(second.len() / 2);
+    let sent = async { acknowledged(send(&producer, first).await?).await };
+    step("the first half is acknowledged", output, sent).await?;
+
+    let killed = step("leaders are known", output, busiest(nodes, client, topic)).await?;
+    let deliveries = send(&producer, under_way).await?;
+    nodes.signal(killed.node, Signal::KILL);
+    let begun = Instant::now();
+    output.note(format!(
+        "     {} records acknowledged; sent kill -9 to node {}, which leads partitions {}",
+        Count(count(first.len())),
+        killed.node,
+        listed(&killed.led),
+    ));
+    let sent = async {
+        acknowledged(deliveries).await?;
+        acknowledged(send(&producer, rest).await?).await
+    };
+    step("the second half is acknowledged", output, sent).await?;
+    let seconds = begun.elapsed().as_secs_f64();
+    output.note(format!(
+        "     all {} records acknowledged, {seconds:.2} s after the kill",
+        Count(count(words.len()))
+    ));
+    producer.close().await.map_err(Failure::from)?;
+    Ok((killed, seconds))
+}
+
+/// Queues the words with the producer, which sends them in the background.
+async fn send(producer: &Producer, words: &[Word]) -> Result<Vec<Delivery>, Failure> {
+    let mut deliveries = Vec::with_capacity(words.len());
+    for word in words {
+        let record = NewRecord::to(TOPIC).key(word.chapter).value(word.text);
+        deliveries.push(producer.send_record(record).await?);
+    }
+    Ok(deliveries)
+}
+
+async fn acknowledged(deliveries: Vec<Delivery>) -> Result<(), Failure> {
+    for delivery in deliveries {
+        delivery.await?;
+    }
+    Ok(())
+}
+
+/// Returns the node that leads the most partitions.
+async fn busiest(nodes: &Nodes, client: &Client, topic: &TopicName) -> Result<Killed, Failure> {
+    loop {
+        let mut led: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+        for partition in client.describe(topic).await?.partitions {
+            if let Some(leader) = partition.leader {
+                led.entry(leader).or_default().push(partition.partition);
+            }
+        }
+        if let Some((node, led)) = led.into_iter().max_by_key(|(_, led)| led.len()) {
+            let pid = nodes.running().find(|(id, _, _)| *id == node).map(|(_, _, pid)| pid);
+            return Ok(Killed { node, pid, led });
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Reads all records of the topic, in offset order within each partition.
+async fn read(
+    servers: Vec<String>,
+    client: &Client,
+    topic: &TopicName,
+) -> Result<Vec<Record>, Failure> {
+    let mut expected = 0;
+    for partition in (0..PARTITIONS).map(PartitionId) {
+        expected += client.ends(topic, partition).await?.high_watermark;
+    }
+    let mut consumer = Consumer::builder(servers).request_timeout(STEP_PATIENCE).build()?;
+    consumer.assign_topic(TOPIC, Place::Earliest).await?;
+    let mut records = Vec::new();
+    while count(records.len()) < expected {
+        records.extend(consumer.poll(TELL_EVERY).await?);
+    }
+    consumer.close().await?;
+    Ok(records)
+}
+
+impl Held {
+    fn shown(&self) -> String {
+        format!(
+            "Verified: {} records written, the same {} read back. No record was lost or duplicated, and \
+             every chapter is in order.",
+            Count(count(self.records)),
+            Count(count(self.records)),
+        )
+    }
+}
+
+/// Returns the commands to suggest after the tour.
+fn what_next() -> String {
+    let ottla = program::name();
+    // Another demo may already be using the default ports.
+    let demo =
+        if Plan::is_free(Path::new(demo::DATA)) { "demo" } else { "demo --any-port --data demo-2" };
+    format!(
+        "\n\
+         What to try next:\n  \
+         {ottla} {demo}      start a long-running cluster and print example commands\n  \
+         {ottla} --help    list all commands"
+    )
+}
+
+fn listed(partitions: &[u32]) -> String {
+    partitions.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn count(length: usize) -> u64 {
+    u64::try_from(length).expect("a usize fits in a u64")
+}

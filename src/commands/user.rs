@@ -1,0 +1,389 @@
+//! `ottla user` and `ottla acl`: manage users and their permissions.
+
+use crate::cli::exit::Exit;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::table::Table;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use clap::{Args, Subcommand, ValueEnum};
+use client::{AccessDecision, AccessRule, Client, UserWanted};
+use protocol::api::UserView;
+use server::security::rule::CLUSTER;
+use server::security::{Operation, ResourceKind, Rule, UserName};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The subcommands of `ottla user`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// List the users
+    #[command(visible_alias = "ls")]
+    List,
+    /// Create a user; by default, a password is generated and printed once
+    Create(SetArgs),
+    /// Change the password, roles or administrator status of a user
+    Alter(SetArgs),
+    /// Delete a user with its tokens, ACLs and quotas, and revoke its certificates
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// The user to remove
+        name: String,
+    },
+}
+
+/// Flags of `ottla user create` and `alter`.
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    /// The name that the user logs in with
+    name: String,
+    /// File that contains the password, or - for standard input
+    #[arg(long, value_name = "PATH")]
+    password_file: Option<PathBuf>,
+    /// No password: the user authenticates by a certificate or a token
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
+    /// Whether the user is an administrator, who has all permissions
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    admin: Option<bool>,
+    /// The user's complete list of roles, comma-separated, or no value for none; grant a role permissions with `ottla
+    /// acl allow role:NAME …`
+    #[arg(long, value_name = "NAMES", num_args = 0..=1, default_missing_value = "")]
+    roles: Option<String>,
+}
+
+impl SetArgs {
+    /// Builds the request from the flags and a password that was generated or read from a file.
+    fn wanted(&self, password: Option<String>) -> UserWanted {
+        let split = |roles: &String| {
+            roles.split(',').filter(|role| !role.is_empty()).map(str::to_owned).collect()
+        };
+        UserWanted { password, admin: self.admin, roles: self.roles.as_ref().map(split) }
+    }
+
+    async fn apply(&self, wanted: &UserWanted, client: &Client) -> Result<(), client::Error> {
+        if self.no_password {
+            client.set_user_without_password(&self.name, wanted).await
+        } else {
+            client.set_user(&self.name, wanted).await
+        }
+    }
+}
+
+/// The subcommands of `ottla acl`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AclCommand {
+    /// List the ACLs
+    #[command(visible_alias = "ls")]
+    List,
+    /// Allow a user or role to perform an operation on a resource
+    Allow(RuleArgs),
+    /// Deny a user or role an operation on a resource; a deny ACL overrides any allow ACL
+    Deny(RuleArgs),
+    /// Remove an ACL; pass the same arguments that created it
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Whether the ACL allows or denies
+        permission: Permission,
+        #[command(flatten)]
+        rule: RuleArgs,
+    },
+    /// Check whether a user may perform an operation, and show the ACLs that decide it
+    Check(CheckArgs),
+}
+
+/// Whether an ACL allows or denies its operation.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Permission {
+    /// The ACL allows the operation
+    Allow,
+    /// The ACL denies the operation
+    Deny,
+}
+
+/// The arguments that specify an ACL.
+#[derive(Debug, Args)]
+pub(crate) struct RuleArgs {
+    /// The principal: a user as NAME or User:NAME, role:NAME for all users with that role, or * for all users
+    user: String,
+    /// The operation that the ACL applies to
+    operation: Operation,
+    #[command(flatten)]
+    what: What,
+    /// The client host that the ACL applies to: an IP address, or a network such as 10.1.0.0/16
+    #[arg(long, default_value = "*")]
+    host: String,
+}
+
+/// The resource that an operation is performed on.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct What {
+    /// A topic name, * for all topics, or a prefix such as orders-*
+    #[arg(long)]
+    topic: Option<String>,
+    /// A consumer group name, * for all groups, or a prefix such as billing-*
+    #[arg(long)]
+    group: Option<String>,
+    /// The cluster as a whole
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// Flags of `ottla acl check`.
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// The name of the user
+    user: String,
+    /// The operation to check
+    operation: Operation,
+    #[command(flatten)]
+    what: What,
+}
+
+impl What {
+    /// Returns the resource kind, the resource name, and whether the name is a prefix.
+    fn named(&self) -> (ResourceKind, String, bool) {
+        let (kind, name) = match (&self.topic, &self.group) {
+            (Some(topic), _) => (ResourceKind::Topic, topic),
+            (None, Some(group)) => (ResourceKind::Group, group),
+            (None, None) => return (ResourceKind::Cluster, CLUSTER.to_owned(), false),
+        };
+        match name.strip_suffix('*').filter(|start| !start.is_empty()) {
+            Some(start) => (kind, start.to_owned(), true),
+            None => (kind, name.clone(), false),
+        }
+    }
+}
+
+/// Returns the name of an enum value, which is the same on the command line and in JSON.
+fn word(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+/// Returns the principal for `NAME`, `User:NAME` or `Role:NAME`. The type may be in any case.
+fn principal(argument: &str) -> String {
+    match argument.split_once(':') {
+        Some((kind, role)) if kind.eq_ignore_ascii_case("role") => format!("Role:{role}"),
+        Some(_) | None => format!("User:{}", user_name(argument)),
+    }
+}
+
+/// Returns the user name in `NAME` or `User:NAME`.
+pub(crate) fn user_name(argument: &str) -> &str {
+    match argument.split_once(':') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("user") => name,
+        Some(_) | None => argument,
+    }
+}
+
+/// Rejects an ACL that the cluster would reject, without contacting it.
+pub(crate) fn check_rule(rule: &AccessRule) -> Result<(), Failure> {
+    let parsed = serde_json::to_value(rule).and_then(serde_json::from_value::<Rule>);
+    let checked = parsed
+        .map_err(|error| error.to_string())
+        .and_then(|parsed| parsed.check().map_err(|error| error.message));
+    checked.map_err(|why| Failure::new(Exit::Usage, format!("{}: {why}", sentence(rule))))
+}
+
+impl RuleArgs {
+    fn rule(&self, permission: Permission) -> AccessRule {
+        let (kind, name, is_prefix) = self.what.named();
+        AccessRule {
+            principal: principal(&self.user),
+            host: self.host.clone(),
+            permission: word(&permission),
+            operation: word(&self.operation),
+            resource: word(&kind),
+            name,
+            is_prefix,
+        }
+    }
+}
+
+/// Runs `ottla user`.
+pub(crate) async fn users(
+    command: UserCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        UserCommand::List => output.result(&client.users().await?, |users| user_table(users))?,
+        UserCommand::Create(args) => create(args, client, output).await?,
+        UserCommand::Alter(args) => {
+            let wanted = args.wanted(args.password_file.as_deref().map(read_password).transpose()?);
+            if wanted == UserWanted::default() && !args.no_password {
+                let message = "nothing to change: pass --password-file, --no-password, --admin=BOOL or --roles";
+                return Err(Failure::new(Exit::Usage, message));
+            }
+            let name = &args.name;
+            if args.no_password && !client.users().await?.iter().any(|user| user.name == *name) {
+                return Err(Failure::new(Exit::NotFound, format!("no user {name}")));
+            }
+            args.apply(&wanted, client).await?;
+            output
+                .done(&serde_json::json!({ "user": name }), |_| format!("updated user {name}"))?;
+        }
+        UserCommand::Delete { name } => delete(user_name(&name), client, output).await?,
+    }
+    Ok(Exit::Done)
+}
+
+async fn delete(name: &str, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    // Read first: afterwards, users who delete themselves have no access.
+    let revokes_certificates = client.cluster().await?.feature_level >= 2;
+    client.remove_user(name).await?;
+    output.deleted(&[&format!("user {name}")])?;
+    output.note(if revokes_certificates {
+        "its tokens, ACLs and quotas were deleted too, and its certificates no longer authenticate"
+    } else {
+        "its certificates still authenticate, because the cluster is at feature level 1: \
+         revoke them with `ottla security revoke`"
+    });
+    Ok(())
+}
+
+async fn create(args: SetArgs, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    let name = args.name.clone();
+    if client.users().await?.iter().any(|user| user.name == name) {
+        let failure = Failure::new(Exit::Conflict, format!("user {name} exists"));
+        return Err(failure.hint("change an existing user with `ottla user alter`"));
+    }
+    let given = args.password_file.as_deref().map(read_password).transpose()?;
+    let made =
+        (given.is_none() && !args.no_password).then(|| BASE64.encode(rand::random::<[u8; 24]>()));
+    let wanted = args.wanted(given.or_else(|| made.clone()));
+    args.apply(&wanted, client).await?;
+    match made {
+        // The password cannot be retrieved later, so print it even with `--quiet`.
+        Some(password) => {
+            let row = serde_json::json!({ "user": name, "password": password });
+            output.result(&row, |_| format!("{name}:{password}"))?;
+        }
+        None => {
+            output
+                .done(&serde_json::json!({ "user": name }), |_| format!("created user {name}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let mut text = String::new();
+    if path == Path::new("-") {
+        std::io::stdin().read_to_string(&mut text)?;
+    } else {
+        text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
+    }
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Runs `ottla acl`.
+pub(crate) async fn rules(
+    command: AclCommand,
+    client: &Client,
+    output: &mut Output,
+) -> Result<Exit, Failure> {
+    match command {
+        AclCommand::List => {
+            output.result(&client.access_rules().await?, |rules| rule_table(rules))?;
+        }
+        AclCommand::Allow(args) => add(&args.rule(Permission::Allow), client, output).await?,
+        AclCommand::Deny(args) => add(&args.rule(Permission::Deny), client, output).await?,
+        AclCommand::Remove { permission, rule } => {
+            let rule = rule.rule(permission);
+            if !client.access_rules().await?.contains(&rule) {
+                let failure = Failure::new(Exit::NotFound, "there is no such ACL");
+                return Err(failure.hint("`ottla acl list` shows the existing ACLs"));
+            }
+            client.change_access_rules(&[], std::slice::from_ref(&rule)).await?;
+            output.deleted(&[&sentence(&rule)])?;
+        }
+        AclCommand::Check(CheckArgs { user, operation, what }) => {
+            let (kind, name, _) = what.named();
+            let resource = (&*word(&kind), &*name);
+            let user = UserName::referenced(user_name(&user))
+                .map_err(|error| Failure::new(Exit::Usage, error.message))?;
+            let decision = client.check_access(user.as_str(), &word(&operation), resource).await?;
+            output.result(&decision, why)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn add(rule: &AccessRule, client: &Client, output: &mut Output) -> Result<(), Failure> {
+    check_rule(rule)?;
+    client.change_access_rules(std::slice::from_ref(rule), &[]).await?;
+    let names = client.users().await?;
+    match rule.principal.split_once(':') {
+        Some(("User", user)) if names.iter().any(|it| it.name == user && it.admin) => {
+            let hint = format!("ottla user alter {user} --admin=false");
+            output
+                .note(format!("ACLs do not apply to {user} while it is an administrator: {hint}"));
+        }
+        Some(("User", user))
+            if UserName::new(user).is_ok() && !names.iter().any(|it| it.name == user) =>
+        {
+            let hint = format!("ottla user create {user}");
+            output.note(format!("there is no user {user} with a password yet: {hint}"));
+        }
+        Some(("Role", name)) if !names.iter().any(|it| it.roles.iter().any(|its| its == name)) => {
+            let hint = format!("ottla user alter NAME --roles {name}");
+            output.note(format!("no user has the role {name} yet: {hint}"));
+        }
+        _ => {}
+    }
+    if rule.is_prefix && rule.name.ends_with(char::is_alphanumeric) {
+        let name = &rule.name;
+        output.note(format!("this prefix also matches names such as {name}x: end it with a dash or a dot to avoid that"));
+    }
+    output.done(rule, sentence)?;
+    Ok(())
+}
+
+fn sentence(rule: &AccessRule) -> String {
+    let AccessRule { principal, host, permission, operation, resource, name, is_prefix } = rule;
+    let star = if *is_prefix { "*" } else { "" };
+    let from = if host == "*" { String::new() } else { format!(" from {host}") };
+    format!("{permission} {principal} {operation} on {resource} {name}{star}{from}")
+}
+
+fn why(decision: &AccessDecision) -> String {
+    let word = if decision.allowed { "allowed" } else { "denied" };
+    if decision.by == "administrator" {
+        return format!("{word}: the user is an administrator");
+    }
+    if decision.rules.is_empty() {
+        return format!("{word}: no ACL allows it");
+    }
+    let rules: Vec<String> = decision.rules.iter().map(sentence).collect();
+    format!("{word} by\n  {}", rules.join("\n  "))
+}
+
+fn user_table(users: &[UserView]) -> String {
+    let mut table = Table::new(["USER", "ADMIN", "PASSWORD", "ROLES", "TOKENS"]);
+    for user in users {
+        let yes = |is: bool| if is { "yes" } else { "-" }.to_owned();
+        let roles = if user.roles.is_empty() { "-".to_owned() } else { user.roles.join(",") };
+        let has_password = yes(!user.mechanisms.is_empty());
+        let tokens = user.tokens.len().to_string();
+        table.row([user.name.clone(), yes(user.admin), has_password, roles, tokens]);
+    }
+    table.lines()
+}
+
+fn rule_table(rules: &[AccessRule]) -> String {
+    let mut table = Table::new(["PRINCIPAL", "HOST", "", "OPERATION", "RESOURCE", "NAME"]);
+    for rule in rules {
+        let star = if rule.is_prefix { "*" } else { "" };
+        table.row([
+            rule.principal.clone(),
+            rule.host.clone(),
+            rule.permission.clone(),
+            rule.operation.clone(),
+            rule.resource.clone(),
+            format!("{}{star}", rule.name),
+        ]);
+    }
+    table.lines()
+}

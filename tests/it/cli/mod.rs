@@ -1,0 +1,10 @@
+//! Tests of the `ottla` commands.
+
+pub mod bench;
+pub mod cluster;
+pub mod config;
+pub mod groups;
+pub mod log;
+pub mod records;
+pub mod tour;
+pub mod usage;

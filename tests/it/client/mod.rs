@@ -1,0 +1,6 @@
+//! Tests of the Rust client.
+
+pub mod consumer;
+pub mod faults;
+pub mod groups;
+pub mod producer;

@@ -1,0 +1,12 @@
+//! Tests of replication, failover, membership and upgrades.
+
+pub mod faults;
+pub mod five_nodes;
+pub mod idempotence;
+pub mod in_process;
+pub mod moves;
+pub mod operations;
+pub mod quorum;
+pub mod stalls;
+pub mod start_stop;
+pub mod upgrade;

@@ -1,0 +1,85 @@
+//! `safe-to-stop` relies only on what the brokers report after the request arrived.
+
+use crate::cluster::moves::nodes;
+use crate::harness::{Cluster, Options, eventually};
+use serde_json::{Value, json};
+
+/// Starts a cluster whose leaders consider a silent follower in sync for five seconds, so that cached state would mislead.
+async fn start(options: Options) -> Cluster {
+    let cluster = Cluster::start(options.with_flag("--election-max-ms", 5000)).await;
+    cluster.create_topic("t", 3, json!({})).await;
+    cluster
+}
+
+/// Queries node `at` for whether the broker at index `about` is safe to stop.
+async fn ask(cluster: &Cluster, at: usize, about: usize) -> Option<Value> {
+    cluster.get(at, &format!("/v1/brokers/{}/safe-to-stop", cluster.nodes[about].id)).await
+}
+
+async fn until_safe(cluster: &Cluster, about: usize) {
+    eventually("the broker can be stopped", async || {
+        (ask(cluster, about, about).await?["safe"] == true).then_some(())
+    })
+    .await;
+}
+
+/// Asserts that the first response of both nodes is a refusal.
+async fn assert_unsafe(cluster: &Cluster, [one, other]: [usize; 2]) {
+    let views = tokio::join!(ask(cluster, one, other), ask(cluster, other, other));
+    for view in [views.0.unwrap(), views.1.unwrap()] {
+        assert_eq!(view["safe"], false, "{view}");
+    }
+}
+
+/// Returns the position of a node that is not the controller, and the positions of the other two.
+async fn follower_and_others(cluster: &Cluster) -> (usize, [usize; 2]) {
+    let controller = async || cluster.get(0, "/v1/cluster").await?["controller"].as_u64();
+    let follower = eventually("there is a controller", controller).await as usize % 3;
+    (follower, [(follower + 1) % 3, (follower + 2) % 3])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_just_died_or_hangs_does_not_count() {
+    let mut cluster = start(nodes(3)).await;
+    let (victim, others) = follower_and_others(&cluster).await;
+    until_safe(&cluster, others[1]).await;
+    cluster.pause(victim).await;
+    assert_unsafe(&cluster, others).await;
+    cluster.resume(victim);
+    until_safe(&cluster, others[1]).await;
+    cluster.kill(victim);
+    assert_unsafe(&cluster, others).await;
+    cluster.start_node(victim);
+    until_safe(&cluster, others[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_is_shutting_down_does_not_count() {
+    let cluster = start(nodes(3).with_flag("--drain-ms", 600_000)).await;
+    let (leaving, others) = follower_and_others(&cluster).await;
+    until_safe(&cluster, others[1]).await;
+    cluster.ask_to_stop(leaving);
+    eventually("the broker is draining", async || {
+        let response = cluster.client.get(cluster.url(leaving, "/readyz")).send().await.ok()?;
+        response.text().await.ok()?.contains("shutting down").then_some(())
+    })
+    .await;
+    assert_unsafe(&cluster, others).await;
+    until_safe(&cluster, leaving).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_keeps_its_minimum_of_in_sync_replicas() {
+    let mut cluster = Cluster::start(nodes(5)).await;
+    let topic = json!({ "replication_factor": 5, "config": { "min.insync.replicas": "4" } });
+    let created = cluster.client.put(cluster.url(0, "/v1/topics/t")).json(&topic).send().await;
+    assert_eq!(created.unwrap().status(), 201);
+    until_safe(&cluster, 0).await;
+    cluster.kill(4);
+    eventually("the topic is the only obstacle", async || {
+        let view = ask(&cluster, 0, 0).await?;
+        assert_eq!(view["safe"], false, "{view}");
+        (view["in_the_way"] == json!(["t-0 would have 3 of 5 replicas in sync"])).then_some(())
+    })
+    .await;
+}

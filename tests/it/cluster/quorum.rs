@@ -1,0 +1,194 @@
+//! Behaviour while brokers are down: reporting a lost quorum, placing new partitions, and the responses of a node that
+//! has not loaded the metadata yet.
+
+use crate::http::cluster::{Client, Cluster, eventually};
+use futures::future::join_all;
+use reqwest::{Method, StatusCode};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+/// Returns the value of the metric `ottla_{name}`.
+async fn metric(client: &Client, name: &str) -> Option<u64> {
+    let text = client.get("/metrics").send().await.unwrap().text().await.unwrap();
+    let line = text.lines().find_map(|line| line.strip_prefix(&format!("ottla_{name} ")))?;
+    line.parse().ok()
+}
+
+async fn status(client: &Client, path: &str) -> StatusCode {
+    client.get(path).send().await.unwrap().status()
+}
+
+/// Returns whether a node reports the lost quorum in its probes, health report and metrics, with `alive` live brokers.
+async fn tells_of_a_lost_quorum(client: &Client, alive: u64) -> bool {
+    let readiness = client.get("/readyz").send().await.unwrap();
+    let is_ready = readiness.status() == StatusCode::OK;
+    let why = readiness.text().await.unwrap();
+    let health = client.json("/v1/cluster/health").await;
+    !is_ready
+        && why.contains("the metadata group has no leader with a quorum: nodes")
+        && status(client, "/healthz").await == StatusCode::SERVICE_UNAVAILABLE
+        && health["healthy"] == false
+        && health["controller"].is_null()
+        && health["reasons"].as_array().unwrap().contains(&json!("3 nodes down"))
+        && metric(client, "ready").await == Some(0)
+        && metric(client, "controller_known").await == Some(0)
+        && metric(client, "brokers_alive").await == Some(alive)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_quorum_is_told_by_every_node_that_is_left() {
+    let mut cluster = Cluster::start(5).await;
+    let client = cluster.client(3);
+    client.topic("t", json!({"partitions": 3, "replication_factor": 5})).await;
+    for gone in 0..3 {
+        cluster.stop_node(gone).await;
+    }
+    // One of the two survivors may still receive heartbeats from the other, which leads without a quorum.
+    for left in 3..5 {
+        let client = cluster.client(left);
+        eventually("a surviving node reports that the quorum is lost", async || {
+            tells_of_a_lost_quorum(&client, 2).await.then_some(())
+        })
+        .await;
+    }
+    let server = cluster.address(3).to_string();
+    let health = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(["cluster", "health", "--server", &server])
+        .output()
+        .await
+        .unwrap();
+    let words = String::from_utf8(health.stdout).unwrap();
+    assert_eq!(health.status.code(), Some(7), "{words}");
+    assert!(words.contains("not healthy") && words.contains("3 nodes down"), "{words}");
+    eventually("a leader without a quorum stops serving when its lease expires", async || {
+        let path = "/v1/topics/t/partitions/0/records?read=leader";
+        let reading = client.get(path).send().await.unwrap();
+        (reading.status() == StatusCode::SERVICE_UNAVAILABLE).then_some(())
+    })
+    .await;
+
+    cluster.start_node(0).await;
+    cluster.until_ready().await;
+    cluster.stop().await;
+}
+
+/// Returns the replicas of each partition of a topic.
+async fn replicas(client: &Client, topic: &str) -> Vec<Vec<u64>> {
+    let topic = client.json(&format!("/v1/topics/{topic}")).await;
+    let partitions = topic["partitions"].as_array().unwrap().clone();
+    partitions.into_iter().map(|p| serde_json::from_value(p["replicas"].clone()).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_partitions_go_to_brokers_that_answer() {
+    let mut cluster = Cluster::start(4).await;
+    let client = cluster.client(0);
+    client.topic("before", json!({"partitions": 4, "replication_factor": 3})).await;
+    assert!(replicas(&client, "before").await.iter().flatten().any(|node| *node == 4));
+    cluster.stop_node(3).await;
+    client.topic("after", json!({"partitions": 8, "replication_factor": 3})).await;
+    assert!(replicas(&client, "after").await.iter().flatten().all(|node| *node != 4));
+    let more = client.ask(Method::PATCH, "/v1/topics/before").json(&json!({"partitions": 8}));
+    assert_eq!(more.send().await.unwrap().status(), StatusCode::OK);
+    assert!(replicas(&client, "before").await[4..].iter().flatten().all(|node| *node != 4));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_refused_while_too_few_brokers_answer() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client(0);
+    cluster.stop_node(2).await;
+    let refused =
+        client.ask(Method::PUT, "/v1/topics/late").json(&json!({"replication_factor": 3}));
+    let refused = refused.send().await.unwrap();
+    assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+    let why: Value = refused.json().await.unwrap();
+    let message = why["message"].as_str().unwrap();
+    assert!(message.contains("broker 3 does not respond"), "{why}");
+    assert_eq!(why["retriable"], true);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_replicas_than_a_broker_can_carry_are_refused_with_the_figure() {
+    let cluster = Cluster::start_with(1, |config| config.replicas_max = 5).await;
+    let client = cluster.client(0);
+    client.topic("some", json!({"partitions": 4})).await;
+    let made = client.ask(Method::PUT, "/v1/topics/more").json(&json!({"partitions": 2}));
+    let grown = client.ask(Method::PATCH, "/v1/topics/some").json(&json!({"partitions": 6}));
+    for request in [made, grown] {
+        let refused = request.send().await.unwrap();
+        assert_eq!(refused.status(), StatusCode::BAD_REQUEST);
+        let why: Value = refused.json().await.unwrap();
+        let message = why["message"].as_str().unwrap();
+        let figures = "broker 1 has 4 replicas and would get 2 more; replicas-max is 5";
+        assert!(message.contains(figures), "{why}");
+    }
+    client.topic("last", json!({"partitions": 1})).await;
+    cluster.stop().await;
+}
+
+/// Returns every GET path of the API, with names of nonexistent resources as parameters.
+async fn readable_paths(client: &Client) -> Vec<String> {
+    let description = client.json("/openapi.json").await;
+    let paths = description["paths"].as_object().unwrap();
+    let readable = paths.iter().filter(|(_, methods)| methods.get("get").is_some());
+    let paths = readable.map(|(path, _)| {
+        let mut named = String::new();
+        for piece in path.split_inclusive('/') {
+            match (piece.strip_prefix('{'), piece.ends_with('/')) {
+                (Some(name), slash) => {
+                    named += if name.starts_with("partition") { "0" } else { "none" };
+                    named += if slash { "/" } else { "" };
+                }
+                (None, _) => named += piece,
+            }
+        }
+        named
+    });
+    paths.collect()
+}
+
+/// One of three initial members, running alone on an empty disk, cannot know whether a resource exists.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_node_does_not_know_yet_is_not_said_to_be_missing() {
+    let mut cluster = Cluster::prepare(3, |_| {});
+    cluster.start_node(0).await;
+    let client = cluster.client(0);
+    // Send the requests concurrently, because some wait for a leader until their timeout.
+    let asked = readable_paths(&client).await.into_iter().map(|path| async {
+        let response = client.get(&path).send().await.unwrap();
+        assert_ne!(response.status(), StatusCode::NOT_FOUND, "{path}");
+        if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+            return None;
+        }
+        let error: Value = response.json().await.unwrap();
+        (error["error_code"] == 50305 && error["retriable"] == true).then_some(path)
+    });
+    let not_known_yet: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+    for path in [
+        "/v1/topics",
+        "/v1/topics/none",
+        "/v1/topics/none/config",
+        "/v1/topics/none/partitions/0/records",
+        "/v1/groups",
+        "/v1/groups/none",
+        "/topics",
+        "/topics/none",
+        "/topics/none/partitions/0/offsets",
+        "/v3/clusters/none",
+        "/v3/clusters/none/topics",
+        "/v3/clusters/none/brokers/none",
+        "/v3/clusters/none/consumer-groups",
+    ] {
+        assert!(not_known_yet.iter().any(|other| other == path), "{path}: {not_known_yet:#?}");
+    }
+    for at in 1..3 {
+        cluster.start_node(at).await;
+    }
+    cluster.until_ready().await;
+    assert_eq!(status(&client, "/v1/topics/t").await, StatusCode::NOT_FOUND);
+    assert_eq!(client.json("/v1/topics").await["topics"], json!([]));
+    cluster.stop().await;
+}

@@ -1,0 +1,494 @@
+//! Which HTTP requests a node serves, and the resources that one client can use: host names, cross-origin requests,
+//! responses sent before the request is complete, and the memory held by bodies and responses.
+
+use crate::http::cluster::{Client, Cluster, DEADLINE, Interface, eventually, header};
+use crate::observability::memory::bodies_bytes;
+use protocol::ErrorKind;
+use reqwest::{Method, StatusCode};
+use serde_json::{Value, json};
+use server::http::{Access, Limits};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+const RECORDS: &str = "/v1/topics/t/partitions/0/records";
+const JSON: &str = "application/json";
+const OCTETS: &str = "application/octet-stream";
+
+/// Sends bytes and reads until the connection ends.
+async fn exchange(address: SocketAddr, request: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    timeout(DEADLINE, stream.read_to_end(&mut answer)).await.unwrap().unwrap();
+    String::from_utf8(answer).unwrap()
+}
+
+/// Parses the status code of a raw response.
+fn status(answer: &str) -> u16 {
+    answer.split(' ').nth(1).unwrap_or_else(|| panic!("{answer:?}")).parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_two_parsers_read_differently_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let address = cluster.address(0);
+    let close = "Connection: close\r\n";
+    for (head, expected) in [
+        (format!("GET /livez HTTP/1.1\r\nHost: localhost\r\n{close}\r\n"), 200),
+        (format!("GET /livez HTTP/1.1\r\n{close}\r\n"), 400),
+        (format!("GET /livez HTTP/1.1\r\nHost:\r\n{close}\r\n"), 400),
+        (format!("GET /livez HTTP/1.1\r\nHost: localhost\r\nHost: localhost\r\n{close}\r\n"), 400),
+        (format!("GET /livez HTTP/1.1\nHost: localhost\r\n{close}\r\n"), 400),
+        (format!("GET /livez HTTP/1.1\r\nHost: localhost\n{close}\r\n"), 400),
+        (format!("GET /livez HTTP/1.1\r\nHost: localhost\r\n{close}\n"), 400),
+        (format!("GET /livez HTTP/1.1\r\nHost: evil.example\r\n{close}\r\n"), 421),
+        (format!("GET http://evil.example/livez HTTP/1.1\r\nHost: localhost\r\n{close}\r\n"), 421),
+        (format!("GET http://localhost/livez HTTP/1.1\r\nHost: localhost\r\n{close}\r\n"), 200),
+        ("GET /livez HTTP/1.0\r\n\r\n".to_owned(), 200),
+    ] {
+        let answer = exchange(address, &head).await;
+        assert_eq!(status(&answer), expected, "{head:?}: {answer}");
+    }
+    // Requests that precede the invalid one on the connection get a response; later ones do not.
+    let good = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let bad = "POST /topics HTTP/1.1\nHost: localhost\r\nContent-Length: 60\r\n\r\n";
+    let answer = exchange(address, &format!("{good}{bad}{good}")).await;
+    let statuses: Vec<u16> =
+        answer.split("HTTP/1.1 ").skip(1).map(|each| each[..3].parse().unwrap()).collect();
+    assert_eq!(statuses, [200, 400], "{answer}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_answers_to_its_own_names_only() {
+    let cluster = Cluster::start_with(1, |config| {
+        config.advertise_http = Some("node1.ottla.example:80".into());
+        config.http_hosts = vec!["*.cluster.local".parse().unwrap()];
+    })
+    .await;
+    let client = cluster.client(0);
+    for (host, expected) in [
+        ("node1.ottla.example", 200),
+        ("ottla.default.svc.cluster.local:8080", 200),
+        ("10.0.0.1:8080", 200),
+        ("localhost:3000", 200),
+        ("rebound.evil.example", 421),
+    ] {
+        let response = client.get("/v1/topics").header("host", host).send().await.unwrap();
+        assert_eq!(response.status().as_u16(), expected, "{host}");
+        if expected == 421 {
+            let body: Value = response.json().await.unwrap();
+            assert_eq!(body["error_code"], ErrorKind::WrongHost.row().code);
+            assert!(body["message"].as_str().unwrap().contains(host), "{body}");
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_another_origin_changes_nothing() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.topic("t", json!({})).await;
+    assert_eq!(client.produce("t", &["a"]).await.status(), 200);
+    let group = client.post("/v1/groups/g/members", JSON, r#"{"topics":["t"],"member_id":"m"}"#);
+    assert_eq!(group.send().await.unwrap().status(), 201);
+    let instance = client.post("/consumers/c", JSON, r#"{"name":"i"}"#).send().await.unwrap();
+    assert_eq!(instance.status(), 200);
+    let foreign = [("origin", "http://evil.example"), ("sec-fetch-site", "cross-site")];
+    let changes = [
+        (Method::POST, "/v1/topics/t/records"),
+        (Method::POST, "/topics/t"),
+        (Method::PUT, "/v1/topics/u"),
+        (Method::DELETE, "/v1/topics/t"),
+        (Method::POST, "/v1/groups/g/members"),
+        (Method::POST, "/consumers/c"),
+        (Method::GET, "/v1/groups/g/records"),
+        (Method::GET, "/v1/groups/g/members/m/records"),
+        (Method::GET, "/consumers/c/instances/i/records"),
+        (Method::HEAD, "/consumers/c/instances/i/records/"),
+    ];
+    for (name, value) in foreign {
+        for (method, path) in &changes {
+            let response = client.ask(method.clone(), path).header(name, value).send().await;
+            let response = response.unwrap();
+            assert_eq!(response.status(), StatusCode::FORBIDDEN, "{name}: {method} {path}");
+            assert!(!response.headers().contains_key("access-control-allow-origin"));
+        }
+        let read = client.get(RECORDS).header(name, value).send().await.unwrap();
+        assert_eq!(read.status(), StatusCode::OK);
+        assert_eq!(header(&read, "cross-origin-resource-policy"), "same-origin");
+        assert_eq!(header(&read, "x-content-type-options"), "nosniff");
+    }
+    // Same-origin requests and non-browser requests are allowed.
+    for (name, value) in [("sec-fetch-site", "same-origin"), ("accept", "*/*")] {
+        let request = client.get("/v1/groups/g/members/m/records");
+        let polled: Value = request.header(name, value).send().await.unwrap().json().await.unwrap();
+        assert!(polled["records"].is_array(), "{polled}");
+    }
+    assert_eq!(client.json("/v1/topics/t").await["name"], "t");
+    let docs = client.get("/").header("accept", "text/html").send().await.unwrap();
+    assert!(header(&docs, "content-security-policy").contains("frame-ancestors 'none'"));
+    assert_eq!(header(&docs, "x-frame-options"), "DENY");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_get_that_moves_a_consumer_is_known_to_do_so() {
+    let described = serde_json::to_value(server::http::description()).unwrap();
+    let reads_records = |path: &&String| {
+        path.ends_with("/records") && (path.contains("/groups/") || path.contains("/consumers/"))
+    };
+    let paths = described["paths"].as_object().unwrap();
+    let gets: Vec<&String> =
+        paths.iter().filter(|(_, item)| item.get("get").is_some()).map(|(path, _)| path).collect();
+    let moving: Vec<_> = gets.into_iter().filter(reads_records).collect();
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    assert!(moving.len() >= 3, "{moving:?}");
+    for path in moving {
+        let path = path.replace(['{', '}'], "");
+        let request = client.get(&path).header("origin", "http://evil.example");
+        assert_eq!(request.send().await.unwrap().status(), StatusCode::FORBIDDEN, "{path}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_allowed_origin_is_told_what_its_pages_may_do() {
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({})).await;
+    let good = "https://console.example";
+    let access = Access { origins: vec![good.parse().unwrap()], ..Access::default() };
+    let interface = Interface::open_to(cluster.broker(0), Limits::DEFAULT, access).await;
+    let client = interface.client();
+    let preflight = |client: &Client, origin: &str| {
+        let request = client.ask(Method::OPTIONS, RECORDS).header("origin", origin);
+        let request = request.header("access-control-request-method", "POST");
+        request.header("access-control-request-headers", "content-type,producer-id")
+    };
+    let response = preflight(&client, good).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::NO_CONTENT);
+    assert_eq!(header(&response, "access-control-allow-origin"), good);
+    assert!(header(&response, "access-control-allow-methods").contains("POST"));
+    let named = header(&response, "access-control-allow-headers");
+    assert_eq!(named, "content-type,producer-id");
+    assert_eq!(header(&response, "access-control-max-age"), "600");
+    assert!(header(&response, "vary").contains("origin"));
+
+    let post = client.post(RECORDS, JSON, r#"{"records":[{"value":"a"}]}"#);
+    let post = post.header("origin", good).header("sec-fetch-site", "cross-site");
+    let response = post.send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    assert_eq!(header(&response, "access-control-allow-origin"), good);
+    assert_eq!(header(&response, "access-control-expose-headers"), "*");
+    // Error responses also carry the CORS header.
+    let response = client.get("/v1/topics/none").header("origin", good).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::NOT_FOUND);
+    assert_eq!(header(&response, "access-control-allow-origin"), good);
+
+    for origin in ["https://evil.example", "https://console.example.evil.example", "null"] {
+        let response = preflight(&client, origin).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::FORBIDDEN, "{origin}");
+        let response = client.get(RECORDS).header("origin", origin).send().await.unwrap();
+        assert!(!response.headers().contains_key("access-control-allow-origin"));
+        assert!(header(&response, "vary").contains("accept"));
+        let varies = response.headers().get_all("vary");
+        assert!(varies.iter().any(|value| value == "origin"));
+    }
+    // Without configured origins, CORS is disabled.
+    let response = preflight(&cluster.client(0), good).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
+    assert!(!response.headers().contains_key("access-control-allow-origin"));
+    interface.close().await;
+    cluster.stop().await;
+}
+
+/// Sends the whole request before reading the response, as many clients do.
+async fn sends_first(address: SocketAddr, head: &str, body: &[u8]) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.write_all(body).await.unwrap_or_else(|error| panic!("{head:?}: {error}"));
+    let mut answer = Vec::new();
+    timeout(DEADLINE, stream.read_to_end(&mut answer)).await.unwrap().unwrap();
+    String::from_utf8(answer).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_early_answer_is_read_by_who_still_sends() {
+    const BODY_BYTES: usize = 24 << 20;
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({})).await;
+    let limits = Limits { body_bytes_max: 1 << 20, ..Limits::DEFAULT };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let full = Limits { requests_max: 0, ..Limits::DEFAULT };
+    let full = Interface::open(cluster.broker(0), full).await;
+    let body = vec![b'x'; BODY_BYTES];
+    let mut chunks = Vec::new();
+    for chunk in body.chunks(1 << 20) {
+        write!(chunks, "{:x}\r\n", chunk.len()).unwrap();
+        chunks.extend_from_slice(chunk);
+        chunks.extend_from_slice(b"\r\n");
+    }
+    chunks.extend_from_slice(b"0\r\n\r\n");
+    let length = format!("Content-Length: {BODY_BYTES}\r\n");
+    let chunked = "Transfer-Encoding: chunked\r\n";
+    let octets = format!("Content-Type: {OCTETS}\r\n");
+    for (address, path, fields, expected) in [
+        (interface.address, RECORDS, format!("{length}{octets}"), 413),
+        (interface.address, RECORDS, format!("{chunked}{octets}"), 413),
+        (interface.address, RECORDS, format!("{length}Content-Type: text/html\r\n"), 415),
+        (interface.address, "/v1/topics/none/records", format!("{length}{octets}"), 404),
+        (interface.address, "/nowhere", format!("{chunked}{octets}"), 404),
+        (interface.address, "/v1/cluster", format!("{length}{octets}"), 405),
+        (
+            interface.address,
+            RECORDS,
+            format!("{length}{octets}Origin: http://evil.example\r\n"),
+            403,
+        ),
+        (full.address, RECORDS, format!("{length}{octets}"), 429),
+    ] {
+        let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n");
+        let body = if head.contains("chunked") { &chunks } else { &body };
+        let answer = sends_first(address, &head, body).await;
+        assert_eq!(status(&answer), expected, "{head}");
+        assert!(answer.to_ascii_lowercase().contains("connection: close"), "{answer}");
+    }
+    let head = format!("POST {RECORDS} HTTP/1.1\r\nHost: evil.example\r\n{length}{octets}\r\n");
+    assert_eq!(status(&sends_first(interface.address, &head, &body).await), 421);
+    interface.close().await;
+    full.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bytes_that_were_announced_and_did_not_come_count_nothing() {
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({})).await;
+    let limits =
+        Limits { bodies_bytes_max: 256 << 10, body_pause_max: DEADLINE, ..Limits::DEFAULT };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let client = interface.client();
+    let mut connections = Vec::new();
+    for _ in 0..9 {
+        let mut stream = TcpStream::connect(interface.address).await.unwrap();
+        let head = format!(
+            "POST {RECORDS} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {OCTETS}\r\n\
+             Content-Length: 67108864\r\n\r\nx"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        connections.push(stream);
+    }
+    until_in_flight(&client, 10).await;
+    let produced = client.post(RECORDS, OCTETS, vec![b'x'; 100 << 10]).send().await.unwrap();
+    assert_eq!(produced.status(), StatusCode::OK);
+    drop(connections);
+    interface.close().await;
+    cluster.stop().await;
+}
+
+/// Waits until `count` requests are in flight, including the metrics request itself.
+async fn until_in_flight(client: &Client, count: usize) {
+    let line = format!("ottla_http_requests_in_flight {count}");
+    eventually("the requests are in flight", async || {
+        let metrics = client.get("/metrics").send().await.unwrap().text().await.unwrap();
+        metrics.lines().any(|each| each == line).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_address_fills_its_own_part_of_the_budget_only() {
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({})).await;
+    let limits = Limits {
+        bodies_bytes_max: 1 << 20,
+        bodies_bytes_per_address_max: 256 << 10,
+        body_pause_max: DEADLINE,
+        body_time_max: DEADLINE,
+        ..Limits::DEFAULT
+    };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let client = interface.client();
+    // The first request holds most of this address's budget.
+    let mut first = TcpStream::connect(interface.address).await.unwrap();
+    let head = format!(
+        "POST {RECORDS} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {OCTETS}\r\n\
+         Content-Length: 1000000\r\n\r\n"
+    );
+    first.write_all(head.as_bytes()).await.unwrap();
+    first.write_all(&vec![b'x'; 250 << 10]).await.unwrap();
+    let counts = async || (bodies_bytes(&client).await >= 250 << 10).then_some(());
+    eventually("all sent bytes are accounted for", counts).await;
+    let body = vec![b'x'; 100 << 10];
+    let response = client.post(RECORDS, OCTETS, body.clone()).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
+    // Another address is not limited.
+    let other = reqwest::Client::builder().local_address(Some([127, 0, 0, 2].into()));
+    let other = other.build().unwrap().post(format!("http://{}{RECORDS}", interface.address));
+    let response = other.header("content-type", OCTETS).body(body.clone()).send().await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    drop(first);
+    eventually("the request's memory is released", async || {
+        let response = client.post(RECORDS, OCTETS, body.clone()).send().await.unwrap();
+        (response.status() == StatusCode::OK).then_some(())
+    })
+    .await;
+    interface.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_bytes_that_inflate_to_many_are_refused_within_the_budget() {
+    let cluster = Cluster::start(1).await;
+    cluster.client(0).topic("t", json!({})).await;
+    let limits = Limits { bodies_bytes_max: 4 << 20, ..Limits::DEFAULT };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let client = interface.client();
+    // Use streaming compression, which does not declare the decompressed size.
+    let mut zstd = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    for _ in 0..64 {
+        zstd.write_all(&vec![b'0'; 1 << 20]).unwrap();
+        gzip.write_all(&vec![b'0'; 1 << 20]).unwrap();
+    }
+    for (coding, bomb) in [("zstd", zstd.finish().unwrap()), ("gzip", gzip.finish().unwrap())] {
+        let sending = (0..8).map(|_| {
+            let request = client.post(RECORDS, OCTETS, bomb.clone());
+            request.header("content-encoding", coding).send()
+        });
+        for response in futures::future::join_all(sending).await {
+            assert_eq!(response.unwrap().status(), StatusCode::TOO_MANY_REQUESTS, "{coding}");
+        }
+    }
+    assert_eq!(client.produce("t", &["a"]).await.status(), 200);
+    interface.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_that_nobody_takes_are_bounded_together() {
+    const VALUE_BYTES: usize = 900 << 10;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.topic("t", json!({ "config": { "compression.type": "zstd" } })).await;
+    let value = "0123456789".repeat(VALUE_BYTES / 10);
+    // The response must be larger than the kernel's socket buffers.
+    for _ in 0..12 {
+        let sent = client.post(RECORDS, OCTETS, value.clone()).send().await.unwrap();
+        assert_eq!(sent.status(), StatusCode::OK);
+    }
+    let limits = Limits {
+        answers_bytes_max: 40 << 20,
+        answers_bytes_per_address_max: 40 << 20,
+        answer_pause_max: DEADLINE,
+        ..Limits::DEFAULT
+    };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let other = interface.client();
+    let page = format!("{RECORDS}?max_bytes=33554432");
+    let request = format!("GET {page} HTTP/1.1\r\nHost: localhost\r\nAccept: {JSON}\r\n\r\n");
+    let mut readers = Vec::new();
+    let refused = eventually("the budget is full", async || {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(16 * 1024).unwrap();
+        let mut reader = socket.connect(interface.address).await.unwrap();
+        reader.write_all(request.as_bytes()).await.unwrap();
+        let mut head = [0; 12];
+        timeout(DEADLINE, reader.read_exact(&mut head)).await.unwrap().unwrap();
+        readers.push(reader);
+        let refused = head.ends_with(b"429");
+        (refused || readers.len() > 50).then_some(refused)
+    })
+    .await;
+    assert!(refused, "{} responses are pending", readers.len());
+    assert_eq!(other.get("/livez").send().await.unwrap().status(), StatusCode::OK);
+    drop(readers);
+    eventually("the responses' memory is released", async || {
+        let response = other.get(RECORDS).send().await.unwrap();
+        (response.status() == StatusCode::OK).then_some(())
+    })
+    .await;
+    interface.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_callers_make_up_is_no_label_of_a_metric() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    for at in 0..20 {
+        let method = Method::from_bytes(format!("MADE{at}UP").as_bytes()).unwrap();
+        for path in ["/livez", "/made/up/path"] {
+            let response = client.ask(method.clone(), path).send().await.unwrap();
+            assert!(response.status().is_client_error(), "{path}");
+        }
+        let path = format!("/v1/topics/none-{at}");
+        assert_eq!(client.get(&path).send().await.unwrap().status(), StatusCode::NOT_FOUND);
+    }
+    let metrics = client.get("/metrics").send().await.unwrap().text().await.unwrap();
+    for made_up in ["MADE", "made/up", "none-"] {
+        assert!(!metrics.contains(made_up), "{made_up}");
+    }
+    assert!(metrics.contains("method=\"other\""), "{metrics}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_that_is_no_json_is_refused_in_words() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.topic("t", json!({})).await;
+    for (body, part) in [
+        (&b""[..], "the body is empty"),
+        (b"\xff\xfe{\0}\0", "UTF-16"),
+        (b"[]", "an object with a field `records`"),
+        (b"{\"records\":[[\"k\",\"v\"]]}", "sequence"),
+    ] {
+        let response = client.post(RECORDS, JSON, body).send().await.unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+        let error: Value = response.json().await.unwrap();
+        assert!(error["message"].as_str().unwrap().contains(part), "{error}");
+    }
+    let marked = "\u{feff}{\"records\":[{\"value\":\"a\"}]}";
+    assert_eq!(client.post(RECORDS, JSON, marked).send().await.unwrap().status(), StatusCode::OK);
+    let marked = "\u{feff}{}";
+    let put = client.ask(Method::PUT, "/v1/topics/u").header("content-type", JSON).body(marked);
+    assert_eq!(put.send().await.unwrap().status(), StatusCode::CREATED);
+    for body in ["[]", "[null]", "[1,1,{},false]"] {
+        let put = client.ask(Method::PUT, "/v1/topics/v").header("content-type", JSON).body(body);
+        assert_eq!(put.send().await.unwrap().status(), StatusCode::BAD_REQUEST, "{body}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_reader_is_let_go_after_a_named_time() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client(0);
+    client.topic("t", json!({})).await;
+    let value = vec![b'0'; 900 << 10];
+    assert_eq!(client.post(RECORDS, OCTETS, value).send().await.unwrap().status(), 200);
+    let limits = Limits { answer_pause_max: Duration::from_secs(1), ..Limits::DEFAULT };
+    let interface = Interface::open(cluster.broker(0), limits).await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(4096).unwrap();
+    let mut slow = socket.connect(interface.address).await.unwrap();
+    let one = format!("GET {RECORDS} HTTP/1.1\r\nHost: localhost\r\nAccept: {JSON}\r\n\r\n");
+    slow.write_all(one.repeat(8).as_bytes()).await.unwrap();
+    // Reading an occasional byte does not keep the connection open.
+    let other = interface.client();
+    eventually("the slow reader is disconnected", async || {
+        let _some = timeout(Duration::from_millis(1), slow.read(&mut [0; 1])).await;
+        let metrics = other.get("/metrics").send().await.unwrap().text().await.unwrap();
+        metrics.lines().any(|line| line == "ottla_http_connections 1").then_some(())
+    })
+    .await;
+    interface.close().await;
+    cluster.stop().await;
+}

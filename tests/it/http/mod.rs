@@ -1,0 +1,14 @@
+//! Tests of the HTTP APIs.
+
+pub mod callers;
+pub mod cluster;
+pub mod consumers_v2;
+pub mod errors;
+pub mod group_streams;
+pub mod groups;
+pub mod idempotence;
+pub mod native;
+pub mod openapi;
+pub mod proxies;
+pub mod records;
+pub mod streams;

@@ -1,0 +1,423 @@
+//! Frame-level tests of the Kafka protocol, for cases that the third-party clients in `tests/clients` do not cover.
+
+pub mod quotas;
+pub mod semantics;
+
+use crate::consumers::{at, committed, create, produce};
+use crate::harness::{self, Options};
+use crate::http::cluster::{Cluster, DEADLINE, eventually};
+use bytes::{Buf, Bytes};
+use protocol::batch::{Compression, Record, RecordBatch};
+use protocol::kafka::{self as api, ErrorCode, Request, RequestHeader, encode, find_api};
+use raft::transport::Secured;
+use reqwest::{Method, StatusCode};
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio::time::timeout;
+
+/// API versions that identify topics by name and report the current leader.
+pub const PRODUCE: i16 = 10;
+pub const FETCH: i16 = 12;
+
+/// A Kafka client connection.
+pub struct Connection {
+    stream: Secured<TcpStream>,
+    /// The correlation ID of the last request.
+    sent: i32,
+}
+
+impl Connection {
+    pub async fn to(cluster: &Cluster, at: usize) -> Self {
+        Self::dial(cluster.servers[at].as_ref().unwrap().kafka_addresses()[0]).await
+    }
+
+    pub async fn dial(address: impl ToSocketAddrs) -> Self {
+        Self::over(Secured::Plain(TcpStream::connect(address).await.unwrap()))
+    }
+
+    pub fn over(stream: Secured<TcpStream>) -> Self {
+        Self { stream, sent: 0 }
+    }
+
+    /// Waits until the broker closes the connection.
+    pub async fn until_closed(&mut self) {
+        timeout(DEADLINE, self.stream.read_u8()).await.unwrap().unwrap_err();
+    }
+
+    pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
+        self.sent += 1;
+        let client_id = Some("test".to_owned());
+        let header = RequestHeader { key: R::KEY, version, correlation_id: self.sent, client_id };
+        let body = encode(request, version, version >= R::FLEXIBLE);
+        let frame = header.encode(find_api(R::KEY).unwrap(), body).concat();
+        self.stream.write_all(&frame).await.unwrap();
+        self.sent
+    }
+
+    /// Returns the correlation ID and the body of the next response.
+    pub async fn receive<R: Request>(&mut self, version: i16) -> (i32, R::Response) {
+        let length = timeout(DEADLINE, self.stream.read_i32()).await.unwrap().unwrap();
+        let mut frame = vec![0; usize::try_from(length).unwrap()];
+        self.stream.read_exact(&mut frame).await.unwrap();
+        let mut frame = Bytes::from(frame);
+        let number = frame.get_i32();
+        if version >= R::FLEXIBLE && R::KEY != api::api_versions::Request::KEY {
+            assert_eq!(frame.get_u8(), 0, "the header has no tagged fields");
+        }
+        (number, R::decode_response(frame, version).unwrap())
+    }
+
+    pub async fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        let sent = self.send(version, request).await;
+        let (number, response) = self.receive::<R>(version).await;
+        assert_eq!(number, sent);
+        response
+    }
+
+    /// Returns whether the broker responds to a request instead of closing the connection.
+    pub async fn is_served(&mut self) -> bool {
+        self.send(0, &api::api_versions::Request::default()).await;
+        timeout(DEADLINE, self.stream.read_i32()).await.unwrap().is_ok()
+    }
+
+    /// Produces to partition 0 of `t`, and returns the partition's result.
+    async fn produce(&mut self, values: &[&str]) -> api::produce::PartitionProduceResponse {
+        let response = self.ask(PRODUCE, &producing("t", values)).await;
+        response.responses[0].partition_responses[0].clone()
+    }
+}
+
+pub fn producing(topic: &str, values: &[&str]) -> api::produce::Request {
+    let record = |value: &&str| Record {
+        value: Some(Bytes::copy_from_slice(value.as_bytes())),
+        ..Record::default()
+    };
+    let records: Vec<Record> = values.iter().map(record).collect();
+    let batch = RecordBatch::build(&records, Compression::None).into_bytes();
+    let partition = api::produce::PartitionProduceData { index: 0, records: Some(batch) };
+    let topic = api::produce::TopicProduceData {
+        name: topic.to_owned(),
+        partition_data: vec![partition],
+        ..Default::default()
+    };
+    api::produce::Request {
+        acks: -1,
+        timeout_ms: 30_000,
+        topic_data: vec![topic],
+        ..Default::default()
+    }
+}
+
+pub fn fetching(offset: i64, max_wait_ms: i32) -> api::fetch::Request {
+    let partition = api::fetch::Partition {
+        fetch_offset: offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let topic = api::fetch::Topic {
+        topic: "t".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    api::fetch::Request {
+        max_wait_ms,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_are_the_same_bytes_over_http() {
+    let cluster = Cluster::start(1).await;
+    create(cluster.broker(0), "t", 1).await;
+    let mut connection = Connection::to(&cluster, 0).await;
+    let produced = connection.produce(&["a", "b"]).await;
+    assert_eq!((produced.error_code, produced.base_offset), (0, 0));
+    assert_eq!(produce(cluster.broker(0), &at("t", 0), &["c"]).await, 2);
+
+    let fetched = connection.ask(FETCH, &fetching(0, 0)).await;
+    let partition = &fetched.responses[0].partitions[0];
+    assert_eq!((partition.error_code, partition.high_watermark), (0, 3));
+    let bytes: Bytes = partition.records.0.concat().into();
+    let batches = RecordBatch::split_stored(bytes.clone()).unwrap();
+    let records = batches.iter().flat_map(|batch| batch.records(1 << 20).unwrap());
+    let values: Vec<Bytes> = records.filter_map(|record| record.value).collect();
+    assert_eq!(values, ["a", "b", "c"]);
+
+    let client = cluster.client(0);
+    let page = client
+        .get("/v1/topics/t/partitions/0/records?offset=0")
+        .header("accept", "application/vnd.kafka.recordbatch.v2");
+    assert_eq!(page.send().await.unwrap().bytes().await.unwrap(), bytes);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn responses_come_in_the_order_of_their_requests() {
+    let cluster = Cluster::start(1).await;
+    create(cluster.broker(0), "t", 1).await;
+    let mut connection = Connection::to(&cluster, 0).await;
+    // The fetch waits for records, and blocks the requests behind it.
+    let waiting = connection.send(FETCH, &fetching(0, 200)).await;
+    let mut produces = Vec::new();
+    for _ in 0..40 {
+        produces.push(connection.send(PRODUCE, &producing("t", &["x"])).await);
+    }
+    let unknown = connection.send(PRODUCE, &producing("no", &["x"])).await;
+    let last = connection.send(FETCH, &fetching(0, 0)).await;
+
+    let (number, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
+    assert_eq!(number, waiting);
+    assert_eq!(fetched.responses[0].partitions[0].high_watermark, 0);
+    for (offset, sent) in produces.into_iter().enumerate() {
+        let (number, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
+        let partition = &response.responses[0].partition_responses[0];
+        assert_eq!((number, partition.error_code), (sent, 0));
+        assert_eq!(partition.base_offset, i64::try_from(offset).unwrap());
+    }
+    let (number, response) = connection.receive::<api::produce::Request>(PRODUCE).await;
+    let error = response.responses[0].partition_responses[0].error_code;
+    assert_eq!((number, error), (unknown, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0));
+    let (number, fetched) = connection.receive::<api::fetch::Request>(FETCH).await;
+    assert_eq!((number, fetched.responses[0].partitions[0].high_watermark), (last, 40));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frame_that_is_none_costs_its_connection_and_nothing_else() {
+    let cluster = Cluster::start(1).await;
+    let mut other = Connection::to(&cluster, 0).await;
+    let versions = api::api_versions::Request::default();
+    assert_eq!(other.ask(0, &versions).await.error_code, 0);
+    let request = |key: i16, version: i16, body: &[u8]| {
+        let mut frame =
+            [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], &[255; 2]].concat();
+        frame.extend_from_slice(body);
+        let length = i32::try_from(frame.len()).unwrap();
+        [&length.to_be_bytes()[..], &frame].concat()
+    };
+    let frames = [
+        i32::MAX.to_be_bytes().to_vec(),
+        (-1_i32).to_be_bytes().to_vec(),
+        // An HTTP request.
+        b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n".to_vec(),
+        // An unknown API, an unsupported version, two billion topics, and a string longer than its frame.
+        request(9999, 0, &[]),
+        request(api::metadata::Request::KEY, 99, &[]),
+        request(api::metadata::Request::KEY, 1, &i32::MAX.to_be_bytes()),
+        request(api::metadata::Request::KEY, 1, &[0, 0, 0, 1, 127, 255, b'x']),
+    ];
+    for frame in frames {
+        let mut connection = Connection::to(&cluster, 0).await;
+        connection.stream.write_all(&frame).await.unwrap();
+        let mut rest = Vec::new();
+        // Accept both a clean close and a reset.
+        let ended = timeout(DEADLINE, connection.stream.read_to_end(&mut rest)).await;
+        assert!(ended.is_ok() && rest.is_empty(), "{frame:?} got the response {rest:?}");
+    }
+    assert_eq!(other.ask(0, &versions).await.error_code, 0);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_offsets_are_those_of_the_rest_interface() {
+    let cluster = Cluster::start(1).await;
+    create(cluster.broker(0), "t", 1).await;
+    produce(cluster.broker(0), &at("t", 0), &["a", "b", "c"]).await;
+    let mut connection = Connection::to(&cluster, 0).await;
+    let partition = api::offset_commit::RequestPartition {
+        committed_offset: 2,
+        committed_metadata: Some("half".to_owned()),
+        ..Default::default()
+    };
+    let topic =
+        api::offset_commit::RequestTopic { name: "t".to_owned(), partitions: vec![partition] };
+    let commit = api::offset_commit::Request {
+        group_id: "g".to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    // The first group triggers the creation of the coordinators, which takes a moment.
+    eventually("the offset is committed", async || {
+        let response = connection.ask(7, &commit).await;
+        let error = ErrorCode(response.topics[0].partitions[0].error_code);
+        let may_pass = [
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        ];
+        assert!(error.0 == 0 || may_pass.contains(&error), "{error:?}");
+        (error.0 == 0).then_some(())
+    })
+    .await;
+    assert_eq!(committed(cluster.broker(0), "g").await[&("t".to_owned(), 0)], Some(2));
+
+    let offsets = json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": 3 }] });
+    let put = cluster.client(0).ask(Method::PUT, "/v1/groups/g/offsets").json(&offsets);
+    assert!(put.send().await.unwrap().status() < StatusCode::MULTIPLE_CHOICES);
+    let topic =
+        api::offset_fetch::RequestTopic { name: "t".to_owned(), partition_indexes: vec![0] };
+    let fetch = api::offset_fetch::Request {
+        group_id: "g".to_owned(),
+        topics: Some(vec![topic]),
+        ..Default::default()
+    };
+    let response = connection.ask(7, &fetch).await;
+    let partition = &response.topics[0].partitions[0];
+    assert_eq!((response.error_code, partition.error_code), (0, 0));
+    assert_eq!(partition.committed_offset, 3);
+    cluster.stop().await;
+}
+
+/// Returns the leader and leader epoch of partition 0 of `t`, as reported by node `asked`.
+async fn leader(cluster: &Cluster, asked: usize) -> Option<(i32, i32)> {
+    leader_told(&mut Connection::to(cluster, asked).await).await
+}
+
+async fn leader_told(connection: &mut Connection) -> Option<(i32, i32)> {
+    let name = Some("t".to_owned());
+    let topic = api::metadata::RequestTopic { name, ..Default::default() };
+    let request = api::metadata::Request { topics: Some(vec![topic]), ..Default::default() };
+    let response = connection.ask(9, &request).await;
+    let partition = response.topics.first()?.partitions.first()?;
+    (partition.leader_id > 0).then_some((partition.leader_id, partition.leader_epoch))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_asks_another_node_is_told_the_leader_and_where_an_epoch_ends() {
+    let mut cluster = Cluster::start(3).await;
+    create(cluster.broker(0), "t", 1).await;
+    let index = |id: i32| usize::try_from(id).unwrap() - 1;
+    let (first, epoch) = eventually("there is a leader", async || leader(&cluster, 0).await).await;
+    let produced = Connection::to(&cluster, index(first)).await.produce(&["a", "b"]).await;
+    assert_eq!((produced.error_code, produced.base_offset), (0, 0));
+
+    let other = (0..3).find(|node| *node != index(first)).unwrap();
+    eventually("a follower names the leader", async || {
+        let refused = Connection::to(&cluster, other).await.produce(&["c"]).await;
+        assert_eq!(refused.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER.0);
+        (refused.current_leader?.leader_id == first).then_some(())
+    })
+    .await;
+
+    cluster.stop_node(index(first)).await;
+    let second = eventually("another node leads and appends", async || {
+        let (leader, _) = leader(&cluster, other).await.filter(|(leader, _)| *leader != first)?;
+        let produced = Connection::to(&cluster, index(leader)).await.produce(&["c"]).await;
+        (produced.error_code == 0).then_some(leader)
+    })
+    .await;
+    let partition = api::offset_for_leader_epoch::OffsetForLeaderPartition {
+        leader_epoch: epoch,
+        ..Default::default()
+    };
+    let topic = api::offset_for_leader_epoch::OffsetForLeaderTopic {
+        topic: "t".to_owned(),
+        partitions: vec![partition],
+    };
+    let request =
+        api::offset_for_leader_epoch::Request { topics: vec![topic], ..Default::default() };
+    let ends = Connection::to(&cluster, index(second)).await.ask(3, &request).await;
+    let end = &ends.topics[0].partitions[0];
+    assert_eq!((end.error_code, end.leader_epoch, end.end_offset), (0, epoch, 2));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_replica_knows_the_leader_at_the_first_question() {
+    let cluster = Cluster::start(4).await;
+    create(cluster.broker(0), "t", 1).await;
+    let topic =
+        cluster.broker(0).cluster().lookup(&protocol::TopicName::new("t").unwrap()).unwrap();
+    let placed = &topic.partitions[0].replicas;
+    assert_eq!(placed.len(), 3);
+    let with_replica = usize::try_from(placed[0].0).unwrap() - 1;
+    let led = eventually("there is a leader", async || leader(&cluster, with_replica).await).await;
+    let without =
+        (0..4).find(|at| !placed.contains(&cluster.broker(*at).cluster().node())).unwrap();
+    assert_eq!(leader(&cluster, without).await, Some(led));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_client_is_sent_to_a_leader_that_is_known_to_be_gone() {
+    let mut cluster = harness::Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let first = cluster.leader("t", 0).await;
+    let asked = (first + 1) % 3;
+    let mut connection = Connection::dial(&cluster.nodes[asked].kafka).await;
+    cluster.kill(first);
+    eventually("another node has noticed", async || {
+        let view = cluster.get(asked, "/v1/cluster").await?;
+        let brokers = view["brokers"].as_array()?;
+        let gone = brokers.iter().find(|broker| broker["id"] == first + 1)?;
+        (gone["alive"] == false).then_some(())
+    })
+    .await;
+    let told = leader_told(&mut connection).await;
+    assert!(told.is_none_or(|(leader, _)| usize::try_from(leader).unwrap() != first + 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_commits_in_its_epoch_and_what_is_its_own() {
+    use api::{consumer_group_heartbeat, offset_commit};
+    let cluster = Cluster::start(1).await;
+    create(cluster.broker(0), "t", 1).await;
+    create(cluster.broker(0), "u", 1).await;
+    let mut connection = Connection::to(&cluster, 0).await;
+    let join = consumer_group_heartbeat::Request {
+        group_id: "g".to_owned(),
+        member_id: "m".to_owned(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let joined = eventually("the member has joined", async || {
+        let joined = connection.ask(1, &join).await;
+        (joined.error_code == 0).then_some(joined)
+    })
+    .await;
+    let (none, stale) = (ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH);
+    for (epoch, codes) in [
+        (joined.member_epoch + 1, [stale, stale]),
+        (joined.member_epoch, [none, ErrorCode::UNKNOWN_MEMBER_ID]),
+    ] {
+        let topic = |name: &str| {
+            let partition =
+                offset_commit::RequestPartition { committed_offset: 0, ..Default::default() };
+            offset_commit::RequestTopic { name: name.to_owned(), partitions: vec![partition] }
+        };
+        let commit = offset_commit::Request {
+            group_id: "g".to_owned(),
+            member_id: "m".to_owned(),
+            generation_id_or_member_epoch: epoch,
+            topics: vec![topic("t"), topic("u")],
+            ..Default::default()
+        };
+        let committed = connection.ask(9, &commit).await;
+        let told = committed.topics.iter().map(|topic| topic.partitions[0].error_code);
+        assert!(told.eq(codes.map(|code| code.0)), "epoch {epoch}: {committed:?}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_its_lease_does_not_say_that_nothing_is_new() {
+    let cluster = harness::Cluster::start(Options::three("segment")).await;
+    cluster.create_topic("t", 1, json!({})).await;
+    let leader = cluster.leader("t", 0).await;
+    let mut connection = Connection::dial(&cluster.nodes[leader].kafka).await;
+    for follower in [1, 2] {
+        cluster.pause((leader + follower) % 3).await;
+    }
+    eventually("a fetch at the end of the log is rejected", async || {
+        let answer = connection.ask(11, &fetching(0, 0)).await;
+        let error = ErrorCode(answer.responses[0].partitions[0].error_code);
+        (error == ErrorCode::NOT_LEADER_OR_FOLLOWER).then_some(())
+    })
+    .await;
+}

@@ -1,0 +1,6 @@
+//! Tests of metrics, events, slow request logs and traces.
+
+pub mod memory;
+pub mod monitoring;
+pub mod slow_requests;
+pub mod traces;

@@ -1,0 +1,204 @@
+//! Modules in one directory must not form a dependency cycle, because a reader would need all of them to understand
+//! one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The intentional cycles, each given as one member module and a reason. At most [`ALLOWED_MAX`] are allowed.
+const ALLOWED: &[(&str, &str)] = &[
+    ("protocol/src/batch/record_batch", "a batch, its header and its builder are one format"),
+    ("raft/src/group", "a group's proposals, heartbeats and supervision share one state"),
+    ("storage/src/backing", "the logs and their commit thread share the backing storage"),
+];
+const ALLOWED_MAX: usize = 3;
+
+/// A module path, as its segments from the crate root.
+type Module = Vec<String>;
+
+/// The modules of a crate, and the names that each module re-exports from its submodules.
+#[derive(Default)]
+struct Crate {
+    sources: BTreeMap<Module, String>,
+    exports: BTreeMap<Module, BTreeMap<String, Module>>,
+}
+
+impl Crate {
+    fn read(src: &Path) -> Self {
+        let mut found = Self::default();
+        let mut folders: Vec<PathBuf> = vec![src.to_owned()];
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(&folder).unwrap() {
+                let path = entry.unwrap().path();
+                if path.is_dir() {
+                    folders.push(path);
+                } else if path.extension().is_some_and(|extension| extension == "rs")
+                    && !is_for_tests(&path)
+                {
+                    let text = fs::read_to_string(&path).unwrap();
+                    found.sources.insert(module_of(src, &path), code(&text));
+                }
+            }
+        }
+        let modules: Vec<Module> = found.sources.keys().cloned().collect();
+        for module in modules {
+            let mut names = BTreeMap::new();
+            for used in paths(&found.sources[&module]) {
+                let inside: Module = module.iter().chain(used.first()).cloned().collect();
+                if used.len() > 1 && found.sources.contains_key(&inside) {
+                    names.insert(used.last().unwrap().clone(), inside);
+                }
+            }
+            found.exports.insert(module, names);
+        }
+        found
+    }
+
+    /// Resolves `path`, as written in the module `from`, to a module of this crate. Returns `None` if it cannot be
+    /// resolved.
+    fn resolve(&self, from: &Module, path: &[String]) -> Option<Module> {
+        let mut at: Module = match path.first()?.as_str() {
+            "crate" => Module::new(),
+            "super" => from[..from.len().checked_sub(1)?].to_vec(),
+            "self" => from.clone(),
+            _ => return None,
+        };
+        for name in &path[1..] {
+            let inside: Module = at.iter().chain([name]).cloned().collect();
+            if name == "super" {
+                at.pop()?;
+            } else if self.sources.contains_key(&inside) {
+                at = inside;
+            } else {
+                return Some(self.exports.get(&at)?.get(name).cloned().unwrap_or(at));
+            }
+        }
+        Some(at)
+    }
+
+    /// Returns, for each directory, the dependency graph between its modules.
+    fn uses(&self) -> BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> {
+        let mut uses: BTreeMap<Module, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+        for (from, text) in &self.sources {
+            for to in paths(text).iter().filter_map(|path| self.resolve(from, path)) {
+                let shared = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+                if let (Some(a), Some(b)) = (from.get(shared), to.get(shared)) {
+                    let folder = uses.entry(from[..shared].to_vec()).or_default();
+                    folder.entry(a.clone()).or_default().insert(b.clone());
+                }
+            }
+        }
+        uses
+    }
+}
+
+fn module_of(src: &Path, path: &Path) -> Module {
+    let inside = path.strip_prefix(src).unwrap().with_extension("");
+    let mut names: Module = inside.iter().map(|name| name.to_str().unwrap().to_owned()).collect();
+    if names.last().is_some_and(|last| ["mod", "lib", "main"].contains(&last.as_str())) {
+        names.pop();
+    }
+    names
+}
+
+/// Returns whether a file contains unit tests or their fixtures.
+fn is_for_tests(path: &Path) -> bool {
+    let stem = path.file_stem().unwrap().to_str().unwrap();
+    stem.ends_with("tests") || stem == "fixtures"
+}
+
+/// Returns `text` without its comment lines and unit tests.
+fn code(text: &str) -> String {
+    let lines = text.lines().take_while(|line| !line.starts_with("#[cfg(test)]"));
+    lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns every path in `code`, with grouped imports expanded.
+fn paths(code: &str) -> Vec<Vec<String>> {
+    let mut found = Vec::new();
+    let mut groups: Vec<Vec<String>> = Vec::new();
+    let mut path: Vec<String> = Vec::new();
+    let mut rest = code;
+    while let Some(c) = rest.chars().next() {
+        let name: usize = rest
+            .char_indices()
+            .find(|(_, c)| !(c.is_alphanumeric() || *c == '_'))
+            .map_or(rest.len(), |(end, _)| end);
+        if name > 0 {
+            path.push(rest[..name].to_owned());
+            rest = &rest[name..];
+        } else if let Some(after) = rest.strip_prefix("::") {
+            rest = after;
+            if let Some(inside) = after.strip_prefix('{') {
+                groups.push(path.clone());
+                rest = inside;
+            }
+            continue;
+        } else {
+            rest = &rest[c.len_utf8()..];
+            if c == '}' {
+                groups.pop();
+            } else if c == '{' && !groups.is_empty() {
+                groups.push(groups.last().unwrap().clone());
+            }
+        }
+        if !rest.starts_with("::") {
+            let prefix = groups.last().map_or(0, Vec::len);
+            if path.len() > prefix.max(1) {
+                found.push(path);
+            }
+            path = groups.last().cloned().unwrap_or_default();
+        }
+    }
+    found
+}
+
+/// Returns the sibling modules that `from` depends on, directly or transitively.
+fn reached(uses: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
+    let mut reached = BTreeSet::new();
+    let mut next = vec![from.to_owned()];
+    while let Some(module) = next.pop() {
+        for used in uses.get(&module).into_iter().flatten() {
+            if reached.insert(used.clone()) {
+                next.push(used.clone());
+            }
+        }
+    }
+    reached
+}
+
+#[test]
+fn modules_do_not_use_each_other_in_circles() {
+    assert!(ALLOWED.len() <= ALLOWED_MAX, "too many cycles are allowed");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut circles = BTreeSet::new();
+    for src in
+        ["src", "server/src", "protocol/src", "client/src", "raft/src", "storage/src", "jepsen/src"]
+    {
+        for (folder, uses) in Crate::read(&root.join(src)).uses() {
+            for module in uses.keys() {
+                let circle: Vec<String> = reached(&uses, module)
+                    .into_iter()
+                    .filter(|other| reached(&uses, other).contains(module))
+                    .collect();
+                let path = [vec![src.to_owned()], folder.clone()].concat().join("/");
+                let allowed = circle
+                    .iter()
+                    .any(|one| ALLOWED.iter().any(|(name, _)| *name == format!("{path}/{one}")));
+                if circle.len() > 1 && !allowed {
+                    circles.insert(format!("{path}: {}", circle.join(", ")));
+                }
+            }
+        }
+    }
+    assert!(circles.is_empty(), "cycles:\n  {}", Vec::from_iter(circles).join("\n  "));
+}
+
+#[test]
+fn grouped_imports_are_taken_apart() {
+    let code = "use crate::a::{b, c::{D, e}};\nfn f() { let x = crate::g::h(); }";
+    let found: Vec<String> = paths(code).iter().map(|path| path.join("::")).collect();
+    for path in ["crate::a::b", "crate::a::c::D", "crate::a::c::e", "super::g::h"] {
+        assert!(found.contains(&path.to_owned()), "{path}: {found:?}");
+    }
+}

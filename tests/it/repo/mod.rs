@@ -1,0 +1,6 @@
+//! Checks of the repository itself: dependency rules, examples and planted bugs.
+
+pub mod cycles;
+pub mod examples;
+pub mod layers;
+pub mod sabotage;

@@ -1,0 +1,138 @@
+//! A secured node with the topic `t`, and its clients.
+
+use crate::harness::{Cluster, eventually};
+use crate::kafka::{Connection, FETCH, fetching};
+use crate::security::certificates::{believing, connect};
+use crate::security::secured::{client, closed_with, ottla};
+use protocol::kafka::{self as api, ErrorCode};
+use reqwest::{Certificate, Client, Identity, Response};
+use serde_json::{Value, json};
+use server::security::UserName;
+use server::security::folder::ClusterFolder;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+
+pub const PASSWORD: &str = "a-test-password";
+pub const RECORDS: &str = "/v1/topics/t/partitions/0/records";
+
+pub struct Node {
+    pub cluster: Cluster,
+    /// The directory that `ottla security init` creates.
+    pub path: PathBuf,
+}
+
+impl Node {
+    pub async fn start(flags: &[&str]) -> Self {
+        let (cluster, path) = closed_with(1, flags).await;
+        cluster.create_one("t").await;
+        Self { cluster, path }
+    }
+
+    pub fn url(&self, path: &str) -> String {
+        self.cluster.url(0, path)
+    }
+
+    /// Sends a request such as `GET /v1/topics`. A null `body` is not sent.
+    pub async fn send(&self, client: &Client, line: &str, body: Value) -> Response {
+        let (method, path) = line.split_once(' ').unwrap();
+        let request = client.request(method.parse().unwrap(), self.url(path));
+        if body.is_null() { request } else { request.json(&body) }.send().await.unwrap()
+    }
+
+    pub async fn status(&self, client: &Client, path: &str) -> u16 {
+        client.get(self.url(path)).send().await.unwrap().status().as_u16()
+    }
+
+    /// Sends a request as the administrator, and requires it to succeed.
+    pub async fn administer(&self, line: &str, body: Value) -> Value {
+        let response = self.send(&self.cluster.client, line, body).await;
+        let (status, text) = (response.status(), response.text().await.unwrap());
+        assert!(status.is_success(), "{line}: {text}");
+        serde_json::from_str(&text).unwrap_or_default()
+    }
+
+    /// Runs a command as the administrator. Its arguments are separated by spaces.
+    pub async fn try_run(&self, command: &str) -> Output {
+        let words: Vec<&str> = command.split(' ').collect();
+        ottla(&self.cluster, &self.path, &self.path.join("admin.password"), &words).await
+    }
+
+    /// Runs a command as the administrator, requires it to succeed, and returns its JSON result.
+    pub async fn run(&self, command: &str) -> Value {
+        let output = self.try_run(command).await;
+        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).unwrap_or_default()
+    }
+
+    /// Creates a user with [`PASSWORD`], and returns its HTTP client.
+    pub async fn add_user(&self, name: &str) -> Client {
+        self.administer(&format!("PUT /v1/users/{name}"), json!({"password": PASSWORD})).await;
+        client(&self.path, Some((name, PASSWORD)))
+    }
+
+    pub async fn produce(&self, value: &str) {
+        self.administer(&format!("POST {RECORDS}"), json!({"records": [{"value": value}]})).await;
+    }
+
+    /// Issues a client certificate, and returns its path.
+    pub fn issue(&self, user: &str) -> PathBuf {
+        let folder = ClusterFolder::open(&self.path).unwrap();
+        folder.issue_user(&UserName::external(user).unwrap()).unwrap().0
+    }
+
+    pub fn with_certificate(&self, certificate: &Path) -> Client {
+        let pem = [certificate, &certificate.with_extension("key")].map(|it| fs::read(it).unwrap());
+        self.builder().identity(Identity::from_pem(&pem.concat()).unwrap()).build().unwrap()
+    }
+
+    pub fn with_token(&self, token: &str) -> Client {
+        let header = (reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
+        self.builder().default_headers([header].into_iter().collect()).build().unwrap()
+    }
+
+    pub fn builder(&self) -> reqwest::ClientBuilder {
+        let authority = Certificate::from_pem(&fs::read(self.path.join("ca.crt")).unwrap());
+        Client::builder().tls_certs_only([authority.unwrap()])
+    }
+
+    pub async fn kafka(&self, certificate: Option<&Path>) -> Connection {
+        let config = believing(&self.path, certificate);
+        Connection::over(connect(config, "localhost", &self.cluster.nodes[0].kafka).await.unwrap())
+    }
+
+    /// Waits until at least `count` other HTTP requests are in flight.
+    pub async fn until_in_flight(&self, count: usize) {
+        eventually("the requests wait", async || {
+            let metrics = self.send(&self.cluster.client, "GET /metrics", Value::Null).await;
+            let metrics = metrics.text().await.unwrap();
+            let gauge =
+                metrics.lines().find_map(|it| it.strip_prefix("ottla_http_requests_in_flight "));
+            (gauge?.parse::<usize>().unwrap() > count).then_some(())
+        })
+        .await;
+    }
+}
+
+async fn log_in(
+    connection: &mut Connection,
+    mechanism: &str,
+    message: String,
+) -> api::sasl_authenticate::Response {
+    let handshake = api::sasl_handshake::Request { mechanism: mechanism.to_owned() };
+    assert_eq!(connection.ask(1, &handshake).await.error_code, 0);
+    connection.ask(1, &api::sasl_authenticate::Request { auth_bytes: message.into() }).await
+}
+
+pub async fn plain(connection: &mut Connection, user: &str, password: &str) -> ErrorCode {
+    ErrorCode(log_in(connection, "PLAIN", format!("\0{user}\0{password}")).await.error_code)
+}
+
+pub async fn bearer(connection: &mut Connection, token: &str) -> api::sasl_authenticate::Response {
+    log_in(connection, "OAUTHBEARER", format!("n,,\x01auth=Bearer {token}\x01\x01")).await
+}
+
+/// Returns the error code of a fetch from `t` that does not wait.
+pub async fn fetch(connection: &mut Connection) -> ErrorCode {
+    ErrorCode(connection.ask(FETCH, &fetching(0, 0)).await.responses[0].partitions[0].error_code)
+}

@@ -1,0 +1,7 @@
+//! Tests of TLS, authentication and authorization.
+
+pub mod access_control;
+pub mod authorization;
+pub mod certificates;
+pub mod peer_port;
+pub mod secured;

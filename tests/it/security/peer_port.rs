@@ -1,0 +1,384 @@
+//! Misbehaving clients of the peer port: one without the cluster secret, one that has the secret but belongs to no Raft
+//! group, and a faulty member. In every case the request must be rejected, the groups must keep working, and
+//! acknowledged records must survive, also across a restart.
+
+use crate::http::cluster::{Cluster, DEADLINE, eventually};
+use protocol::batch::{Compression, Record, RecordBatch};
+use protocol::{ErrorKind, PartitionId, TopicName};
+use raft::transport::{Hello, Lane, Probe};
+use raft::{Acks, ClusterSecret, GroupId, NodeId};
+use serde::Serialize;
+use server::broker::{Fetch, FetchFrom, Freshness, NewTopic, Produce};
+use server::metadata::Identity;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::disk::RealDisk;
+use storage::{EngineKind, Store, StoreOptions};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+const SECRET: &str = "the secret of a cluster in a test";
+const P0: PartitionId = PartitionId(0);
+/// The Raft group IDs of the metadata and of the first partition.
+const GROUPS: [u64; 2] = [0, 1];
+/// The message kind bytes of the Raft requests.
+const VOTE: u8 = 1;
+const APPEND: u8 = 4;
+const MARKER: u8 = 5;
+
+/// Starts three nodes that share [`SECRET`], and creates a topic.
+async fn three() -> (Cluster, tempfile::TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("secret");
+    std::fs::write(&path, SECRET).unwrap();
+    let cluster =
+        Cluster::start_with(3, |config| config.cluster_secret_file = Some(path.clone())).await;
+    let topic = NewTopic {
+        name: topic(),
+        partitions: Some(1),
+        replication_factor: Some(3),
+        config: BTreeMap::new(),
+        validate_only: false,
+    };
+    cluster.broker(0).cluster().create_topic(topic, Instant::now() + DEADLINE).await.unwrap();
+    (cluster, dir)
+}
+
+fn topic() -> TopicName {
+    TopicName::new("t").unwrap()
+}
+
+fn batch(value: &str) -> RecordBatch {
+    let value = Some(value.to_owned().into());
+    RecordBatch::build(&[Record { value, ..Record::default() }], Compression::None)
+}
+
+async fn produce(cluster: &Cluster, at: usize, value: &str) -> u64 {
+    eventually("a record is accepted", async || {
+        let produce = Produce {
+            topic: topic(),
+            partition: P0,
+            batch: batch(value),
+            acks: Acks::Quorum,
+            expected_end: None,
+            deadline: Instant::now() + DEADLINE,
+        };
+        cluster.broker(at).replicas().produce(produce).await.ok()
+    })
+    .await
+    .base_offset
+}
+
+/// Returns the values of all records, read through node `at`.
+async fn records(cluster: &Cluster, at: usize) -> Vec<String> {
+    let fetched = eventually("the records are read", async || {
+        let fetch = Fetch {
+            topic: topic(),
+            partition: P0,
+            from: FetchFrom::Offset(0),
+            bytes_max: 1 << 20,
+            bytes_min: 0,
+            wait: Duration::ZERO,
+            freshness: Freshness::Linearizable,
+        };
+        cluster.broker(at).replicas().fetch(fetch).await.ok()
+    })
+    .await;
+    let records = fetched.batches.iter().flat_map(|batch| batch.records(1 << 20).unwrap());
+    records.map(|record| String::from_utf8(record.value.unwrap().to_vec()).unwrap()).collect()
+}
+
+/// Returns the controller and the leader epoch of the topic's partition.
+async fn reign(cluster: &Cluster) -> (Option<u64>, u64) {
+    let leader = cluster.broker(0).cluster().view().controller;
+    let tail =
+        cluster.broker(0).replicas().tail(&topic(), P0, Freshness::Linearizable).await.unwrap();
+    (leader, tail.leader_epoch)
+}
+
+fn hello(from: u64, to: u64, disk: Uuid) -> Hello {
+    Hello {
+        from: NodeId(from),
+        to: NodeId(to),
+        to_disk: Uuid::nil(),
+        cluster: Uuid::nil(),
+        disk,
+        address: String::new(),
+        run: Uuid::nil(),
+        proved: false,
+    }
+}
+
+/// Opens a peer connection that authenticates with the cluster secret.
+async fn connect(cluster: &Cluster, at: usize, lane: Lane, from: (u64, Uuid)) -> Probe {
+    let address = cluster.servers[at].as_ref().unwrap().peer_address().to_string();
+    let hello = hello(from.0, at as u64 + 1, from.1);
+    let secret = ClusterSecret::new(SECRET.as_bytes());
+    Probe::greet(&address, lane, &hello, &secret).await.unwrap().unwrap()
+}
+
+/// Addresses a message to a replica that is an initial member of its group.
+fn addressed(message: &[u8]) -> bytes::Bytes {
+    [&[0; 4], message].concat().into()
+}
+
+fn encoded(value: impl Serialize) -> bytes::Bytes {
+    storage::codec::encode(&value).into()
+}
+
+/// Encodes a vote request that claims to result from a leadership transfer.
+fn vote(term: u64, node: u64) -> bytes::Bytes {
+    let last = Some((u64::MAX >> 1, u64::MAX >> 1));
+    encoded((((term, Some(node)), false), last, true))
+}
+
+/// Encodes an `AppendEntries` request with one blank entry after `prev` and the commit position `committed`.
+fn append(term: u64, node: u64, prev: Option<(u64, u64)>, committed: (u64, u64)) -> bytes::Bytes {
+    let mut bytes = vec![1];
+    bytes.extend(term.to_le_bytes());
+    bytes.extend(node.to_le_bytes());
+    bytes.push(1);
+    for position in [prev, Some(committed)] {
+        bytes.push(u8::from(position.is_some()));
+        if let Some((term, index)) = position {
+            bytes.extend(term.to_le_bytes());
+            bytes.extend(index.to_le_bytes());
+        }
+    }
+    bytes.extend(1_u32.to_le_bytes());
+    bytes.extend(term.to_le_bytes());
+    bytes.extend(prev.map_or(0, |(_, index)| index + 1).to_le_bytes());
+    bytes.push(0);
+    bytes.extend(0_u32.to_le_bytes());
+    bytes.into()
+}
+
+/// Encodes a snapshot marker that covers a million entries and no records.
+fn marker(term: u64, node: u64) -> bytes::Bytes {
+    let membership = (None::<(u64, u64)>, (Vec::<Vec<u64>>::new(), Vec::<u64>::new()));
+    let at = Some((term, 1_000_000_u64));
+    let checkpoint = (at, membership, 0_u64, 0_u64, Vec::<u8>::new());
+    encoded((((term, Some(node)), true), checkpoint))
+}
+
+/// Restarts every node.
+async fn restart(cluster: &mut Cluster) {
+    for at in 0..cluster.servers.len() {
+        if cluster.servers[at].is_some() {
+            cluster.stop_node(at).await;
+        }
+    }
+    for at in 0..cluster.servers.len() {
+        cluster.start_node(at).await;
+    }
+    cluster.until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_has_no_secret_gets_no_answer() {
+    let (cluster, _dir) = three().await;
+    produce(&cluster, 0, "a").await;
+    let before = reign(&cluster).await;
+    let address = cluster.servers[0].as_ref().unwrap().peer_address().to_string();
+    let old = storage::codec::encode(&(9_u64, 1_u64, Uuid::nil(), Uuid::nil(), Uuid::new_v4()));
+    let mut greeting_of_version_1 = b"OTTL\x01\x00\x03".to_vec();
+    greeting_of_version_1.extend((old.len() as u16).to_le_bytes());
+    greeting_of_version_1.extend(old);
+    for said in [b"GET / HTTP/1.1\r\n\r\n".to_vec(), vec![0; 4096], greeting_of_version_1] {
+        let mut socket = TcpStream::connect(&address).await.unwrap();
+        socket.write_all(&said).await.unwrap();
+        let mut answer = Vec::new();
+        let read = timeout(DEADLINE, socket.read_to_end(&mut answer)).await.expect("it is closed");
+        assert!(answer.is_empty(), "{read:?}: {answer:?}");
+    }
+    for lane in Lane::ALL {
+        let guess = ClusterSecret::new(b"a guess");
+        let error = Probe::greet(&address, lane, &hello(9, 1, Uuid::new_v4()), &guess).await;
+        assert_eq!(error.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
+    }
+    assert_eq!(reign(&cluster).await, before);
+    assert_eq!(produce(&cluster, 1, "b").await, 1);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_is_of_no_group_moves_none() {
+    let (mut cluster, _dir) = three().await;
+    for value in ["a", "b", "c"] {
+        produce(&cluster, 0, value).await;
+    }
+    let before = reign(&cluster).await;
+    let stranger = (9, Uuid::new_v4());
+    for at in 0..3 {
+        for group in GROUPS.map(GroupId::new) {
+            for (lane, kind, body) in [
+                (Lane::Control, VOTE, vote(before.1 + 100, 9)),
+                (Lane::Control, VOTE, vote(u64::MAX, 9)),
+                (Lane::Data, APPEND, append(before.1 + 100, 9, None, (before.1 + 100, 0))),
+                (Lane::Data, APPEND, append(before.1 + 100, 1, None, (before.1 + 100, 0))),
+                (Lane::Data, MARKER, marker(before.1 + 100, 9)),
+                (Lane::Data, APPEND, bytes::Bytes::from_static(b"nonsense")),
+            ] {
+                let mut probe = connect(&cluster, at, lane, stranger).await;
+                let answer =
+                    timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
+                // The connection is closed, or the request gets a rejection: the metadata group may have members that
+                // this node does not know yet.
+                let refused = answer.as_ref().map_or(true, |answer| answer.first() == Some(&1));
+                assert!(refused, "{kind} to {group} at {at}: {answer:?}");
+            }
+        }
+    }
+    assert_eq!(reign(&cluster).await, before, "no leader was deposed");
+    restart(&mut cluster).await;
+    for at in 0..3 {
+        assert_eq!(records(&cluster, at).await, ["a", "b", "c"]);
+    }
+    assert_eq!(produce(&cluster, 2, "d").await, 3);
+    cluster.stop().await;
+}
+
+/// Returns the disk ID of a stopped node.
+async fn disk_of(cluster: &Cluster, at: usize) -> Uuid {
+    let options = StoreOptions {
+        dir: cluster.data(at).to_owned(),
+        engine: EngineKind::Segment,
+        disk: Arc::new(RealDisk),
+        segment_bytes: 1 << 20,
+        tail_cache_bytes: 1 << 20,
+    };
+    let store = tokio::task::spawn_blocking(move || Store::open(options)).await.unwrap().unwrap();
+    let disk = Identity::read(store.state()).unwrap().unwrap().disk;
+    tokio::task::spawn_blocking(move || store.close()).await.unwrap().unwrap();
+    disk
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_member_takes_nothing_back() {
+    let (mut cluster, _dir) = three().await;
+    for value in ["a", "b", "c"] {
+        produce(&cluster, 0, value).await;
+    }
+    cluster.stop_node(2).await;
+    let member = (3, disk_of(&cluster, 2).await);
+    // This term is higher than that of any group.
+    let term = reign(&cluster).await.1 + 1000;
+    for at in 0..2 {
+        for group in GROUPS.map(GroupId::new) {
+            for (lane, kind, body) in [
+                (Lane::Control, VOTE, vote(u64::MAX, 3)),
+                (Lane::Control, VOTE, vote(term + 1, 1)),
+                (Lane::Data, APPEND, append(u64::MAX, 3, None, (0, 0))),
+                // These would lower the commit index and then replace committed entries.
+                (Lane::Data, APPEND, append(term + 1, 3, None, (term + 1, 0))),
+                (Lane::Data, APPEND, append(term + 1, 3, Some((term + 1, 1)), (term + 1, 1))),
+                (Lane::Data, MARKER, marker(u64::MAX, 3)),
+                (Lane::Data, MARKER, bytes::Bytes::from_static(b"nonsense")),
+            ] {
+                let mut probe = connect(&cluster, at, lane, member).await;
+                let answer =
+                    timeout(DEADLINE, probe.call(kind, group, addressed(&body))).await.unwrap();
+                assert!(answer.is_err(), "{kind} to {group} at {at}: {answer:?}");
+            }
+        }
+    }
+    assert_eq!(produce(&cluster, 0, "d").await, 3);
+    restart(&mut cluster).await;
+    for at in 0..3 {
+        assert_eq!(records(&cluster, at).await, ["a", "b", "c", "d"]);
+    }
+    cluster.stop().await;
+}
+
+/// The message kind bytes of the broker calls that these tests send.
+const APPEND_BATCH: u8 = 2;
+const REGISTER: u8 = 20;
+const CHANGE: u8 = 17;
+
+/// Encodes a broker call: a control part with the request, timeout and tracing flag, followed by the payload.
+fn ask(ask: impl Serialize, payload: &[u8]) -> bytes::Bytes {
+    let control = storage::codec::encode(&(ask, (Duration::from_secs(5), false)));
+    [&(control.len() as u32).to_le_bytes()[..], &control, payload].concat().into()
+}
+
+/// Returns whether a reply reports success, skipping its stage timings.
+fn is_done(reply: &[u8]) -> bool {
+    let stages = u32::from_le_bytes(reply[..4].try_into().unwrap()) as usize;
+    reply[4 + stages..].get(5) == Some(&0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn where_a_node_is_only_that_node_says() {
+    let (cluster, _dir) = three().await;
+    let before = cluster.broker(0).cluster().view();
+    let register = |id: u64, disk: Uuid| {
+        let broker = (id, "127.0.0.1:1", "127.0.0.1:2", None::<String>, disk);
+        let (founders, listeners) = (Vec::<u64>::new(), Vec::<(String, String)>::new());
+        ask((broker, ("0.1.0", 1_u32), founders, listeners), b"")
+    };
+    for at in 0..3 {
+        let stranger = (9, Uuid::new_v4());
+        let mut probe = connect(&cluster, at, Lane::Call, stranger).await;
+        for (id, disk) in [(2, stranger.1), (2, Uuid::nil()), (9, Uuid::new_v4()), (8, stranger.1)]
+        {
+            let answer = probe.call(REGISTER, GroupId::ZERO, register(id, disk)).await.unwrap();
+            let text = String::from_utf8_lossy(&answer).into_owned();
+            assert!(text.contains(&format!("node 9 tried to register node {id} with")), "{text}");
+        }
+        // An unregistered peer cannot delete a topic or append records either.
+        let delete = ask((1_u32, "t"), b"");
+        probe.call(CHANGE, GroupId::ZERO, delete).await.unwrap();
+        let produce = ask((0_u32, None::<u64>), batch("x").bytes());
+        probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
+    }
+    assert_eq!(cluster.broker(0).cluster().view().brokers, before.brokers);
+    assert_eq!(produce(&cluster, 0, "a").await, 0, "nothing was appended or deleted");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_a_peer_is_checked_where_it_is_appended() {
+    let (mut cluster, _dir) = three().await;
+    produce(&cluster, 0, "a").await;
+    cluster.stop_node(2).await;
+    let member = (3, disk_of(&cluster, 2).await);
+    produce(&cluster, 0, "b").await;
+    // Build batches with a valid length and checksum, but malformed records or false record counts.
+    let sealed = |change: fn(&mut Vec<u8>)| {
+        let mut bytes = batch("record").bytes().to_vec();
+        change(&mut bytes);
+        let crc = crc32c::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+        bytes
+    };
+    let broken = sealed(|bytes| bytes[61..].fill(0xff));
+    let many = sealed(|bytes| {
+        bytes[23..27].copy_from_slice(&(i32::MAX - 1).to_be_bytes());
+        bytes[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
+    });
+    for payload in [broken, many, b"none".to_vec(), Vec::new()] {
+        for at in 0..2 {
+            let mut probe = connect(&cluster, at, Lane::Call, member).await;
+            let produce = ask((0_u32, None::<u64>), &payload);
+            let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
+            assert!(!is_done(&answer), "the batch was not rejected: {answer:?}");
+        }
+    }
+    let mut taken = 0;
+    for at in 0..2 {
+        let mut probe = connect(&cluster, at, Lane::Call, member).await;
+        let produce = ask((0_u32, None::<u64>), batch("sound").bytes());
+        let answer = probe.call(APPEND_BATCH, GroupId::new(1), produce).await.unwrap();
+        taken += usize::from(is_done(&answer));
+    }
+    assert_eq!(taken, 1, "the leader accepts a valid batch");
+    assert_eq!(produce(&cluster, 0, "c").await, 3);
+    assert_eq!(records(&cluster, 1).await, ["a", "b", "sound", "c"]);
+    let beyond =
+        cluster.broker(0).replicas().trim(&topic(), P0, 9, Instant::now() + DEADLINE).await;
+    assert_eq!(beyond.unwrap_err().kind, ErrorKind::OffsetOutOfRange);
+    cluster.stop().await;
+}
