@@ -1,4 +1,4 @@
-//! The `ottla` command line. Each subcommand has its own module.
+//! The `ottla` command line. Each subcommand has its own module in `commands`, except `bench`.
 //!
 //! ```text
 //!   tour         a self-checking demonstration on this machine
@@ -29,7 +29,7 @@
 //! ```
 //!
 //! All commands except `server`, `inspect`, `log` and `recover metadata` are clients. They access the cluster only
-//! through its HTTP API ([`client`]), print through [`output`], and return an [`cli::exit::Exit`] or a [`cli::failure::Failure`].
+//! through its HTTP API ([`client`]), print through [`output`], and return an [`Exit`] or a [`Failure`].
 //!
 //! The public modules [`server`], [`broker`], [`config`] and the other re-exports keep programs written for the first
 //! release compiling.

@@ -1,11 +1,11 @@
 //! `ottla bench`: measures the performance of a cluster and verifies the records that it wrote.
 //!
 //! ```text
-//!   options ── plan ──> run ── target (a temporary topic) ──> producers, consumers ──> ledger
-//!                        │                                            │ recorder         │
-//!                        ├── baseline: the machine without Ottla      v                  v
-//!                        ├── nodes: three temporary nodes   meter: a line per second   readback: verification
-//!                        └── report: text, JSON, or an HTML page with plots
+//!   options ──> scenarios ──> load (producers, consumers) ──> verify (read back and compare)
+//!                 │             └── wire: connections, requests, the temporary topic
+//!                 ├── nodes: three temporary nodes
+//!                 ├── measure: throughput, latency, resource usage, baselines without Ottla
+//!                 └── report, html: text, JSON, or a page with plots
 //! ```
 //!
 //! - Latency is measured from when a request was scheduled, not from when it could be sent.

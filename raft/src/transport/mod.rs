@@ -13,11 +13,11 @@
 //! | `frame`     | encoding and decoding of frames and messages                        |
 //! | `network`   | listening and connecting, over TCP or a simulated network           |
 //! | `tls`       | optionally encrypted sockets and peer certificate checks            |
-//! | `greeting`  | the handshake; `secret` computes its proofs                         |
+//! | `handshake` | the handshake; `secret` computes its proofs                         |
 //! | `wire`      | reading and writing frames on a socket                              |
 //! | `calls`     | calls waiting to be written or for a reply, and their results       |
 //! | `dialler`   | keeps a lane connected and sends its calls                          |
-//! | `listener`  | accepts and admits connections; `crowd` enforces their limits       |
+//! | `listener`  | accepts and admits connections, within `connection_limits`          |
 //! | `serving`   | requests of one inbound connection, with back-pressure              |
 //! | `probe`     | a manually driven connection                                        |
 //! | `peer`      | a peer's addresses, lanes and `presence`                            |

@@ -2,28 +2,24 @@
 //! decisions about records to the broker.
 //!
 //! ```text
-//!   listener ── connections (socket, wire, lines, caller), HTTP/1.1 and HTTP/2, shutdown
-//!     └── guard ── middleware: request id, Host check (access), CORS (pages), limits, error rendering,
-//!           │      metrics, panic recovery
+//!   listener ── HTTP/1.1 and HTTP/2, shutdown
+//!     └── middleware ── request id, admission, quotas, timing, error rendering, panic recovery
 //!           ├── native   /v1/…            the native API
 //!           ├── rest2    /topics…, …      REST Proxy v2, and Redpanda's stateless fetch
 //!           ├── rest3    /v3/…            a subset of REST Proxy v3
 //!           ├── health   /livez, /readyz, /metrics, /openapi.json
 //!           └── console  /                the web console
-//!   who, need                              the caller's identity, and the permission a route needs
-//!   connected                              the address, certificate and scheme of a connection
-//!   permit                                 admission of a request, and cancellation when access is revoked
-//!   event_source                           temporary failures, in the form that an `EventSource` retries
-//!   charged                                bodies that are charged to a user's quota
-//!   media, offset, extract, body, document, idempotence   request parsing
-//!   records                                produce, fetch and poll, shared by the three APIs
-//!   record, objects                        conversion between JSON and records
-//!   inflate                                decompression within the client's memory budget
-//!   metrics                                the contents of `/metrics`
-//!   measure                                per-stage timing of requests
-//!   response, openapi                      error responses, and the OpenAPI description
-//!   boxed                                  type erasure for handlers
-//!   bare                                   a server without a broker, as a benchmark baseline
+//!   connection           the socket, client address and certificate of a connection, and delivery tracking
+//!   auth, permissions    the caller's identity, and the permission that a route requires
+//!   host, origin, cors   the `Host` check, the client's base URL, and cross-origin requests
+//!   extract              path and query parameters, and request bodies
+//!   codec                media types, offsets, records as JSON, and decompression
+//!   records              produce, fetch and poll, shared by the three APIs
+//!   streaming            sharing and pacing of record streams
+//!   metrics              the contents of `/metrics`
+//!   response, openapi    error responses, and the OpenAPI description
+//!   boxed                type erasure for handlers
+//!   bare                 a server without a broker, as a benchmark baseline
 //! ```
 //!
 //! Any node can serve any request, because the broker forwards to other nodes as needed. Routes are registered with

@@ -1,17 +1,12 @@
 //! The Kafka protocol front end, which lets existing Kafka clients use the same broker as the HTTP API.
 //!
 //! ```text
-//!   listener ── accepts connections
-//!     └── connection ── requests in order, with pipelined produces; framing and output
-//!           └── dispatch ── by API and version
-//!                 ├── versions, metadata, cluster         supported APIs, brokers and leaders
-//!                 ├── produce, fetch, offsets             records of the partitions that this node leads
-//!                 ├── topics, configs, config_resources   administration
-//!                 └── groups                              group membership and committed offsets
-//!   sasl    authentication                       acls     users and ACLs
-//!   rights  authorization
-//!   lookup  topics and broker addresses          errors   error codes
-//!   state   shared and per-connection state      metrics  Prometheus metrics
+//!   connection ── accepts connections; serves requests in order, with pipelined produces
+//!     └── dispatch ── by API key and version
+//!           └── api ── one module per family of requests
+//!   login   authentication state                 authorization  permission checks
+//!   lookup  topics and broker addresses          errors         error codes
+//!   state   shared and per-connection state      metrics        Prometheus metrics
 //! ```
 //!
 //! Clients discover leaders and coordinators themselves (`Metadata`, `FindCoordinator`), so their requests are not
