@@ -53,7 +53,7 @@ use cli::failure::Failure;
 use cli::output::{Colour, Format, Notes, Output};
 use cli::stop::or_interrupt;
 use client::Client;
-use commands::connection::Connection;
+use commands::connection::ConnectionArgs;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -67,7 +67,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 #[command(max_term_width = 100)]
 pub struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -75,9 +75,9 @@ pub struct Cli {
 /// The flags that all client commands accept.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
-struct Global {
+struct GlobalArgs {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
     /// Request timeout, including retries, such as 500ms, 30s or 2m
     #[arg(long, global = true, display_order = 900, env = "OTTLA_TIMEOUT", default_value = "30s")]
     #[arg(value_name = "TIME", value_parser = cli::duration::parse)]
@@ -93,12 +93,12 @@ struct Global {
     )]
     format: Format,
     #[command(flatten)]
-    look: Look,
+    look: DisplayArgs,
 }
 
 /// The flags that control notes, progress and colour.
 #[derive(Debug, Args)]
-struct Look {
+struct DisplayArgs {
     /// Suppress notes, progress and confirmations; print only requested results, warnings and errors
     #[arg(long, short, global = true, display_order = 900)]
     quiet: bool,
@@ -291,7 +291,7 @@ async fn run(
     }
 }
 
-impl Global {
+impl GlobalArgs {
     async fn run(&self, command: Command, output: &mut Output) -> Result<Exit, Failure> {
         if let Command::Context(command) = command {
             return commands::context::run(command, &self.connection.given(), output);

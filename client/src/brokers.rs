@@ -51,7 +51,7 @@ pub struct MoveTo {
 
 /// The response to a reassignment request.
 #[derive(Deserialize)]
-struct Planned {
+struct ReassignmentResponse {
     moves: Vec<PlannedMove>,
 }
 
@@ -85,7 +85,7 @@ impl Client {
         let wanted = serde_json::json!({ "dry_run": dry_run });
         let call =
             Call::new(Method::POST, "/v1/cluster/balance").json(&wanted).repeatable().timed();
-        let Planned { moves } = self.call(&call).await?.json()?;
+        let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 
@@ -128,7 +128,7 @@ impl Client {
     /// Starts moving partitions to other brokers. For a dry run, only returns the planned moves.
     pub async fn move_partitions(&self, plan: &MovePlan) -> Result<Vec<PlannedMove>, Error> {
         let call = Call::new(Method::POST, "/v1/moves").json(plan).repeatable().timed();
-        let Planned { moves } = self.call(&call).await?.json()?;
+        let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 
@@ -140,7 +140,7 @@ impl Client {
         let query = partition
             .map_or_else(String::new, |(topic, at)| format!("?topic={topic}&partition={at}"));
         let call = Call::new(Method::DELETE, format!("/v1/moves{query}"));
-        let Planned { moves } = self.call(&call).await?.json()?;
+        let ReassignmentResponse { moves } = self.call(&call).await?.json()?;
         Ok(moves)
     }
 

@@ -37,12 +37,12 @@ pub struct Call {
     first: Option<String>,
     /// The key that partitions use to deduplicate the records of this request.
     idempotency_key: Option<String>,
-    deadline: Deadline,
+    deadline: TimeoutForwarding,
 }
 
 /// Whether the client passes its timeout to the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Deadline {
+enum TimeoutForwarding {
     /// The broker applies its own timeout.
     Kept,
     /// The request carries the timeout in `timeout_ms`.
@@ -67,7 +67,7 @@ impl Call {
             if_last: None,
             first: None,
             idempotency_key: None,
-            deadline: Deadline::Kept,
+            deadline: TimeoutForwarding::Kept,
         }
     }
 
@@ -81,7 +81,7 @@ impl Call {
     /// Passes the client's timeout to the broker in `timeout_ms`. The broker times out slightly before the client, so
     /// that the client receives the broker's explanation of the failure.
     pub(super) fn timed(mut self) -> Self {
-        self.deadline = Deadline::Told;
+        self.deadline = TimeoutForwarding::Told;
         self
     }
 
@@ -129,7 +129,7 @@ impl Call {
     /// Returns the path and query. For a timed request, adds a `timeout_ms` derived from the client's timeout,
     /// `patience`.
     pub(super) fn target(&self, patience: Duration) -> String {
-        if self.deadline == Deadline::Kept {
+        if self.deadline == TimeoutForwarding::Kept {
             return self.target.clone();
         }
         let sign = if self.target.contains('?') { '&' } else { '?' };

@@ -14,20 +14,20 @@ pub(super) const KNOWN_FOR: Duration = Duration::from_mins(5);
 
 /// A cache of topic metadata. Clones share the same cache.
 #[derive(Debug, Clone)]
-pub(super) struct Leaders {
+pub(super) struct MetadataCache {
     client: Client,
-    topics: Arc<Mutex<HashMap<TopicName, Known>>>,
+    topics: Arc<Mutex<HashMap<TopicName, CachedTopic>>>,
 }
 
 /// The cached metadata of one topic.
 #[derive(Debug)]
-struct Known {
+struct CachedTopic {
     /// The `host:port` of each partition's leader, if known.
     leaders: Vec<Option<String>>,
     found: Instant,
 }
 
-impl Leaders {
+impl MetadataCache {
     /// Creates an empty cache.
     pub(super) fn new(client: Client) -> Self {
         Self { client, topics: Arc::default() }
@@ -47,7 +47,7 @@ impl Leaders {
         let leaders: Vec<Option<String>> =
             view.partitions.iter().map(|at| Some(address(at.leader?)?.http.clone())).collect();
         let partitions = count(&leaders);
-        self.topics().insert(topic.clone(), Known { leaders, found: Instant::now() });
+        self.topics().insert(topic.clone(), CachedTopic { leaders, found: Instant::now() });
         Ok(partitions)
     }
 
@@ -69,7 +69,7 @@ impl Leaders {
         }
     }
 
-    fn topics(&self) -> MutexGuard<'_, HashMap<TopicName, Known>> {
+    fn topics(&self) -> MutexGuard<'_, HashMap<TopicName, CachedTopic>> {
         self.topics.lock()
     }
 }

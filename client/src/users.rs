@@ -71,7 +71,7 @@ pub struct UserWanted {
 }
 
 #[derive(Deserialize)]
-struct TokenMade {
+struct CreateTokenResponse {
     token: String,
 }
 
@@ -86,7 +86,7 @@ struct Users {
 }
 
 #[derive(Deserialize)]
-struct Rules {
+struct AclListResponse {
     rules: Vec<AccessRule>,
 }
 
@@ -128,7 +128,7 @@ impl Client {
         let wanted = serde_json::json!({ "name": name, "expires_in_seconds": seconds });
         let path = format!("/v1/users/{}/tokens", segment(user));
         let made = self.call(&Call::new(Method::POST, path).json(&wanted)).await?;
-        made.json().map(|TokenMade { token }| token)
+        made.json().map(|CreateTokenResponse { token }| token)
     }
 
     /// Removes a token of a user.
@@ -145,7 +145,7 @@ impl Client {
 
     /// Lists all ACL entries.
     pub async fn access_rules(&self) -> Result<Vec<AccessRule>, Error> {
-        let Rules { rules } = self.call(&Call::get("/v1/acls")).await?.json()?;
+        let AclListResponse { rules } = self.call(&Call::get("/v1/acls")).await?.json()?;
         Ok(rules)
     }
 

@@ -15,9 +15,9 @@ const LINES_MAX: usize = 4;
 
 /// The leadership changes that have not been logged yet.
 #[derive(Debug, Default)]
-pub(crate) struct Announcer(Mutex<Vec<(String, Term)>>);
+pub(crate) struct LeadershipChangeLogger(Mutex<Vec<(String, Term)>>);
 
-impl Announcer {
+impl LeadershipChangeLogger {
     /// Records that this node became leader of `group`.
     pub(crate) fn leads(&self, group: &str, term: Term) {
         self.untold().push((group.to_owned(), term));
@@ -45,7 +45,11 @@ fn many(led: &[(String, Term)]) -> String {
 }
 
 /// Logs the collected leadership changes periodically until the node shuts down.
-pub(crate) async fn run(announcer: &Announcer, node: NodeId, closing: CancellationToken) {
+pub(crate) async fn run(
+    announcer: &LeadershipChangeLogger,
+    node: NodeId,
+    closing: CancellationToken,
+) {
     let mut rounds = interval(EVERY);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The live counters, updated by the node's groups.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct RaftCounters {
     pub(crate) heartbeats: Count,
     pub(crate) heartbeats_dropped: Count,
     pub(crate) elections: Count,
@@ -38,7 +38,7 @@ pub struct GroupCounters {
     pub transfers: u64,
 }
 
-impl Tally {
+impl RaftCounters {
     pub(crate) fn read(&self) -> GroupCounters {
         GroupCounters {
             heartbeats: self.heartbeats.get(),

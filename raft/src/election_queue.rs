@@ -18,7 +18,7 @@ pub(crate) const STANDING_MAX: usize = 128;
 
 /// A group that has had no recent contact with a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leaderless {
+pub(crate) struct LeaderlessGroup {
     pub(crate) group: GroupId,
     /// Whether this node is its preferred leader.
     pub(crate) is_ours: bool,
@@ -41,7 +41,11 @@ impl ElectionQueue {
     }
 
     /// Returns the groups that may campaign now: at most [`STANDING_MAX`] of those in `leaderless`.
-    pub(crate) fn admit(&mut self, leaderless: &[Leaderless], now: Instant) -> BTreeSet<GroupId> {
+    pub(crate) fn admit(
+        &mut self,
+        leaderless: &[LeaderlessGroup],
+        now: Instant,
+    ) -> BTreeSet<GroupId> {
         let all: BTreeSet<GroupId> = leaderless.iter().map(|waiting| waiting.group).collect();
         self.passed.retain(|group| all.contains(group));
         let (turn, passed) = (self.turn, &mut self.passed);
@@ -52,7 +56,7 @@ impl ElectionQueue {
             }
             !is_over && all.contains(group)
         });
-        let mut waiting: Vec<&Leaderless> =
+        let mut waiting: Vec<&LeaderlessGroup> =
             leaderless.iter().filter(|next| !self.standing.contains_key(&next.group)).collect();
         waiting.sort_by_key(|next| (self.passed.contains(&next.group), !next.is_ours, next.group));
         for next in waiting.into_iter().take(STANDING_MAX.saturating_sub(self.standing.len())) {
@@ -69,8 +73,8 @@ mod tests {
 
     const TURN: Duration = Duration::from_secs(2);
 
-    fn groups(ids: std::ops::Range<u64>) -> Vec<Leaderless> {
-        ids.map(|id| Leaderless { group: GroupId::new(id), is_ours: id % 3 == 0 }).collect()
+    fn groups(ids: std::ops::Range<u64>) -> Vec<LeaderlessGroup> {
+        ids.map(|id| LeaderlessGroup { group: GroupId::new(id), is_ours: id % 3 == 0 }).collect()
     }
 
     fn count(admitted: &BTreeSet<GroupId>) -> u64 {
@@ -101,7 +105,7 @@ mod tests {
         let mut queue = ElectionQueue::new(TURN);
         let (all, now) = (groups(0..1000), Instant::now());
         let first = queue.admit(&all, now);
-        let rest: Vec<Leaderless> =
+        let rest: Vec<LeaderlessGroup> =
             all.into_iter().filter(|waiting| !first.contains(&waiting.group)).collect();
         let second = queue.admit(&rest, now);
         assert_eq!(count(&second), MOST);

@@ -29,7 +29,7 @@ const UNREST_MAX: u32 = 3;
 
 /// The adaptive election timeout of one node.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct AdaptiveElectionTimeout {
     heartbeat: Duration,
     election_min: Duration,
     last_round: Option<Instant>,
@@ -41,7 +41,7 @@ pub(crate) struct Patience {
     unrest: u32,
 }
 
-impl Patience {
+impl AdaptiveElectionTimeout {
     pub(crate) fn new(heartbeat: Duration, election_min: Duration) -> Self {
         Self {
             heartbeat,
@@ -87,7 +87,7 @@ mod tests {
 
     /// Runs `rounds` rounds with `more` elections in each, and returns the resulting timeout.
     fn after(
-        patience: &mut Patience,
+        patience: &mut AdaptiveElectionTimeout,
         from: &mut Instant,
         rounds: u32,
         elections: &mut u64,
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_quiet_node_with_few_groups_waits_for_the_election_timeout() {
-        let mut patience = Patience::new(HEARTBEAT, ELECTION_MIN);
+        let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         assert_eq!(after(&mut patience, &mut now, 100, &mut elections, 0), ELECTION_MIN);
         assert_eq!(patience.silence(now, 1000, 0), ELECTION_MIN + Duration::from_millis(200));
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn time_in_which_this_node_did_not_run_is_no_silence() {
-        let mut patience = Patience::new(HEARTBEAT, ELECTION_MIN);
+        let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         after(&mut patience, &mut now, 1, &mut elections, 0);
         now += Duration::from_secs(2);
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn unrest_adds_patience_until_it_is_calm() {
-        let mut patience = Patience::new(HEARTBEAT, ELECTION_MIN);
+        let mut patience = AdaptiveElectionTimeout::new(HEARTBEAT, ELECTION_MIN);
         let (mut now, mut elections) = (Instant::now(), 0);
         assert_eq!(after(&mut patience, &mut now, 200, &mut elections, 1), ELECTION_MIN * 4);
         assert_eq!(after(&mut patience, &mut now, 200, &mut elections, 0), ELECTION_MIN);

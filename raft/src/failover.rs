@@ -66,12 +66,12 @@ pub(crate) async fn watch(
 }
 
 /// The detector for leaders whose nodes have stopped responding.
-pub(crate) struct Silences {
+pub(crate) struct LeaderFailureDetector {
     transport: Transport,
     tasks: TaskTracker,
 }
 
-impl Silences {
+impl LeaderFailureDetector {
     pub(crate) fn new(transport: Transport, tasks: TaskTracker) -> Self {
         Self { transport, tasks }
     }

@@ -33,11 +33,11 @@ pub struct StoredBy {
 
 /// The replication progress of a group's followers.
 #[derive(Debug, Default)]
-pub(crate) struct Followers(Mutex<Known>);
+pub(crate) struct Followers(Mutex<FollowersState>);
 
 /// The entries that a follower has acknowledged to the current leader.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AcknowledgedEntries {
     last: Option<Index>,
     /// The last index that the follower has lost and not yet recovered.
     lost: Option<Index>,
@@ -45,39 +45,39 @@ pub(crate) struct Acknowledged {
 
 /// A loss or recovery of acknowledged entries on a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setback {
+pub(crate) enum FollowerLogChange {
     /// The follower's log ends before an entry that it had acknowledged.
     Lost(Index),
     /// The follower has recovered all lost entries.
     Over,
 }
 
-impl Acknowledged {
+impl AcknowledgedEntries {
     /// Records that the follower has stored all entries up to `last`.
-    pub(crate) fn stored(&mut self, last: Index) -> Option<Setback> {
+    pub(crate) fn stored(&mut self, last: Index) -> Option<FollowerLogChange> {
         self.last = self.last.max(Some(last));
-        self.lost.take_if(|lost| *lost <= last).map(|_| Setback::Over)
+        self.lost.take_if(|lost| *lost <= last).map(|_| FollowerLogChange::Over)
     }
 
     /// Records that the follower rejected an append because it lacks the entry at `previous`.
-    pub(crate) fn lacks(&mut self, previous: Index) -> Option<Setback> {
+    pub(crate) fn lacks(&mut self, previous: Index) -> Option<FollowerLogChange> {
         let last = self.last.take_if(|last| previous <= *last)?;
         self.lost = Some(last);
-        Some(Setback::Lost(last))
+        Some(FollowerLogChange::Lost(last))
     }
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct FollowersState {
     /// The newest entry stored by any follower, and the follower that stored it first.
     newest: Option<(Position, NodeId)>,
     /// The follower that most recently lost acknowledged entries, and the last index it lost.
     setback: Option<(NodeId, Index)>,
-    observed: VecDeque<Observed>,
+    observed: VecDeque<ObservedEntry>,
 }
 
 #[derive(Debug)]
-struct Observed {
+struct ObservedEntry {
     index: Index,
     /// How many followers have yet to store it.
     missing: usize,
@@ -100,7 +100,7 @@ impl Followers {
         if entries.len() >= OBSERVED_MAX {
             entries.pop_front();
         }
-        entries.push_back(Observed { index, missing: followers, observer });
+        entries.push_back(ObservedEntry { index, missing: followers, observer });
     }
 
     /// Records that a follower has stored `entries`.
@@ -156,15 +156,15 @@ mod tests {
 
     #[test]
     fn a_follower_that_has_lost_what_it_acknowledged_is_told_of_until_it_has_it_again() {
-        let mut follower = Acknowledged::default();
+        let mut follower = AcknowledgedEntries::default();
         let index = Index::new;
         assert_eq!(follower.lacks(index(9)), None, "the leader is probing for the log end");
         assert_eq!(follower.stored(index(9)), None);
         assert_eq!(follower.lacks(index(10)), None, "this entry was never acknowledged");
-        assert_eq!(follower.lacks(index(9)), Some(Setback::Lost(index(9))));
+        assert_eq!(follower.lacks(index(9)), Some(FollowerLogChange::Lost(index(9))));
         assert_eq!(follower.lacks(index(4)), None, "a loss is reported only once");
         assert_eq!(follower.stored(index(8)), None);
-        assert_eq!(follower.stored(index(9)), Some(Setback::Over));
+        assert_eq!(follower.stored(index(9)), Some(FollowerLogChange::Over));
         assert_eq!(follower.stored(index(10)), None);
     }
 

@@ -1,8 +1,10 @@
 //! Entry points for the fuzzer (`fuzz`): decoders for messages and stored values whose types are private.
 
-use crate::adapter::codec::{Marker, decode_append, decode_reply, encode_append, encode_reply};
+use crate::adapter::codec::{
+    SnapshotMarker, decode_append, decode_reply, encode_append, encode_reply,
+};
 use crate::adapter::config::{Membership, Types, Vote};
-use crate::quiescence::Claim;
+use crate::quiescence::QuiescenceClaim;
 use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
@@ -20,13 +22,13 @@ pub const MESSAGES: &[(&str, Reread)] = &[
     ("append entries", |bytes| Ok(encode_append(decode_append(bytes)?).concat())),
     ("vote request", value::<VoteRequest<Types>>),
     ("transfer of leadership", value::<TransferLeaderRequest<Types>>),
-    ("marker", value::<Marker>),
+    ("marker", value::<SnapshotMarker>),
     ("append reply", reply::<AppendEntriesResponse<Types>>),
     ("vote reply", reply::<VoteResponse<Types>>),
     ("marker reply", reply::<SnapshotResponse<Types>>),
     ("stored vote", value::<Vote>),
     ("stored membership", value::<Membership>),
-    ("claims", value::<Vec<Claim>>),
+    ("claims", value::<Vec<QuiescenceClaim>>),
     ("claims reply", reply::<Vec<bool>>),
 ];
 

@@ -3,17 +3,17 @@
 use crate::adapter::handle::RaftHandle;
 use crate::adapter::log_store::blocking;
 use crate::adapter::replica::Replica;
-use crate::announcer::Announcer;
-use crate::counters::Tally;
+use crate::announcer::LeadershipChangeLogger;
+use crate::counters::RaftCounters;
 use crate::heartbeat::{Heartbeat, beat, wake};
-use crate::loss::Loss;
+use crate::loss::LostEntries;
 use crate::merge::Merger;
 use crate::proposal::{
     Ordered, Payload, Proposal, ProposalBudget, ProposalProgress, leading_term, propose,
     propose_sequence,
 };
 use crate::quiescence::Quiescence;
-use crate::throttle::CatchUpPaces;
+use crate::throttle::CatchUpRateLimiters;
 use crate::{Member, NodeId, NotAppended, Outcome, ReadRefused, Role, Timing, Watermark};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -116,10 +116,10 @@ pub(crate) struct Inner {
     pub(crate) merger: Merger,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) quiescence: Quiescence,
-    pub(crate) loss: Loss,
-    pub(crate) tally: Arc<Tally>,
-    pub(crate) announcer: Arc<Announcer>,
-    pub(crate) paces: Arc<CatchUpPaces>,
+    pub(crate) loss: LostEntries,
+    pub(crate) tally: Arc<RaftCounters>,
+    pub(crate) announcer: Arc<LeadershipChangeLogger>,
+    pub(crate) paces: Arc<CatchUpRateLimiters>,
     /// The node's task tracker; the node waits for these tasks when it shuts down.
     pub(crate) tasks: TaskTracker,
     pub(crate) closing: CancellationToken,

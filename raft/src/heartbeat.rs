@@ -14,12 +14,12 @@
 //! `election_max`, so one heartbeat may be lost or late without causing an election. Safety does not depend on any of
 //! this.
 
-use crate::counters::Tally;
-use crate::election_queue::{ElectionQueue, Leaderless};
-use crate::election_timeout::Patience;
-use crate::failover::Silences;
+use crate::counters::RaftCounters;
+use crate::election_queue::{ElectionQueue, LeaderlessGroup};
+use crate::election_timeout::AdaptiveElectionTimeout;
+use crate::failover::LeaderFailureDetector;
 use crate::group::Inner;
-use crate::quiescence::Claims;
+use crate::quiescence::QuiescenceClaims;
 use crate::transport::Transport;
 use crate::{Group, Role, Timing};
 use futures::future::FutureExt;
@@ -40,10 +40,10 @@ const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The heartbeat and election timer state of one group.
 #[derive(Debug, Default)]
-pub(crate) struct Heartbeat(Mutex<Signs>);
+pub(crate) struct Heartbeat(Mutex<ElectionTimerState>);
 
 #[derive(Debug, Default)]
-struct Signs {
+struct ElectionTimerState {
     /// The time of the last contact with the leader.
     heard: Option<Instant>,
     /// The time until which this replica of a new group defers to the preferred leader.
@@ -64,7 +64,7 @@ struct Signs {
 
 /// The action that a group takes in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Act {
+enum HeartbeatAction {
     Beat,
     Rest,
     RunClock,
@@ -75,7 +75,7 @@ impl Heartbeat {
     /// loses it.
     pub(crate) fn waiting(time: Duration) -> Self {
         let waits_until = Some(Instant::now() + time);
-        Self(Mutex::new(Signs { waits_until, ..Signs::default() }))
+        Self(Mutex::new(ElectionTimerState { waits_until, ..ElectionTimerState::default() }))
     }
 
     /// Records a message from a leader that this replica accepted.
@@ -136,15 +136,17 @@ impl Heartbeat {
         !signs.clock_runs && signs.confirmed > Some(moment)
     }
 
-    fn act(&self, role: Role, is_turn: bool, since: Instant) -> Act {
+    fn act(&self, role: Role, is_turn: bool, since: Instant) -> HeartbeatAction {
         let signs = self.signs();
         match role {
-            Role::Leading { .. } | Role::Taking { .. } if is_turn => Act::Beat,
-            Role::Leading { .. } | Role::Taking { .. } => Act::Rest,
+            Role::Leading { .. } | Role::Taking { .. } if is_turn => HeartbeatAction::Beat,
+            Role::Leading { .. } | Role::Taking { .. } => HeartbeatAction::Rest,
             Role::Following { .. } | Role::Electing { .. } => match signs.heard {
-                Some(heard) if heard >= since => Act::Rest,
-                None if signs.waits_until.is_some_and(|until| until > Instant::now()) => Act::Rest,
-                Some(_) | None => Act::RunClock,
+                Some(heard) if heard >= since => HeartbeatAction::Rest,
+                None if signs.waits_until.is_some_and(|until| until > Instant::now()) => {
+                    HeartbeatAction::Rest
+                }
+                Some(_) | None => HeartbeatAction::RunClock,
             },
         }
     }
@@ -162,7 +164,7 @@ impl Heartbeat {
         }
     }
 
-    fn signs(&self) -> std::sync::MutexGuard<'_, Signs> {
+    fn signs(&self) -> std::sync::MutexGuard<'_, ElectionTimerState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
@@ -199,18 +201,18 @@ fn rounds_at_rest(timing: Timing) -> u64 {
 pub(crate) async fn run(
     groups: impl Fn() -> Vec<Group>,
     timing: Timing,
-    tally: Arc<Tally>,
+    tally: Arc<RaftCounters>,
     (transport, tasks): (Transport, TaskTracker),
     closing: CancellationToken,
 ) {
-    let silences = Silences::new(transport.clone(), tasks.clone());
-    let mut claims = Claims::new(transport, tasks);
+    let silences = LeaderFailureDetector::new(transport.clone(), tasks.clone());
+    let mut claims = QuiescenceClaims::new(transport, tasks);
     let mut rounds = interval(timing.heartbeat);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let at_rest = rounds_at_rest(timing);
     // Long enough to repeat an election after a split vote.
     let mut queue = ElectionQueue::new(timing.election_max * 2);
-    let mut patience = Patience::new(timing.heartbeat, timing.election_min);
+    let mut patience = AdaptiveElectionTimeout::new(timing.heartbeat, timing.election_min);
     for round in 0.. {
         let now = tokio::select! {
             () = closing.cancelled() => return,
@@ -237,14 +239,14 @@ pub(crate) async fn run(
             silences.look(&group, silence, now + timing.heartbeat);
             let act = heartbeat.act(group.role(), is_turn, since);
             // openraft waits equally long after a heartbeat, but it does not see claims, so apply the delay here.
-            if act == Act::RunClock
+            if act == HeartbeatAction::RunClock
                 && !heartbeat.has_confirmed_within(timing.election_max + timing.election_min)
             {
                 silent.push(group);
                 continue;
             }
             run_clock(&group.inner, false);
-            if act == Act::Beat && !claims.stand_in_for(&group, now) {
+            if act == HeartbeatAction::Beat && !claims.stand_in_for(&group, now) {
                 heartbeat.settle(replica.watermark.borrow().applied, now);
                 beat(&group.inner);
             }
@@ -257,8 +259,8 @@ pub(crate) async fn run(
 /// Runs the election timers of the leaderless groups that the election queue admits.
 fn run_clocks(silent: &[Group], queue: &mut ElectionQueue, now: Instant) {
     let waiting =
-        |group: &Group| Leaderless { group: group.id(), is_ours: group.inner.is_preferred };
-    let waiting: Vec<Leaderless> = silent.iter().map(waiting).collect();
+        |group: &Group| LeaderlessGroup { group: group.id(), is_ours: group.inner.is_preferred };
+    let waiting: Vec<LeaderlessGroup> = silent.iter().map(waiting).collect();
     let standing = queue.admit(&waiting, now);
     for group in silent {
         run_clock(&group.inner, standing.contains(&group.id()));
@@ -296,8 +298,8 @@ mod tests {
     fn a_leader_beats_in_its_turn() {
         let (heartbeat, now) = (Heartbeat::default(), Instant::now());
         for role in [LEADS, Role::Taking { term: TERM }] {
-            assert_eq!(heartbeat.act(role, false, now), Act::Rest);
-            assert_eq!(heartbeat.act(role, true, now), Act::Beat);
+            assert_eq!(heartbeat.act(role, false, now), HeartbeatAction::Rest);
+            assert_eq!(heartbeat.act(role, true, now), HeartbeatAction::Beat);
         }
     }
 
@@ -306,24 +308,28 @@ mod tests {
         let heartbeat = Heartbeat::default();
         let before = Instant::now();
         for role in [FOLLOWS, Role::Electing { term: TERM }] {
-            assert_eq!(heartbeat.act(role, true, before), Act::RunClock);
+            assert_eq!(heartbeat.act(role, true, before), HeartbeatAction::RunClock);
         }
         heartbeat.hear();
-        assert_eq!(heartbeat.act(FOLLOWS, true, before), Act::Rest);
+        assert_eq!(heartbeat.act(FOLLOWS, true, before), HeartbeatAction::Rest);
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(heartbeat.act(FOLLOWS, true, later), Act::RunClock);
+        assert_eq!(heartbeat.act(FOLLOWS, true, later), HeartbeatAction::RunClock);
     }
 
     #[test]
     fn a_replica_of_a_new_group_leaves_it_to_the_preferred_leader_for_a_while() {
         let now = Instant::now();
         let act = |heartbeat: &Heartbeat| heartbeat.act(FOLLOWS, true, now);
-        assert_eq!(act(&Heartbeat::waiting(Duration::ZERO)), Act::RunClock);
+        assert_eq!(act(&Heartbeat::waiting(Duration::ZERO)), HeartbeatAction::RunClock);
         let waiting = Heartbeat::waiting(Duration::from_hours(1));
-        assert_eq!(act(&waiting), Act::Rest);
+        assert_eq!(act(&waiting), HeartbeatAction::Rest);
         waiting.hear();
         let later = Instant::now() + Duration::from_millis(1);
-        assert_eq!(waiting.act(FOLLOWS, true, later), Act::RunClock, "the group lost its leader");
+        assert_eq!(
+            waiting.act(FOLLOWS, true, later),
+            HeartbeatAction::RunClock,
+            "the group lost its leader"
+        );
     }
 
     #[test]

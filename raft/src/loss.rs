@@ -16,10 +16,10 @@ use storage::{Index, Log, Position};
 
 /// The committed entries that a log has lost and not yet recovered.
 #[derive(Debug, Default)]
-pub(crate) struct Loss(Mutex<Standing>);
+pub(crate) struct LostEntries(Mutex<LogLossState>);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Standing {
+enum LogLossState {
     #[default]
     None,
     /// The entries from `from` through `committed` are missing.
@@ -28,36 +28,36 @@ enum Standing {
     Replaced { from: Index, committed: Position },
 }
 
-impl Loss {
+impl LostEntries {
     /// Compares a newly opened log with its recorded commit position.
     pub(crate) fn of(log: &Log) -> std::io::Result<Self> {
         let next = log.state().last.map_or(Index::ZERO, |last| last.index.next());
         let standing = match log.noted_committed()? {
             Some(committed) if committed.index >= next => {
-                Standing::Missing { from: next, committed }
+                LogLossState::Missing { from: next, committed }
             }
-            Some(_) | None => Standing::None,
+            Some(_) | None => LogLossState::None,
         };
         Ok(Self(Mutex::new(standing)))
     }
 
     /// Returns whether entries are missing that may still be recovered.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(*self.standing(), Standing::Missing { .. })
+        matches!(*self.standing(), LogLossState::Missing { .. })
     }
 
     /// Checks whether the missing entries were recovered or replaced, once `applied` has reached them.
     pub(crate) fn look(&self, group: &Inner, applied: Option<Index>) {
-        let Standing::Missing { from, committed } = *self.standing() else { return };
+        let LogLossState::Missing { from, committed } = *self.standing() else { return };
         if applied < Some(committed.index) {
             return;
         }
         let Some(is_back) = has_again(&group.log, committed) else { return };
         if is_back {
             tracing::info!(group = %group.id, "{} has recovered its lost log entries", group.name);
-            *self.standing() = Standing::None;
+            *self.standing() = LogLossState::None;
         } else {
-            *self.standing() = Standing::Replaced { from, committed };
+            *self.standing() = LogLossState::Replaced { from, committed };
             if let Some(why) = self.told() {
                 tracing::error!(group = %group.id, "{}: {why}", group.name);
             }
@@ -67,20 +67,20 @@ impl Loss {
     /// Describes the loss for health reports and log messages.
     pub(crate) fn told(&self) -> Option<String> {
         match *self.standing() {
-            Standing::None => None,
-            Standing::Missing { from, committed } => Some(format!(
+            LogLossState::None => None,
+            LogLossState::Missing { from, committed } => Some(format!(
                 "its log ended before entry {from}, although entries up to {} were committed; \
                  waiting to recover them from another replica",
                 committed.index
             )),
-            Standing::Replaced { from, committed } => Some(format!(
+            LogLossState::Replaced { from, committed } => Some(format!(
                 "committed entries {from} to {} are lost: they were replaced by other entries",
                 committed.index
             )),
         }
     }
 
-    fn standing(&self) -> MutexGuard<'_, Standing> {
+    fn standing(&self) -> MutexGuard<'_, LogLossState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }

@@ -59,7 +59,7 @@ pub enum Step {
 
 /// The current membership of a group according to its log.
 #[derive(Debug, Clone, Default)]
-struct Present {
+struct CurrentMembership {
     members: Membership,
     /// The new voter set during joint consensus.
     next: Option<BTreeSet<Member>>,
@@ -91,8 +91,13 @@ impl Membership {
 }
 
 /// Implements the table in the module documentation. `caught_up` lists the in-sync followers.
-fn next_step(present: &Present, wanted: &Membership, us: Member, caught_up: &[Member]) -> Step {
-    let Present { members, next, is_committed } = present;
+fn next_step(
+    present: &CurrentMembership,
+    wanted: &Membership,
+    us: Member,
+    caught_up: &[Member],
+) -> Step {
+    let CurrentMembership { members, next, is_committed } = present;
     if let Some(next) = next {
         return if planted!(JointStays) { Step::Done } else { Step::Conclude(next.clone()) };
     }
@@ -210,7 +215,7 @@ impl Group {
     }
 
     /// Returns the newest membership in the log and its log id.
-    fn present(&self) -> (Present, Option<config::LogId>) {
+    fn present(&self) -> (CurrentMembership, Option<config::LogId>) {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let stored = &metrics.membership_config;
@@ -221,7 +226,7 @@ impl Group {
             [_, .., newest] => Some(members(newest)),
             [] | [_] => None,
         };
-        let present = Present {
+        let present = CurrentMembership {
             members: Membership::of(membership),
             next,
             is_committed: at <= metrics.local_committed,
@@ -244,15 +249,16 @@ mod tests {
         Membership { voters: set(voters), learners: set(learners) }
     }
 
-    fn present(voters: &[u64], learners: &[u64]) -> Present {
-        Present { members: membership(voters, learners), next: None, is_committed: true }
+    fn present(voters: &[u64], learners: &[u64]) -> CurrentMembership {
+        CurrentMembership { members: membership(voters, learners), next: None, is_committed: true }
     }
 
     #[test]
     fn each_step_follows_from_what_the_group_has() {
         let member = |id| Member::founder(NodeId(id));
-        let joint = Present { next: Some(set(&[1, 2, 4])), ..present(&[1, 2, 3, 4], &[]) };
-        let uncommitted = Present { is_committed: false, ..present(&[1, 2, 4], &[]) };
+        let joint =
+            CurrentMembership { next: Some(set(&[1, 2, 4])), ..present(&[1, 2, 3, 4], &[]) };
+        let uncommitted = CurrentMembership { is_committed: false, ..present(&[1, 2, 4], &[]) };
         for (present, wanted, caught_up, expected) in [
             (
                 present(&[1, 2, 3], &[]),
@@ -350,7 +356,8 @@ mod tests {
     fn a_leader_that_has_left_its_group_changes_nothing_more() {
         let [left, stays] = [1, 2].map(|node| Member::founder(NodeId(node)));
         let members = Membership::of_voters([stays]);
-        let present = Present { members: members.clone(), next: None, is_committed: true };
+        let present =
+            CurrentMembership { members: members.clone(), next: None, is_committed: true };
         assert_eq!(next_step(&present, &members, left, &[stays]), Step::Done);
         let again = Membership::of_voters([left, stays]);
         assert_eq!(next_step(&present, &again, left, &[stays]), Step::Settle);

@@ -7,18 +7,18 @@ use crate::adapter::machine::{Raft, StateMachine};
 use crate::adapter::network::Network;
 use crate::adapter::replica::Replica;
 use crate::adapter::service::{refuse, serve};
-use crate::announcer::{self, Announcer};
-use crate::counters::{GroupCounters, Tally};
+use crate::announcer::{self, LeadershipChangeLogger};
+use crate::counters::{GroupCounters, RaftCounters};
 use crate::failover;
 use crate::group::Inner as GroupInner;
 use crate::heartbeat::{self, Heartbeat};
-use crate::loss::Loss;
+use crate::loss::LostEntries;
 use crate::merge::Merger;
 use crate::offline::{found, take_over};
 use crate::proposal::ProposalBudget;
 use crate::quiescence::{self, Quiescence};
 use crate::supervisor::{START_AFTER, supervise};
-use crate::throttle::CatchUpPaces;
+use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{
     Answer, ClusterSecret, Endpoint, Handler, Hello, Lane, Limits, PeerTls, Request, SIGN_OF_LIFE,
     Transport, TransportOptions,
@@ -93,9 +93,9 @@ struct Inner {
     transport: Transport,
     registry: Arc<GroupRegistry>,
     room: ProposalBudget,
-    tally: Arc<Tally>,
-    announcer: Arc<Announcer>,
-    paces: Arc<CatchUpPaces>,
+    tally: Arc<RaftCounters>,
+    announcer: Arc<LeadershipChangeLogger>,
+    paces: Arc<CatchUpRateLimiters>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
@@ -109,12 +109,12 @@ struct GroupRegistry {
     /// Groups that could not be opened.
     unopened: Mutex<BTreeMap<GroupId, (String, Option<Fault>)>>,
     /// Per-group locks that serialize opening and removal. A lock is freed when no task uses it.
-    turns: Mutex<BTreeMap<GroupId, Weak<Turn>>>,
+    turns: Mutex<BTreeMap<GroupId, Weak<GroupLifecycleLock>>>,
     upper: Arc<dyn Handler>,
 }
 
 /// The lock for opening or removing one group.
-type Turn = tokio::sync::Mutex<()>;
+type GroupLifecycleLock = tokio::sync::Mutex<()>;
 
 impl GroupRegistry {
     /// Acquires the lock for opening or removing a group, so that a log never has two cores.
@@ -124,7 +124,7 @@ impl GroupRegistry {
             turns.retain(|_, turn| turn.strong_count() > 0);
             let known = turns.get(&id).and_then(Weak::upgrade);
             known.unwrap_or_else(|| {
-                let turn = Arc::new(Turn::new(()));
+                let turn = Arc::new(GroupLifecycleLock::new(()));
                 turns.insert(id, Arc::downgrade(&turn));
                 turn
             })
@@ -218,7 +218,7 @@ impl Node {
         let node = Self {
             inner: Arc::new(Inner {
                 room: ProposalBudget::new(options.proposal_bytes_max),
-                paces: Arc::new(CatchUpPaces::new(options.catch_up_bytes_per_second)),
+                paces: Arc::new(CatchUpRateLimiters::new(options.catch_up_bytes_per_second)),
                 options,
                 transport,
                 registry,
@@ -312,7 +312,7 @@ impl Node {
             let is_new = founds && found(&log, &founders)?;
             let replica = Arc::new(Replica::new(log));
             // Check for lost entries before openraft overwrites the recorded commit position.
-            let loss = Loss::of(&replica.log)?;
+            let loss = LostEntries::of(&replica.log)?;
             let machine = StateMachine::recover(&replica, machine)?;
             Ok((replica, machine, loss, is_new))
         })

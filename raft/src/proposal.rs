@@ -1,14 +1,15 @@
 //! The path of a proposal from its proposer to the log and back. See `outcome` for the meaning of each result.
 
-use crate::adapter::config::{Answer, Data, Types};
+use crate::adapter::config::{ApplyResult, ProposedData, Types};
 use crate::adapter::machine::trim_payload;
 use crate::adapter::ticket::{
-    Completion, Early, Held, Place, ProposalObserver, Ticket, Timeline, Turn,
+    AppendLockGuard, AssignedPosition, Completion, EarlyAckStage, ProposalObserver,
+    ProposalResources, ProposalTracker, Timeline,
 };
 use crate::followers::FollowerObserver;
 use crate::group::Inner;
 use crate::heartbeat::beat;
-use crate::merge::Small;
+use crate::merge::MergeableProposal;
 use crate::{Acks, Appended, GroupHealth, Member, NodeId, NotAppended, Outcome, Role};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -88,7 +89,7 @@ pub struct Ordered {
 pub struct ProposalProgress {
     followers: Option<Arc<dyn FollowerObserver>>,
     /// The ticket of the latest attempt.
-    ticket: Mutex<Option<Arc<Ticket>>>,
+    ticket: Mutex<Option<Arc<ProposalTracker>>>,
     /// The progress of the merge that the proposal joined, used until the proposal has its own ticket.
     merge: OnceLock<Arc<Self>>,
 }
@@ -113,7 +114,7 @@ impl ProposalProgress {
         self.merge.get_or_init(|| Arc::clone(merge));
     }
 
-    fn begin(&self, ticket: Ticket) -> Arc<Ticket> {
+    fn begin(&self, ticket: ProposalTracker) -> Arc<ProposalTracker> {
         let ticket = Arc::new(ticket.with_followers(self.followers.clone()));
         *self.ticket.lock().expect("nothing panics under this lock") = Some(Arc::clone(&ticket));
         ticket
@@ -141,34 +142,38 @@ impl ProposalBudget {
     }
 
     /// Reserves `len` bytes, waiting briefly if necessary. A proposal larger than the whole budget reserves all of it.
-    async fn take(&self, len: usize, deadline: Instant) -> Result<OwnedSemaphorePermit, Refused> {
+    async fn take(
+        &self,
+        len: usize,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, ProposalRejection> {
         let len = u32::try_from(len).unwrap_or(u32::MAX).min(self.bytes_max);
         let until = deadline.min(Instant::now() + BUSY_AFTER);
         match timeout_at(until, Arc::clone(&self.bytes).acquire_many_owned(len)).await {
             Ok(Ok(permit)) => Ok(permit),
-            Ok(Err(_closed)) => Err(Refused(NotAppended::ShuttingDown)),
-            Err(_elapsed) => Err(Refused(NotAppended::Busy)),
+            Ok(Err(_closed)) => Err(ProposalRejection(NotAppended::ShuttingDown)),
+            Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
         }
     }
 }
 
 /// A rejection after which the proposal is definitely not in the log.
-struct Refused(NotAppended);
+struct ProposalRejection(NotAppended);
 
-impl From<Refused> for Outcome {
-    fn from(Refused(why): Refused) -> Self {
+impl From<ProposalRejection> for Outcome {
+    fn from(ProposalRejection(why): ProposalRejection) -> Self {
         Self::NotAppended(why)
     }
 }
 
 /// The result of one attempt to submit a proposal to openraft.
-enum Ended {
+enum SubmitOutcome {
     For(Outcome),
     /// The lease had expired. The proposal's resources are returned for another attempt.
-    LeaseStale(Held),
+    LeaseStale(ProposalResources),
 }
 
-type Ending = (ClientWriteResult<Types>, Held);
+type ProposalCompletion = (ClientWriteResult<Types>, ProposalResources);
 
 /// Proposes an entry and returns its outcome by `deadline`.
 pub(crate) async fn propose(
@@ -180,7 +185,7 @@ pub(crate) async fn propose(
 ) -> Outcome {
     // Observers track whole entries, so a proposal with an observer is never merged.
     let is_observed = ordered.is_some() || progress.followers.is_some();
-    match Small::of(&proposal, deadline).filter(|_| !is_observed) {
+    match MergeableProposal::of(&proposal, deadline).filter(|_| !is_observed) {
         Some(small) => small.propose(group, progress).await,
         None => propose_alone(group, proposal, ordered, deadline, progress).await,
     }
@@ -196,18 +201,18 @@ pub(crate) async fn propose_alone(
 ) -> Outcome {
     let Proposal { payload, acks, expected_end, .. } = proposal;
     let (kind, payload) = payload.into_entry();
-    let write = Write { kind, payload, acks, progress };
+    let write = PreparedProposal { kind, payload, acks, progress };
     let admitted = match admit(group, &write, expected_end, deadline).await {
         Ok(admitted) => admitted,
         Err(refused) => return refused.into(),
     };
-    let Admitted { term, bytes, turn } = admitted;
+    let AdmittedProposal { term, bytes, turn } = admitted;
     let observer = match ordered {
         Some(ordered) if ordered.term != term => return not_leader(None).into(),
         Some(ordered) => Some(ordered.observer),
         None => None,
     };
-    append(group, write, term, Held { bytes, turn, observer }, deadline).await
+    append(group, write, term, ProposalResources { bytes, turn, observer }, deadline).await
 }
 
 /// Submits a batch to the core without retrying. It must be admitted by `admit_by`, and its commit is awaited until
@@ -219,20 +224,22 @@ pub(crate) async fn propose_once(
     progress: &ProposalProgress,
 ) -> Outcome {
     let (kind, payload) = Payload::Batch(batch).into_entry();
-    let write = Write { kind, payload, acks: Acks::Quorum, progress };
-    let Admitted { term, bytes, turn } = match admit(group, &write, None, admit_by).await {
+    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
+    let AdmittedProposal { term, bytes, turn } = match admit(group, &write, None, admit_by).await {
         Ok(admitted) => admitted,
         Err(refused) => return refused.into(),
     };
     group.quiescence.end();
-    match attempt(group, &write, term, Held { bytes, turn, observer: None }, deadline).await {
-        Ended::For(outcome) => outcome,
-        Ended::LeaseStale(_) => not_leader(None).into(),
+    match attempt(group, &write, term, ProposalResources { bytes, turn, observer: None }, deadline)
+        .await
+    {
+        SubmitOutcome::For(outcome) => outcome,
+        SubmitOutcome::LeaseStale(_) => not_leader(None).into(),
     }
 }
 
 /// A proposal in the form in which it is written to the log.
-struct Write<'a> {
+struct PreparedProposal<'a> {
     kind: EntryKind,
     payload: Bytes,
     acks: Acks,
@@ -240,23 +247,23 @@ struct Write<'a> {
 }
 
 /// The term and resources of a proposal that has passed admission.
-struct Admitted {
+struct AdmittedProposal {
     term: Term,
     bytes: OwnedSemaphorePermit,
-    turn: Option<Turn>,
+    turn: Option<AppendLockGuard>,
 }
 
 /// Performs all checks and reservations that precede submission to the core. Any failure here is definite.
 async fn admit(
     group: &Arc<Inner>,
-    write: &Write<'_>,
+    write: &PreparedProposal<'_>,
     expected_end: Option<Offset>,
     deadline: Instant,
-) -> Result<Admitted, Refused> {
+) -> Result<AdmittedProposal, ProposalRejection> {
     leading(group, deadline).await?;
     let bytes = group.room.take(write.payload.len(), deadline).await?;
     let turn = match (write.kind, expected_end) {
-        (_, Some(_)) => Some(Turn::Alone(alone(group, deadline).await?)),
+        (_, Some(_)) => Some(AppendLockGuard::Alone(alone(group, deadline).await?)),
         (EntryKind::Data, None) => Some(shared(group, deadline).await?),
         (_, None) => None,
     };
@@ -266,7 +273,7 @@ async fn admit(
     if let Some(expected) = expected_end {
         ends_at(group, expected)?;
     }
-    Ok(Admitted { term, bytes, turn })
+    Ok(AdmittedProposal { term, bytes, turn })
 }
 
 /// Returns the term in which this replica is leader. Waits while it is elected but not ready to serve.
@@ -274,15 +281,15 @@ pub(crate) async fn leading_term(
     group: &Arc<Inner>,
     deadline: Instant,
 ) -> Result<Term, NotAppended> {
-    leading(group, deadline).await.map_err(|Refused(why)| why)
+    leading(group, deadline).await.map_err(|ProposalRejection(why)| why)
 }
 
-async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, Refused> {
+async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, ProposalRejection> {
     if let GroupHealth::Broken(why) = group.health() {
-        return Err(Refused(NotAppended::Broken(why)));
+        return Err(ProposalRejection(NotAppended::Broken(why)));
     }
     if group.closing.is_cancelled() {
-        return Err(Refused(NotAppended::ShuttingDown));
+        return Err(ProposalRejection(NotAppended::ShuttingDown));
     }
     if let Role::Leading { term } = *group.role.borrow() {
         return Ok(term);
@@ -291,7 +298,7 @@ async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, Refused>
     let settled = roles.wait_for(|role| !matches!(role, Role::Taking { .. }));
     let role = match timeout_at(deadline, settled).await {
         Ok(Ok(role)) => *role,
-        Ok(Err(_)) => return Err(Refused(NotAppended::ShuttingDown)),
+        Ok(Err(_)) => return Err(ProposalRejection(NotAppended::ShuttingDown)),
         Err(_elapsed) => return Err(not_leader(None)),
     };
     match role {
@@ -301,14 +308,17 @@ async fn leading(group: &Arc<Inner>, deadline: Instant) -> Result<Term, Refused>
     }
 }
 
-fn not_leader(leader: Option<NodeId>) -> Refused {
-    Refused(NotAppended::NotLeader { leader })
+fn not_leader(leader: Option<NodeId>) -> ProposalRejection {
+    ProposalRejection(NotAppended::NotLeader { leader })
 }
 
-async fn shared(group: &Arc<Inner>, deadline: Instant) -> Result<Turn, Refused> {
+async fn shared(
+    group: &Arc<Inner>,
+    deadline: Instant,
+) -> Result<AppendLockGuard, ProposalRejection> {
     match timeout_at(deadline, Arc::clone(&group.turns).read_owned()).await {
-        Ok(turn) => Ok(Turn::Shared(turn)),
-        Err(_elapsed) => Err(Refused(NotAppended::Busy)),
+        Ok(turn) => Ok(AppendLockGuard::Shared(turn)),
+        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
     }
 }
 
@@ -316,10 +326,10 @@ async fn shared(group: &Arc<Inner>, deadline: Instant) -> Result<Turn, Refused> 
 async fn alone(
     group: &Arc<Inner>,
     deadline: Instant,
-) -> Result<OwnedRwLockWriteGuard<()>, Refused> {
+) -> Result<OwnedRwLockWriteGuard<()>, ProposalRejection> {
     match timeout_at(deadline, Arc::clone(&group.turns).write_owned()).await {
         Ok(turn) => Ok(turn),
-        Err(_elapsed) => Err(Refused(NotAppended::Busy)),
+        Err(_elapsed) => Err(ProposalRejection(NotAppended::Busy)),
     }
 }
 
@@ -342,12 +352,12 @@ pub(crate) async fn propose_sequence(
     };
     let (turn, term) = match admitted.await {
         Ok(admitted) => admitted,
-        Err(Refused(why)) => return Outcome::NotAppended(why),
+        Err(ProposalRejection(why)) => return Outcome::NotAppended(why),
     };
-    let mut ends = SequenceEnds::default();
+    let mut ends = SequenceOutcomes::default();
     let mut running = FuturesUnordered::new();
     for batch in batches {
-        let (observer, placed) = HeardPlaced::new();
+        let (observer, placed) = AppendNotifier::new();
         running.push(append_next(group, batch, (term, Arc::clone(&turn)), observer, deadline));
         // The next batch may be proposed only once this one is in the log. Keep polling earlier batches so that they
         // release their budget.
@@ -377,31 +387,31 @@ async fn append_next(
     group: &Arc<Inner>,
     batch: RecordBatch,
     (term, turn): (Term, Arc<OwnedRwLockWriteGuard<()>>),
-    observer: HeardPlaced,
+    observer: AppendNotifier,
     deadline: Instant,
 ) -> Outcome {
     let progress = &ProposalProgress::default();
     let (kind, payload) = (EntryKind::Data, batch.into_bytes());
-    let write = Write { kind, payload, acks: Acks::Quorum, progress };
+    let write = PreparedProposal { kind, payload, acks: Acks::Quorum, progress };
     let bytes = match group.room.take(write.payload.len(), deadline).await {
         Ok(bytes) => bytes,
         Err(refused) => return refused.into(),
     };
     let observer: Option<Arc<dyn ProposalObserver>> = Some(Arc::new(observer));
-    let held = Held { bytes, turn: Some(Turn::Together(turn)), observer };
+    let held = ProposalResources { bytes, turn: Some(AppendLockGuard::Together(turn)), observer };
     append(group, write, term, held, deadline).await
 }
 
 /// The combined outcomes of the batches of a sequence.
 #[derive(Default)]
-struct SequenceEnds {
+struct SequenceOutcomes {
     /// The last batch that was appended.
     last: Option<Appended>,
     /// The first outcome that was a failure or unknown.
     failed: Option<Outcome>,
 }
 
-impl SequenceEnds {
+impl SequenceOutcomes {
     fn note(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Appended(at) => {
@@ -418,16 +428,16 @@ impl SequenceEnds {
 }
 
 /// An observer that signals when a proposal has been placed in the log.
-struct HeardPlaced(Mutex<Option<oneshot::Sender<()>>>);
+struct AppendNotifier(Mutex<Option<oneshot::Sender<()>>>);
 
-impl HeardPlaced {
+impl AppendNotifier {
     fn new() -> (Self, oneshot::Receiver<()>) {
         let (tell, heard) = oneshot::channel();
         (Self(Mutex::new(Some(tell))), heard)
     }
 }
 
-impl ProposalObserver for HeardPlaced {
+impl ProposalObserver for AppendNotifier {
     fn submitted(&self) {}
 
     fn placed(&self, _base_offset: Offset) {
@@ -437,24 +447,24 @@ impl ProposalObserver for HeardPlaced {
     }
 }
 
-fn ends_at(group: &Inner, expected: Offset) -> Result<(), Refused> {
+fn ends_at(group: &Inner, expected: Offset) -> Result<(), ProposalRejection> {
     let end = group.log.state().next_offset;
-    if end == expected { Ok(()) } else { Err(Refused(NotAppended::Conflict { end })) }
+    if end == expected { Ok(()) } else { Err(ProposalRejection(NotAppended::Conflict { end })) }
 }
 
 /// Submits the proposal to the core, retrying while the lease is expired, until the deadline.
 async fn append(
     group: &Arc<Inner>,
-    write: Write<'_>,
+    write: PreparedProposal<'_>,
     term: Term,
-    mut held: Held,
+    mut held: ProposalResources,
     deadline: Instant,
 ) -> Outcome {
     group.quiescence.end();
     loop {
         match attempt(group, &write, term, held, deadline).await {
-            Ended::For(outcome) => return outcome,
-            Ended::LeaseStale(back) => held = back,
+            SubmitOutcome::For(outcome) => return outcome,
+            SubmitOutcome::LeaseStale(back) => held = back,
         }
         // A heartbeat acknowledged by a quorum renews the lease. Send one now rather than wait for the next round.
         beat(group);
@@ -467,21 +477,21 @@ async fn append(
 
 async fn attempt(
     group: &Arc<Inner>,
-    write: &Write<'_>,
+    write: &PreparedProposal<'_>,
     term: Term,
-    held: Held,
+    held: ProposalResources,
     deadline: Instant,
-) -> Ended {
+) -> SubmitOutcome {
     let alone = planted!(AckOnLeaderAlone) && write.kind == EntryKind::Data;
     let acks = if alone { Acks::Leader } else { write.acks };
     let (ticket, heard) = match acks {
-        Acks::Quorum => (Ticket::new(), None),
-        Acks::Leader => with_some(Ticket::early(Early::Flushed)),
-        Acks::None => with_some(Ticket::early(Early::Appended)),
+        Acks::Quorum => (ProposalTracker::new(), None),
+        Acks::Leader => with_some(ProposalTracker::early(EarlyAckStage::Flushed)),
+        Acks::None => with_some(ProposalTracker::early(EarlyAckStage::Appended)),
     };
     let ticket = write.progress.begin(ticket.with_witness(held.observer.clone()));
     let (completion, ended) = Completion::new(held);
-    let data = Data {
+    let data = ProposedData {
         kind: write.kind,
         payload: write.payload.clone(),
         placed: None,
@@ -492,16 +502,16 @@ async fn attempt(
     });
     match timeout_at(deadline, writing).await {
         Ok(Ok(())) => {}
-        Ok(Err(_fatal)) => return Ended::For(group.stopped().into_outcome()),
+        Ok(Err(_fatal)) => return SubmitOutcome::For(group.stopped().into_outcome()),
         // The core's queue stayed full, so the core never saw the proposal.
-        Err(_elapsed) => return Ended::For(Outcome::NotAppended(NotAppended::Busy)),
+        Err(_elapsed) => return SubmitOutcome::For(Outcome::NotAppended(NotAppended::Busy)),
     }
     let deadline_passed = sleep_until(deadline);
     tokio::select! {
         biased;
         ended = ended => ending(group, ended, &ticket),
-        place = early(heard) => Ended::For(Outcome::Appended(appended(place, Vec::new()))),
-        () = deadline_passed => Ended::For(match ticket.placed() {
+        place = early(heard) => SubmitOutcome::For(Outcome::Appended(appended(place, Vec::new()))),
+        () = deadline_passed => SubmitOutcome::For(match ticket.placed() {
             Some(place) if planted!(AckTruncated) => Outcome::Appended(appended(place, Vec::new())),
             _ => Outcome::Unknown("the deadline passed".into()),
         }),
@@ -514,7 +524,7 @@ fn with_some<A, B>((first, second): (A, B)) -> (A, Option<B>) {
 
 /// Waits for the early acknowledgement. Never completes if none was requested or the ticket was dropped; `ended` then
 /// provides the outcome.
-async fn early(heard: Option<oneshot::Receiver<Place>>) -> Place {
+async fn early(heard: Option<oneshot::Receiver<AssignedPosition>>) -> AssignedPosition {
     match heard {
         Some(heard) => match heard.await {
             Ok(place) => place,
@@ -524,22 +534,22 @@ async fn early(heard: Option<oneshot::Receiver<Place>>) -> Place {
     }
 }
 
-fn appended(place: Place, answer: Vec<u8>) -> Appended {
+fn appended(place: AssignedPosition, answer: Vec<u8>) -> Appended {
     Appended { position: place.position, base_offset: place.base_offset, answer }
 }
 
 /// Combines openraft's result with the ticket to determine the outcome.
 fn ending(
     group: &Arc<Inner>,
-    ended: Result<Ending, oneshot::error::RecvError>,
-    ticket: &Ticket,
-) -> Ended {
+    ended: Result<ProposalCompletion, oneshot::error::RecvError>,
+    ticket: &ProposalTracker,
+) -> SubmitOutcome {
     let outcome = match ended {
         Ok((Ok(written), _)) => {
             let position = crate::adapter::config::position(&written.log_id);
-            let Answer { base_offset, reply, committed } = written.data;
+            let ApplyResult { base_offset, reply, committed } = written.data;
             ticket.commit(committed, group.replica.followers.first_with(position));
-            Outcome::Appended(appended(Place { position, base_offset }, reply))
+            Outcome::Appended(appended(AssignedPosition { position, base_offset }, reply))
         }
         // openraft returns this only for a proposal without an index. If it ever did so for one submitted to the log,
         // neither reporting "not appended" nor retrying would be correct.
@@ -555,15 +565,15 @@ fn ending(
         }
         Err(_dropped) => group.stopped().into_outcome(),
     };
-    Ended::For(outcome)
+    SubmitOutcome::For(outcome)
 }
 
 /// Handles a proposal that openraft rejected before assigning it an index.
-fn refused(forward: &ForwardToLeader<Types>, held: Held) -> Ended {
+fn refused(forward: &ForwardToLeader<Types>, held: ProposalResources) -> SubmitOutcome {
     match forward.reason {
-        ForwardReason::LeaseExpired => Ended::LeaseStale(held),
+        ForwardReason::LeaseExpired => SubmitOutcome::LeaseStale(held),
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
-            Ended::For(not_leader(forward.leader_id.map(|id| Member::of(id).node)).into())
+            SubmitOutcome::For(not_leader(forward.leader_id.map(|id| Member::of(id).node)).into())
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Quiescence: an idle group exchanges no Raft messages, as in CockroachDB and TiKV.
 //!
 //! A heartbeat wakes the cores of all replicas and costs almost as much as a record. Instead, a node sends each peer
-//! one message with a [`Claim`] for each of its idle groups. The peer checks the claims against its replicas without
+//! one message with a [`QuiescenceClaim`] for each of its idle groups. The peer checks the claims against its replicas without
 //! waking any core.
 //!
 //! ```text
@@ -34,7 +34,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 /// A leader's assertion that it still leads a group and that the follower is fully caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claim {
+pub(crate) struct QuiescenceClaim {
     group: GroupId,
     /// The incarnation of the target replica; see [`Member`].
     incarnation: u32,
@@ -170,13 +170,13 @@ fn at_rest(group: &Inner) -> Option<(Position, Vec<Follower>)> {
 }
 
 /// The claims of one heartbeat round, grouped by destination peer.
-pub(crate) struct Claims {
+pub(crate) struct QuiescenceClaims {
     transport: Transport,
     tasks: TaskTracker,
-    by_peer: BTreeMap<NodeId, (Vec<Claim>, Vec<Group>)>,
+    by_peer: BTreeMap<NodeId, (Vec<QuiescenceClaim>, Vec<Group>)>,
 }
 
-impl Claims {
+impl QuiescenceClaims {
     pub(crate) fn new(transport: Transport, tasks: TaskTracker) -> Self {
         Self { transport, tasks, by_peer: BTreeMap::new() }
     }
@@ -188,7 +188,11 @@ impl Claims {
         let Phase::Quiescent { last, .. } = state.phase else { return false };
         for Follower { member, .. } in &state.followers {
             let (claims, groups) = self.by_peer.entry(member.node).or_default();
-            claims.push(Claim { group: group.id(), incarnation: member.incarnation, last });
+            claims.push(QuiescenceClaim {
+                group: group.id(),
+                incarnation: member.incarnation,
+                last,
+            });
             groups.push(group.clone());
         }
         true
@@ -226,10 +230,10 @@ pub(crate) fn answer(
     body: &[u8],
     group: impl Fn(GroupId) -> Option<Group>,
 ) -> Answer {
-    let claims: Vec<Claim> =
+    let claims: Vec<QuiescenceClaim> =
         storage::codec::decode(body).map_err(|error| Breach(format!("claims: {error}")))?;
     let now = Instant::now();
-    let confirms = |claim: &Claim| {
+    let confirms = |claim: &QuiescenceClaim| {
         let agrees = |group: &Group| {
             group.inner.member.incarnation == claim.incarnation
                 && group.role() == Role::Following { term: claim.last.term, leader: Some(from) }

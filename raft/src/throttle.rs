@@ -17,7 +17,7 @@ const LATE_MAX: Duration = Duration::from_millis(2);
 
 /// A first-come, first-served limiter of bytes per second.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct ByteRateLimiter {
     /// The rate limit; 0 disables throttling.
     bytes_per_second: AtomicU64,
     /// The earliest time at which the next bytes may pass.
@@ -26,7 +26,7 @@ pub(crate) struct Pace {
 
 /// An exclusive permit to write catch-up entries of a new replica to disk.
 #[derive(Debug)]
-pub(crate) struct Turn<'a> {
+pub(crate) struct CatchUpWritePermit<'a> {
     next: MutexGuard<'a, Instant>,
     /// The scheduled start of the write; `takes` is the time that its bytes take at the configured rate.
     due: Instant,
@@ -34,7 +34,7 @@ pub(crate) struct Turn<'a> {
     since: Instant,
 }
 
-impl Turn<'_> {
+impl CatchUpWritePermit<'_> {
     /// Releases the permit after the write. The next write waits for as long as this one took, or longer if the rate
     /// limit requires it.
     pub(crate) fn end(mut self) {
@@ -44,14 +44,14 @@ impl Turn<'_> {
 
 /// The catch-up rate limits for new replicas, shared by all groups of a node.
 #[derive(Debug)]
-pub(crate) struct CatchUpPaces {
+pub(crate) struct CatchUpRateLimiters {
     /// The limit for entries sent to other nodes.
-    pub(crate) sent: Pace,
+    pub(crate) sent: ByteRateLimiter,
     /// The limit for entries received from other nodes.
-    pub(crate) received: Pace,
+    pub(crate) received: ByteRateLimiter,
 }
 
-impl Pace {
+impl ByteRateLimiter {
     fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second: AtomicU64::new(bytes_per_second),
@@ -70,13 +70,13 @@ impl Pace {
 
     /// Waits until the previous write and the pause after it are over. Returns `None` if `bytes` is exempt from
     /// throttling.
-    pub(crate) async fn turn(&self, bytes: usize) -> Option<Turn<'_>> {
+    pub(crate) async fn turn(&self, bytes: usize) -> Option<CatchUpWritePermit<'_>> {
         if self.rate() == 0 || bytes < SMALL_BYTES {
             return None;
         }
         let next = self.next.lock().await;
         let due = wait_until(*next).await;
-        Some(Turn { next, due, takes: self.takes(bytes), since: Instant::now() })
+        Some(CatchUpWritePermit { next, due, takes: self.takes(bytes), since: Instant::now() })
     }
 
     fn rate(&self) -> u64 {
@@ -99,10 +99,13 @@ async fn wait_until(due: Instant) -> Instant {
     Instant::now() - due.elapsed().min(LATE_MAX)
 }
 
-impl CatchUpPaces {
+impl CatchUpRateLimiters {
     /// Creates limiters with the same rate in both directions.
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        Self { sent: Pace::new(bytes_per_second), received: Pace::new(bytes_per_second) }
+        Self {
+            sent: ByteRateLimiter::new(bytes_per_second),
+            received: ByteRateLimiter::new(bytes_per_second),
+        }
     }
 
     /// Changes the rate in both directions.
@@ -119,20 +122,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bytes_pass_one_after_the_other() {
-        let pace = Pace::new(1 << 20);
+        let pace = ByteRateLimiter::new(1 << 20);
         assert_eq!(pace.takes(3 << 19), Duration::from_millis(1500));
         let began = Instant::now();
         for _ in 0..3 {
             pace.pass(SMALL_BYTES).await;
         }
         assert!(began.elapsed() >= pace.takes(2 * SMALL_BYTES), "the third waits for two");
-        assert_eq!(Pace::new(0).takes(usize::MAX), Duration::ZERO);
+        assert_eq!(ByteRateLimiter::new(0).takes(usize::MAX), Duration::ZERO);
     }
 
     #[tokio::test]
     async fn a_disk_rests_for_as_long_as_it_wrote() {
-        let pace = Pace::new(1 << 30);
-        assert!(Pace::new(0).turn(SMALL_BYTES).await.is_none());
+        let pace = ByteRateLimiter::new(1 << 30);
+        assert!(ByteRateLimiter::new(0).turn(SMALL_BYTES).await.is_none());
         assert!(pace.turn(SMALL_BYTES - 1).await.is_none());
         let mut turn = pace.turn(SMALL_BYTES).await.unwrap();
         assert!(futures::poll!(Box::pin(pace.turn(SMALL_BYTES))).is_pending(), "one at a time");
@@ -144,7 +147,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fast_disk_takes_the_whole_rate() {
-        let (pace, began) = (Pace::new(64 << 20), Instant::now());
+        let (pace, began) = (ByteRateLimiter::new(64 << 20), Instant::now());
         for _ in 0..=256 {
             let turn = pace.turn(256 << 10).await.unwrap();
             tokio::time::advance(Duration::from_millis(1)).await;

@@ -28,7 +28,7 @@ use listening::{
 };
 use raft::transport::Endpoint;
 use raft::{ClusterSecret, NodeId, Timing};
-use secured::Secured;
+use secured::NodeSecurity;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -108,7 +108,7 @@ impl Server {
         let listening = kafka.iter().map(|address| ("kafka", *address));
         let listening =
             [("http", http_address), ("peer", peer_address)].into_iter().chain(listening);
-        let secured = Secured::read(&config)?;
+        let secured = NodeSecurity::read(&config)?;
         let is_open = secured.logins() != LoginPolicy::Required;
         check_exposure(is_open, config.insecure, listening)?;
         warn_if_unreachable(http_address, &kafka);
@@ -124,11 +124,12 @@ impl Server {
             check_alone(&config)?;
         }
         let is_older = !secret::is_kept(&config.data);
-        let secret::Found { secret, mut unkept } = if secured.logins() == LoginPolicy::Required {
-            secret::none()
-        } else {
-            secret::find(config.cluster_secret_file.as_deref(), &config.data)?
-        };
+        let secret::ResolvedClusterSecret { secret, mut unkept } =
+            if secured.logins() == LoginPolicy::Required {
+                secret::none()
+            } else {
+                secret::find(config.cluster_secret_file.as_deref(), &config.data)?
+            };
         // Peers that were known before this node had a secret may run a version without one.
         let takes_unproven = is_older && !identity::peers(store.state())?.is_empty();
         if !takes_unproven && let Some(secret) = unkept.take() {
@@ -266,7 +267,7 @@ fn broker_options(
     store: Store,
     (http, peer, listeners): (String, String, Listeners),
     (secret, takes_unproven): (ClusterSecret, bool),
-    secured: &Secured,
+    secured: &NodeSecurity,
 ) -> BrokerOptions {
     let config = live.now();
     BrokerOptions {

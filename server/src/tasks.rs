@@ -74,7 +74,7 @@ pub struct Tasks {
 }
 
 /// Counts a task as running until it is dropped, however the task ends.
-struct Running {
+struct RunningTaskGuard {
     name: &'static str,
     tasks: Arc<Mutex<BTreeMap<&'static str, usize>>>,
 }
@@ -108,7 +108,7 @@ impl Tasks {
 
     #[expect(clippy::disallowed_methods, reason = "this is the owner of all tasks")]
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
-        let running = Running::count(name, Arc::clone(&self.running));
+        let running = RunningTaskGuard::count(name, Arc::clone(&self.running));
         tokio::spawn(self.tracker.track_future(async move {
             let _running = running;
             task.await;
@@ -132,14 +132,14 @@ impl Tasks {
     }
 }
 
-impl Running {
+impl RunningTaskGuard {
     fn count(name: &'static str, tasks: Arc<Mutex<BTreeMap<&'static str, usize>>>) -> Self {
         *tasks.lock().entry(name).or_default() += 1;
         Self { name, tasks }
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningTaskGuard {
     fn drop(&mut self) {
         let mut tasks = self.tasks.lock();
         match tasks.get_mut(self.name) {

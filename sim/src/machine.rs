@@ -116,7 +116,7 @@ impl Machine {
                 copy(&state, &picture);
             }
         });
-        let committing = Committing {
+        let committing = CommitCycleTask {
             cycles,
             work,
             cycle_ms_max: Arc::clone(&self.cycle_ms_max),
@@ -167,7 +167,7 @@ impl Machine {
 }
 
 /// The task that runs a store's commit cycles. Each cycle takes simulated time, during which further writes arrive.
-struct Committing {
+struct CommitCycleTask {
     cycles: CommitCycles,
     work: Arc<Notify>,
     cycle_ms_max: Arc<AtomicU64>,
@@ -175,7 +175,7 @@ struct Committing {
     death: CancellationToken,
 }
 
-impl Committing {
+impl CommitCycleTask {
     async fn run(mut self) {
         let mut due = None;
         loop {

@@ -2,7 +2,7 @@
 
 use crate::coverage::Coverage;
 use crate::options::Format;
-use crate::timeline::{self, Moment};
+use crate::timeline::{self, TimelineEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage::EngineKind;
@@ -50,7 +50,7 @@ pub(crate) enum Verdict {
         why: String,
         /// The check that failed, by file and line.
         check: String,
-        timeline: Vec<Moment>,
+        timeline: Vec<TimelineEvent>,
     },
 }
 

@@ -60,7 +60,7 @@ pub struct Summary {
 }
 
 /// The state of the current run, needed to report a panic.
-struct Running {
+struct CurrentRun {
     package: &'static str,
     case: Case,
     format: Format,
@@ -72,7 +72,7 @@ struct Running {
 static NOW_MS: AtomicU64 = AtomicU64::new(0);
 
 /// The run of this process.
-static RUNNING: OnceLock<Running> = OnceLock::new();
+static RUNNING: OnceLock<CurrentRun> = OnceLock::new();
 
 impl Simulation {
     /// Runs one seed in this process.
@@ -82,7 +82,7 @@ impl Simulation {
         std::env::set_current_dir(&dir).unwrap();
         let Case { seed, minutes, only_faults: faults, .. } = case.clone();
         let engine = case.engine();
-        let running = RUNNING.get_or_init(|| Running {
+        let running = RUNNING.get_or_init(|| CurrentRun {
             package: self.package,
             case,
             format: options.format,
@@ -150,7 +150,7 @@ pub(crate) fn dir_of(process: u32) -> PathBuf {
     parent.join(format!("ottla-simulation-{process}"))
 }
 
-impl Running {
+impl CurrentRun {
     fn fail(&self, why: &str, check: String) -> ! {
         let timeline = self.trace.get().map(|trace| trace.timeline()).unwrap_or_default();
         self.end(Verdict::Failed { why: why.to_owned(), check, timeline })

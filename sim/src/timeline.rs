@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 /// A fault or a repair.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Moment {
+pub(crate) struct TimelineEvent {
     /// The simulated time.
     pub(crate) seconds: f64,
     /// The name of the fault as accepted by `--faults`, or `None` for a repair.
@@ -16,13 +16,13 @@ pub(crate) struct Moment {
 }
 
 /// Renders the timeline with time running downwards: `x` marks a fault and `o` a repair.
-pub(crate) fn draw(moments: &[Moment]) -> String {
+pub(crate) fn draw(moments: &[TimelineEvent]) -> String {
     let nodes: BTreeSet<u64> = moments.iter().map(|moment| moment.node).collect();
     let columns = |cell: &dyn Fn(u64) -> String| {
         nodes.iter().map(|node| format!("{:>5}", cell(*node))).collect::<Vec<_>>().concat()
     };
     let mut text = format!("  seconds  fault{}\n", columns(&|node| format!("n{node}")));
-    for Moment { seconds, fault, node, what } in moments {
+    for TimelineEvent { seconds, fault, node, what } in moments {
         let (name, sign) = fault.as_deref().map_or(("", "o"), |name| (name, "x"));
         let lines = columns(&|of| if of == *node { sign } else { "|" }.to_owned());
         writeln!(text, "{seconds:>9.3}{name:>7}{lines}  {what}").unwrap();
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn each_node_has_its_line() {
-        let moment = |seconds, fault: Option<&str>, node, what: &str| Moment {
+        let moment = |seconds, fault: Option<&str>, node, what: &str| TimelineEvent {
             seconds,
             fault: fault.map(str::to_owned),
             node,

@@ -3,7 +3,7 @@
 
 use crate::breakage::Mending;
 use crate::schedule::Repair;
-use crate::timeline::Moment;
+use crate::timeline::TimelineEvent;
 use raft::NodeId;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 pub struct Trace {
     began: Instant,
     is_printed: bool,
-    seen: Mutex<Seen>,
+    seen: Mutex<TraceState>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct TraceState {
     /// Uses fixed keys, so hashes are comparable across runs.
     hasher: DefaultHasher,
     events: u64,
-    timeline: Vec<Moment>,
+    timeline: Vec<TimelineEvent>,
 }
 
 impl Trace {
@@ -68,12 +68,12 @@ impl Trace {
     }
 
     fn mark(&self, fault: Option<String>, NodeId(node): NodeId, what: String) {
-        let moment = Moment { seconds: self.seconds(), fault, node, what };
+        let moment = TimelineEvent { seconds: self.seconds(), fault, node, what };
         self.seen.lock().unwrap().timeline.push(moment);
     }
 
     /// Returns the faults and repairs so far.
-    pub(crate) fn timeline(&self) -> Vec<Moment> {
+    pub(crate) fn timeline(&self) -> Vec<TimelineEvent> {
         self.seen.lock().unwrap().timeline.clone()
     }
 

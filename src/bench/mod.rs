@@ -29,19 +29,19 @@ mod wire;
 use super::cli::exit::Exit;
 use super::cli::failure::Failure;
 use super::cli::output::Output;
-use super::cli::stop::Stop;
+use super::cli::stop::ShutdownSignals;
 use clap::{Args, Subcommand};
 use client::Client;
-use nodes::{Nodes, NodesArgs, NodesWanted};
+use nodes::{NodesArgs, TemporaryCluster, TemporaryClusterOptions};
 use options::{
     ChurnArgs, ConnectionsArgs, DecommissionArgs, EndToEndArgs, FailoverArgs, IdleArgs,
     ProduceArgs, ScanArgs, SuiteArgs, WorkArgs,
 };
 use report::Report;
-use report::compare::{Comparable, Earlier, Results};
+use report::compare::{Comparable, PreviousResult, ResultSink};
 use report::series::{Run, SeriesReport};
 use scenarios::plan::Plan;
-use scenarios::run::{Job, Kind, Place};
+use scenarios::run::{Job, RunEnvironment, WorkloadKind};
 use std::path::PathBuf;
 
 /// The arguments of `ottla bench`.
@@ -119,8 +119,8 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let BenchArgs { command, compare } = args;
     // Validate the earlier result before starting a run that may take hours.
-    let earlier = compare.map(|path| Earlier::read(&path, command.name())).transpose()?;
-    let (results, stop) = (&mut Results { output, earlier }, &mut Stop::listen()?);
+    let earlier = compare.map(|path| PreviousResult::read(&path, command.name())).transpose()?;
+    let (results, stop) = (&mut ResultSink { output, earlier }, &mut ShutdownSignals::listen()?);
     match command {
         BenchCommand::Suite(args) => {
             measure(scenarios::suite::plan(&args)?, client, results, stop).await
@@ -128,34 +128,37 @@ pub(super) async fn run(
         BenchCommand::Produce(args) => measure(Plan::produce(&args)?, client, results, stop).await,
         BenchCommand::E2e(args) => measure(Plan::end_to_end(&args)?, client, results, stop).await,
         BenchCommand::Consume(args) => {
-            measure(Plan::scan(&args, Kind::Consume)?, client, results, stop).await
+            measure(Plan::scan(&args, WorkloadKind::Consume)?, client, results, stop).await
         }
         BenchCommand::Mixed(args) => {
-            measure(Plan::scan(&args, Kind::Mixed)?, client, results, stop).await
+            measure(Plan::scan(&args, WorkloadKind::Mixed)?, client, results, stop).await
         }
         BenchCommand::Work(args) => {
-            let wanted = NodesWanted::open(args.engine);
+            let wanted = TemporaryClusterOptions::open(args.engine);
             on_nodes(wanted, client, results, stop, scenarios::work::run).await.map(drop)
         }
         BenchCommand::Failover(args) => failover(&args, client, results, stop).await,
         BenchCommand::Decommission(args) => decommission(&args, client, results, stop).await,
         BenchCommand::Idle(args) => {
-            let wanted = NodesWanted::open(args.engine.clone());
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
+            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::idle::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Churn(args) => {
-            let wanted = NodesWanted::open(args.engine.clone());
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
+            let wanted = TemporaryClusterOptions::open(args.engine.clone());
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::churn::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
         }
         BenchCommand::Connections(args) => {
-            let wanted = NodesWanted { access: args.closed.access(), ..NodesWanted::open(None) };
-            let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
+            let wanted = TemporaryClusterOptions {
+                access: args.closed.access(),
+                ..TemporaryClusterOptions::open(None)
+            };
+            let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
                 scenarios::connections::run(&args, nodes, client, output).await
             };
             on_nodes(wanted, client, results, stop, measure).await.map(drop)
@@ -168,8 +171,8 @@ pub(super) async fn run(
 async fn measure(
     plan: Plan,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(plan.html.as_deref())?;
     if let Some(earlier) = &results.earlier {
@@ -216,10 +219,10 @@ async fn one(
     nodes: &NodesArgs,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
+    stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
     let (nodes, client) = begin(nodes, client, output, stop).await?;
-    let place = Place { client: &client, nodes: nodes.as_ref(), output };
+    let place = RunEnvironment { client: &client, nodes: nodes.as_ref(), output };
     let report = Box::pin(on_a_topic(job, &place, stop)).await;
     end(nodes, output).await;
     report
@@ -229,8 +232,8 @@ async fn one(
 /// result.
 async fn on_a_topic(
     job: &Job,
-    place: &Place<'_>,
-    stop: &mut Stop,
+    place: &RunEnvironment<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(Report, Result<(), Failure>), Failure> {
     let client = place.client;
     // Check connectivity first: if the cluster is unreachable, there is no topic to clean up.
@@ -263,11 +266,11 @@ async fn on_a_topic(
 async fn failover(
     args: &FailoverArgs,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     html::check(args.html.as_deref())?;
-    let (wanted, output) = (NodesWanted::open(args.engine.clone()), &*results.output);
+    let (wanted, output) = (TemporaryClusterOptions::open(args.engine.clone()), &*results.output);
     let (mut nodes, client) = start(wanted, client, output, stop).await?;
     let report =
         Box::pin(stop.unless(scenarios::failover::run(args, &mut nodes, &client, output))).await;
@@ -283,12 +286,15 @@ async fn failover(
 async fn decommission(
     args: &DecommissionArgs,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let engine = args.engine.clone();
-    let wanted = NodesWanted { count: scenarios::decommission::NODES, ..NodesWanted::open(engine) };
-    let measure = async |nodes: &Nodes, client: &Client, output: &Output| {
+    let wanted = TemporaryClusterOptions {
+        count: scenarios::decommission::NODES,
+        ..TemporaryClusterOptions::open(engine)
+    };
+    let measure = async |nodes: &TemporaryCluster, client: &Client, output: &Output| {
         scenarios::decommission::run(args, nodes, client, output).await
     };
     on_nodes(wanted, client, results, stop, measure).await?.comparison.check()
@@ -296,11 +302,11 @@ async fn decommission(
 
 /// Starts temporary nodes, runs `measure` on them, stops them even if it failed, and prints the result.
 async fn on_nodes<T: Comparable>(
-    wanted: NodesWanted,
+    wanted: TemporaryClusterOptions,
     client: &Client,
-    results: &mut Results<'_>,
-    stop: &mut Stop,
-    measure: impl AsyncFnOnce(&Nodes, &Client, &Output) -> Result<T, Failure>,
+    results: &mut ResultSink<'_>,
+    stop: &mut ShutdownSignals,
+    measure: impl AsyncFnOnce(&TemporaryCluster, &Client, &Output) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let output = &*results.output;
     let (nodes, client) = start(wanted, client, output, stop).await?;
@@ -316,29 +322,31 @@ async fn begin(
     args: &NodesArgs,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
-) -> Result<(Option<Nodes>, Client), Failure> {
+    stop: &mut ShutdownSignals,
+) -> Result<(Option<TemporaryCluster>, Client), Failure> {
     if !args.demo {
         return Ok((None, client.clone()));
     }
-    let wanted =
-        NodesWanted { access: args.closed.access(), ..NodesWanted::open(args.engine.clone()) };
+    let wanted = TemporaryClusterOptions {
+        access: args.closed.access(),
+        ..TemporaryClusterOptions::open(args.engine.clone())
+    };
     let (nodes, client) = start(wanted, client, output, stop).await?;
     Ok((Some(nodes), client))
 }
 
 /// Starts temporary nodes and returns them with a client that is connected to them.
 async fn start(
-    wanted: NodesWanted,
+    wanted: TemporaryClusterOptions,
     client: &Client,
     output: &Output,
-    stop: &mut Stop,
-) -> Result<(Nodes, Client), Failure> {
+    stop: &mut ShutdownSignals,
+) -> Result<(TemporaryCluster, Client), Failure> {
     output.note(format!("starting {} nodes", wanted.count));
-    stop.unless(Nodes::start(wanted, client.timeout())).await
+    stop.unless(TemporaryCluster::start(wanted, client.timeout())).await
 }
 
-async fn end(nodes: Option<Nodes>, output: &Output) {
+async fn end(nodes: Option<TemporaryCluster>, output: &Output) {
     if let Some(nodes) = nodes {
         output.note("stopping the nodes");
         nodes.stop().await;

@@ -2,7 +2,9 @@
 
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-pub(super) use crate::commands::demo::{Access, Nodes, NodesWanted};
+pub(super) use crate::commands::demo::{
+    ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions,
+};
 use clap::Args;
 
 /// The minimum free space to leave on the disk that the temporary nodes share with other programs.
@@ -19,26 +21,26 @@ pub(super) struct NodesArgs {
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"], requires = "demo")]
     pub(super) engine: Option<String>,
     #[command(flatten)]
-    pub(super) closed: Closed,
+    pub(super) closed: BenchSecureFlag,
 }
 
 /// The `--secure` flag, shared by several subcommands.
 #[derive(Debug, Clone, Copy, Args)]
-pub(super) struct Closed {
+pub(super) struct BenchSecureFlag {
     /// Secure these nodes with TLS and password authentication
     #[arg(long, requires = "demo")]
     secure: bool,
 }
 
-impl Closed {
+impl BenchSecureFlag {
     /// Returns whether the nodes are secured or unsecured.
-    pub(super) fn access(self) -> Access {
-        if self.secure { Access::Closed } else { Access::Open }
+    pub(super) fn access(self) -> ClusterAuthMode {
+        if self.secure { ClusterAuthMode::Closed } else { ClusterAuthMode::Open }
     }
 }
 
 /// Fails if the disk of the temporary nodes is nearly full.
-pub(super) fn check_disk(nodes: &Nodes) -> Result<(), Failure> {
+pub(super) fn check_disk(nodes: &TemporaryCluster) -> Result<(), Failure> {
     let Ok(disk) = rustix::fs::statvfs(nodes.data()) else { return Ok(()) };
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     if free >= DISK_FREE_BYTES_MIN {

@@ -85,23 +85,23 @@ pub(crate) fn partition(text: &str) -> Result<u32, String> {
 }
 
 /// Parses a partition number, or -1 for any partition, as Kafka's tools do.
-pub(crate) fn partition_or_any(text: &str) -> Result<Choice, String> {
+pub(crate) fn partition_or_any(text: &str) -> Result<PartitionChoice, String> {
     match text {
-        "-1" => Ok(Choice::Any),
-        _ => partition(text).map(Choice::One),
+        "-1" => Ok(PartitionChoice::Any),
+        _ => partition(text).map(PartitionChoice::One),
     }
 }
 
 /// A specific partition, or any partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Choice {
+pub(crate) enum PartitionChoice {
     /// No specific partition.
     Any,
     /// One partition only.
     One(u32),
 }
 
-impl Choice {
+impl PartitionChoice {
     /// Returns the partition number, or `None` for any partition.
     pub(crate) const fn one(self) -> Option<u32> {
         match self {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn partitions_count_from_0() {
         assert_eq!(partition("7"), Ok(7));
-        assert_eq!(partition_or_any("-1"), Ok(Choice::Any));
+        assert_eq!(partition_or_any("-1"), Ok(PartitionChoice::Any));
         for wrong in ["-1", "-2", "x", "4294967296"] {
             assert!(partition(wrong).unwrap_err().contains("count from 0"), "{wrong}");
         }

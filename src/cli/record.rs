@@ -23,7 +23,7 @@ use server::http::objects;
 use std::borrow::Cow;
 
 /// A record that can be printed, whether it is owned or borrowed from a batch.
-pub(crate) trait Printed {
+pub(crate) trait PrintableRecord {
     /// Returns the topic of the record.
     fn topic(&self) -> &TopicName;
     /// Returns the partition of the record.
@@ -41,7 +41,7 @@ pub(crate) trait Printed {
 }
 
 /// A record borrowed from a batch, with its topic and partition.
-pub(crate) struct InBatch<'a> {
+pub(crate) struct BorrowedRecord<'a> {
     /// The topic of the record.
     pub(crate) topic: &'a TopicName,
     /// The partition of the record.
@@ -50,7 +50,7 @@ pub(crate) struct InBatch<'a> {
     pub(crate) record: &'a RecordRef<'a>,
 }
 
-impl Printed for InBatch<'_> {
+impl PrintableRecord for BorrowedRecord<'_> {
     fn topic(&self) -> &TopicName {
         self.topic
     }
@@ -80,7 +80,7 @@ impl Printed for InBatch<'_> {
     }
 }
 
-impl Printed for Record {
+impl PrintableRecord for Record {
     fn topic(&self) -> &TopicName {
         &self.at.topic
     }
@@ -111,9 +111,9 @@ impl Printed for Record {
 }
 
 /// A wrapper that serializes a record as a JSON object.
-pub(crate) struct Object<'a, R>(pub(crate) &'a R);
+pub(crate) struct RecordAsJson<'a, R>(pub(crate) &'a R);
 
-impl<R: Printed> Serialize for Object<'_, R> {
+impl<R: PrintableRecord> Serialize for RecordAsJson<'_, R> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let record = self.0;
         let mut object = serializer.serialize_map(None)?;
@@ -165,7 +165,7 @@ pub(crate) type NameAndValue<'a> = (Cow<'a, str>, Option<Cow<'a, [u8]>>);
 
 /// A record that was read from JSON.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Parsed<'a> {
+pub(crate) struct ParsedRecord<'a> {
     /// The source partition, if the line specifies one.
     pub(crate) partition: Option<u32>,
     /// The timestamp in milliseconds since the Unix epoch, if the line specifies one.
@@ -197,7 +197,7 @@ impl Encoding {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line<'a> {
+struct JsonInputLine<'a> {
     #[serde(default, rename = "topic")]
     _topic: Option<IgnoredAny>,
     #[serde(default, rename = "offset")]
@@ -229,20 +229,20 @@ struct NamedValue<'a> {
     encoding: Encoding,
 }
 
-/// Returns whether a line looks like the output of [`Object`].
+/// Returns whether a line looks like the output of [`RecordAsJson`].
 pub(crate) fn is_printed(line: &[u8]) -> bool {
     line.starts_with(br#"{"topic":""#) && parse(line).is_ok()
 }
 
 /// Parses a JSON line into a record. The error completes a sentence that starts with the line number.
-pub(crate) fn parse(line: &[u8]) -> Result<Parsed<'_>, String> {
-    let line: Line<'_> =
+pub(crate) fn parse(line: &[u8]) -> Result<ParsedRecord<'_>, String> {
+    let line: JsonInputLine<'_> =
         objects::from_slice(line).map_err(|error| format!("is not a JSON record: {error}"))?;
     let headers = line.headers.unwrap_or_default().into_iter().map(|header| {
         let value = bytes(&format!("header {:?}", header.name), header.value, header.encoding)?;
         Ok((header.name, value))
     });
-    Ok(Parsed {
+    Ok(ParsedRecord {
         partition: line.partition,
         timestamp: line.timestamp.map(|json| time(json.get())).transpose()?,
         key: bytes("key", line.key, line.key_encoding)?,
@@ -318,7 +318,7 @@ mod tests {
             "value_encoding": "base64",
             "headers": [{"name": "a", "value": "/w==", "encoding": "base64"}, {"name": "b", "value": null}],
         });
-        assert_eq!(serde_json::to_value(Object(&record)).unwrap(), expected);
+        assert_eq!(serde_json::to_value(RecordAsJson(&record)).unwrap(), expected);
     }
 
     #[test]
@@ -367,7 +367,7 @@ mod tests {
             headers in prop::collection::vec((".{0,8}", any::<Bytes>()), 0..3),
         ) {
             let record = record(key, value, headers);
-            let line = serde_json::to_vec(&Object(&record)).unwrap();
+            let line = serde_json::to_vec(&RecordAsJson(&record)).unwrap();
             let parsed = parse(&line).unwrap();
             prop_assert_eq!((parsed.partition, parsed.timestamp), (Some(4), Some(17)));
             prop_assert_eq!(parsed.key.as_deref(), record.key.as_deref());

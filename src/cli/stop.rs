@@ -12,13 +12,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A listener for SIGINT, SIGTERM and SIGHUP.
 #[derive(Debug)]
-pub(crate) struct Stop {
+pub(crate) struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
 }
 
-impl Stop {
+impl ShutdownSignals {
     /// Installs the signal handlers.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
@@ -88,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_signal_between_two_steps_is_seen_by_the_next() {
-        let mut stop = Stop::listen().unwrap();
+        let mut stop = ShutdownSignals::listen().unwrap();
         stop.unless(async { Ok(()) }).await.unwrap();
         kill_process(getpid(), Number::HUP).unwrap();
         let next = stop.unless(std::future::pending::<Result<(), Failure>>()).await;

@@ -1,7 +1,7 @@
 //! `ottla broker`: lists, drains, decommissions and removes brokers.
 
 use super::moves::{
-    DryRun, Wait, await_leader_changes, await_moves, leader_changes, planned, show_plan,
+    DryRun, WaitFlag, await_leader_changes, await_moves, leader_changes, planned, show_plan,
 };
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -53,7 +53,7 @@ pub(crate) struct DecommissionArgs {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
     #[command(flatten)]
     plan: DryRun,
 }
@@ -74,7 +74,7 @@ pub(crate) struct StateArgs {
     /// The id of the broker
     broker: u64,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
     #[command(flatten)]
     plan: DryRun,
 }

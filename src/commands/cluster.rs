@@ -1,7 +1,7 @@
 //! `ottla cluster`: health, broker information, balancing, export and apply, and upgrade finalization.
 
 use super::declaration::{self, ApplyArgs, ExportArgs};
-use super::moves::{Wait, await_moves, planned};
+use super::moves::{WaitFlag, await_moves, planned};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, GREEN, Output, RED};
@@ -23,7 +23,7 @@ pub(crate) enum ClusterCommand {
     /// Show the cluster id, the brokers and their versions
     Info,
     /// Check whether a broker can be stopped safely; if not, print the reasons and exit with code 7
-    SafeToStop(StopArgs),
+    SafeToStop(SafeToStopArgs),
     /// Move replicas to less loaded brokers; the cluster also does this automatically when it is stable
     Balance(BalanceArgs),
     /// Print the cluster's topics, users, ACLs and quotas, for `apply` or for version control
@@ -41,12 +41,12 @@ pub(crate) struct HealthArgs {
     #[arg(long, short)]
     watch: bool,
     #[command(flatten)]
-    until: Until,
+    until: ExitWhenHealthyFlag,
 }
 
 /// The `--exit-when-healthy` flag.
 #[derive(Debug, Args)]
-struct Until {
+struct ExitWhenHealthyFlag {
     /// Check repeatedly until the cluster is healthy or --timeout expires
     #[arg(long, short, conflicts_with = "watch")]
     exit_when_healthy: bool,
@@ -54,7 +54,7 @@ struct Until {
 
 /// Flags of `ottla cluster safe-to-stop`.
 #[derive(Debug, Args)]
-pub(crate) struct StopArgs {
+pub(crate) struct SafeToStopArgs {
     /// The id of the broker
     broker: u64,
     /// Check every second until the broker can be stopped or --timeout expires
@@ -69,7 +69,7 @@ pub(crate) struct BalanceArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
 }
 
 /// Runs an `ottla cluster` subcommand.
@@ -118,7 +118,7 @@ pub(crate) async fn run(
 }
 
 async fn safe_to_stop(
-    args: StopArgs,
+    args: SafeToStopArgs,
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {

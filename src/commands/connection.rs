@@ -15,7 +15,7 @@ const SERVER: &str = "127.0.0.1:8080";
 /// The flags that specify how to connect to a cluster.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct Connection {
+pub(crate) struct ConnectionArgs {
     /// Broker addresses; one is enough to discover the others [default: the context's, or 127.0.0.1:8080]
     #[arg(
         long,
@@ -82,10 +82,10 @@ pub(crate) fn named(name: &str, timeout: Duration) -> Result<Client, Failure> {
         }
     };
     let Context { server, ca, credentials } = noted;
-    Connection { server, ca, credentials, context: None }.client(timeout)
+    ConnectionArgs { server, ca, credentials, context: None }.client(timeout)
 }
 
-impl Connection {
+impl ConnectionArgs {
     /// Returns these flags with missing values filled in from the context. An explicit `--server` disables the current
     /// context, but not one selected with `--context`.
     pub(crate) fn resolved(&self) -> Result<Self, Failure> {

@@ -8,9 +8,9 @@
 use super::copy::access::quota_owner;
 use super::copy::offsets::{self, Offsets};
 use super::copy::plan::{setting_changes, setting_lines};
-use super::copy::remote::Remote;
+use super::copy::remote::RemoteCluster;
 use super::copy::source::{topic_name, visible_config};
-use super::moves::Sure;
+use super::moves::YesFlag;
 use super::user::check_rule;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -44,7 +44,7 @@ pub(crate) struct ApplyArgs {
     #[command(flatten)]
     prune: Prune,
     #[command(flatten)]
-    sure: Sure,
+    sure: YesFlag,
 }
 
 /// The `--prune` flag.
@@ -59,12 +59,12 @@ struct Prune {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Declaration {
-    pub(crate) topics: BTreeMap<String, TopicDeclared>,
+    pub(crate) topics: BTreeMap<String, TopicDeclaration>,
     /// The cluster-wide broker settings that differ from the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) users: BTreeMap<String, UserDeclared>,
+    pub(crate) users: BTreeMap<String, UserDeclaration>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) access_rules: Vec<AccessRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -82,7 +82,7 @@ type ByPartition<T> = BTreeMap<String, BTreeMap<String, BTreeMap<String, T>>>;
 /// The partition count, replication factor and settings of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TopicDeclared {
+pub(crate) struct TopicDeclaration {
     pub(crate) partitions: u32,
     pub(crate) replication_factor: u32,
     /// The settings that differ from the default.
@@ -93,7 +93,7 @@ pub(crate) struct TopicDeclared {
 /// A user without its credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct UserDeclared {
+pub(crate) struct UserDeclaration {
     pub(crate) admin: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) roles: Vec<String>,
@@ -105,17 +105,17 @@ struct Difference {
     /// A description of the change, or the reason why it cannot be applied.
     change: String,
     #[serde(skip)]
-    step: Step,
+    step: ApplyStep,
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum ApplyStep {
     Create(TopicName, NewTopic),
     Grow(TopicName, u32),
     Replicate(TopicName, u32),
     Configure(TopicName, BTreeMap<String, Option<String>>),
     Setting(String, Option<String>),
-    User(String, UserDeclared),
+    User(String, UserDeclaration),
     Rules {
         add: Vec<AccessRule>,
         remove: Vec<AccessRule>,
@@ -148,7 +148,7 @@ pub(crate) async fn export(
 impl Declaration {
     /// Reads the configuration of a cluster, including committed offsets if `with_offsets` is set.
     async fn read(client: &Client, with_offsets: bool) -> Result<Self, Failure> {
-        let (remote, mut found) = (Remote::connect(client).await?, Self::default());
+        let (remote, mut found) = (RemoteCluster::connect(client).await?, Self::default());
         let committed =
             if with_offsets { offsets::read(&remote).await? } else { Offsets::default() };
         let topics = remote.inventory().await?.topics;
@@ -160,7 +160,7 @@ impl Declaration {
 
     /// Adds a topic. Fails if its settings are hidden.
     pub(crate) fn add_topic(&mut self, topic: &InventoryTopic) -> Result<(), Failure> {
-        let declared = TopicDeclared {
+        let declared = TopicDeclaration {
             partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
             replication_factor: topic.replication_factor,
             config: visible_config(topic)?.clone(),
@@ -196,7 +196,7 @@ impl Declaration {
         let settings = client.cluster_config().await?.into_iter().filter(|it| !it.is_default);
         self.settings = settings.map(|setting| (setting.name, setting.value)).collect();
         for user in client.users().await? {
-            self.users.insert(user.name, UserDeclared { admin: user.admin, roles: user.roles });
+            self.users.insert(user.name, UserDeclaration { admin: user.admin, roles: user.roles });
         }
         self.access_rules = client.access_rules().await?;
         self.quotas = client.quotas().await?;
@@ -255,19 +255,19 @@ pub(crate) async fn apply(
 /// Returns the confirmation prompt for lowering replication factors, or `None` if no topic loses replicas.
 fn fewer_replicas(differences: &[Difference], found: &Declaration) -> Option<String> {
     let is_fewer = |difference: &&Difference| match &difference.step {
-        Step::Replicate(topic, factor) => {
+        ApplyStep::Replicate(topic, factor) => {
             let had = found.topics.get(topic.as_str()).map_or(0, |had| had.replication_factor);
             *factor < had
         }
-        Step::Create(..)
-        | Step::Grow(..)
-        | Step::Configure(..)
-        | Step::Setting(..)
-        | Step::User(..)
-        | Step::Rules { .. }
-        | Step::Quota(_)
-        | Step::Commit(..)
-        | Step::Nothing => false,
+        ApplyStep::Create(..)
+        | ApplyStep::Grow(..)
+        | ApplyStep::Configure(..)
+        | ApplyStep::Setting(..)
+        | ApplyStep::User(..)
+        | ApplyStep::Rules { .. }
+        | ApplyStep::Quota(_)
+        | ApplyStep::Commit(..)
+        | ApplyStep::Nothing => false,
     };
     let fewer: Vec<&str> = differences
         .iter()
@@ -286,7 +286,7 @@ async fn carry_out(
 ) -> Result<bool, Failure> {
     let mut is_whole = true;
     for difference in differences {
-        if matches!(difference.step, Step::Nothing) {
+        if matches!(difference.step, ApplyStep::Nothing) {
             is_whole = false;
         } else if !dry_run {
             take(&difference.step, client).await?;
@@ -312,27 +312,27 @@ fn read_file(path: &Path) -> Result<Declaration, Failure> {
     read.map_err(|why| Failure::new(Exit::Usage, format!("{}: {}", path.display(), why.trim_end())))
 }
 
-async fn take(step: &Step, client: &Client) -> Result<(), Failure> {
+async fn take(step: &ApplyStep, client: &Client) -> Result<(), Failure> {
     match step {
-        Step::Create(topic, new) => drop(client.create(topic, new).await?),
-        Step::Grow(topic, partitions) => drop(client.grow(topic, *partitions).await?),
-        Step::Replicate(topic, factor) => {
+        ApplyStep::Create(topic, new) => drop(client.create(topic, new).await?),
+        ApplyStep::Grow(topic, partitions) => drop(client.grow(topic, *partitions).await?),
+        ApplyStep::Replicate(topic, factor) => {
             drop(client.set_replication_factor(topic, *factor).await?);
         }
-        Step::Configure(topic, changes) => drop(client.alter(topic, changes).await?),
-        Step::Setting(name, value) => {
+        ApplyStep::Configure(topic, changes) => drop(client.alter(topic, changes).await?),
+        ApplyStep::Setting(name, value) => {
             let change = BTreeMap::from([(name.clone(), value.clone())]);
             client.set_cluster_config(&change).await?;
         }
-        Step::User(name, UserDeclared { admin, roles }) => {
+        ApplyStep::User(name, UserDeclaration { admin, roles }) => {
             let wanted =
                 UserWanted { password: None, admin: Some(*admin), roles: Some(roles.clone()) };
             client.set_user(name, &wanted).await?;
         }
-        Step::Rules { add, remove } => client.change_access_rules(add, remove).await?,
-        Step::Quota(quota) => client.set_quota(quota).await?,
-        Step::Commit(group, offsets) => client.commit(group, None, offsets).await?,
-        Step::Nothing => {}
+        ApplyStep::Rules { add, remove } => client.change_access_rules(add, remove).await?,
+        ApplyStep::Quota(quota) => client.set_quota(quota).await?,
+        ApplyStep::Commit(group, offsets) => client.commit(group, None, offsets).await?,
+        ApplyStep::Nothing => {}
     }
     Ok(())
 }
@@ -343,7 +343,7 @@ fn compare(
     prune: bool,
 ) -> Result<Vec<Difference>, Failure> {
     let mut all = Vec::new();
-    let mut add = |change: String, step: Step| all.push(Difference { change, step });
+    let mut add = |change: String, step: ApplyStep| all.push(Difference { change, step });
     for (name, topic) in &wanted.topics {
         compare_topic(&topic_name(name)?, found.topics.get(name), topic, &mut add);
     }
@@ -351,10 +351,10 @@ fn compare(
     for (name, user) in &wanted.users {
         match found.users.get(name) {
             Some(known) if known == user => {}
-            Some(_) => add(format!("~ user {name}"), Step::User(name.clone(), user.clone())),
+            Some(_) => add(format!("~ user {name}"), ApplyStep::User(name.clone(), user.clone())),
             None => add(
                 format!("! user {name} has no password: ottla user create {name}"),
-                Step::Nothing,
+                ApplyStep::Nothing,
             ),
         }
     }
@@ -365,17 +365,20 @@ fn compare(
         has.difference(&wants).filter(|_| prune).copied().cloned().collect();
     if !rules.is_empty() || !remove.is_empty() {
         let (come, go) = (rules.len(), remove.len());
-        add(format!("~ ACLs: {come} to add, {go} to remove"), Step::Rules { add: rules, remove });
+        add(
+            format!("~ ACLs: {come} to add, {go} to remove"),
+            ApplyStep::Rules { add: rules, remove },
+        );
     }
     for quota in wanted.quotas.iter().filter(|quota| !found.quotas.contains(quota)) {
-        add(format!("~ quota of {}", quota_owner(quota)), Step::Quota(quota.clone()));
+        add(format!("~ quota of {}", quota_owner(quota)), ApplyStep::Quota(quota.clone()));
     }
     let is_owned =
         |quota: &OwnedQuota| wanted.quotas.iter().any(|it| quota_owner(it) == quota_owner(quota));
     for quota in found.quotas.iter().filter(|quota| prune && !is_owned(quota)) {
         let (user, client_id) = (quota.user.clone(), quota.client_id.clone());
         let none = OwnedQuota { user, client_id, ip: quota.ip.clone(), ..OwnedQuota::default() };
-        add(format!("- quota of {}", quota_owner(quota)), Step::Quota(none));
+        add(format!("- quota of {}", quota_owner(quota)), ApplyStep::Quota(none));
     }
     let committed = found.commits()?;
     for (group, mut commits) in wanted.commits()? {
@@ -390,7 +393,10 @@ fn compare(
         });
         if !commits.is_empty() {
             let offsets = counted(commits.len(), "offset");
-            add(format!("~ group {group}: {offsets}"), Step::Commit(group.to_owned(), commits));
+            add(
+                format!("~ group {group}: {offsets}"),
+                ApplyStep::Commit(group.to_owned(), commits),
+            );
         }
     }
     Ok(all)
@@ -400,26 +406,26 @@ fn compare_settings(
     found: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,
     prune: bool,
-    add: &mut impl FnMut(String, Step),
+    add: &mut impl FnMut(String, ApplyStep),
 ) {
     let set = wanted.iter().filter(|(key, value)| found.get(*key) != Some(value));
     for (name, value) in set {
         let before = found.get(name).map_or("default", String::as_str);
         let change = format!("~ setting {name} was {before}, becomes {value}");
-        add(change, Step::Setting(name.clone(), Some(value.clone())));
+        add(change, ApplyStep::Setting(name.clone(), Some(value.clone())));
     }
     for name in found.keys().filter(|name| prune && !wanted.contains_key(*name)) {
-        add(format!("- setting {name}"), Step::Setting(name.clone(), None));
+        add(format!("- setting {name}"), ApplyStep::Setting(name.clone(), None));
     }
 }
 
 fn compare_topic(
     name: &TopicName,
-    found: Option<&TopicDeclared>,
-    wanted: &TopicDeclared,
-    add: &mut impl FnMut(String, Step),
+    found: Option<&TopicDeclaration>,
+    wanted: &TopicDeclaration,
+    add: &mut impl FnMut(String, ApplyStep),
 ) {
-    let TopicDeclared { partitions, replication_factor, config } = wanted;
+    let TopicDeclaration { partitions, replication_factor, config } = wanted;
     let Some(found) = found else {
         let new = NewTopic {
             partitions: Some(*partitions),
@@ -431,26 +437,26 @@ fn compare_topic(
             counted(*partitions, "partition"),
             counted(*replication_factor, "replica")
         );
-        return add(change, Step::Create(name.clone(), new));
+        return add(change, ApplyStep::Create(name.clone(), new));
     };
     let had = found.partitions;
     if *partitions > had {
         let change = format!("~ topic {name}: from {had} to {partitions} partitions");
-        add(change, Step::Grow(name.clone(), *partitions));
+        add(change, ApplyStep::Grow(name.clone(), *partitions));
     } else if *partitions < had {
         let change = format!("! topic {name} has {had} partitions: the count cannot be reduced");
-        add(change, Step::Nothing);
+        add(change, ApplyStep::Nothing);
     }
     if *replication_factor != found.replication_factor {
         let had = found.replication_factor;
         let change =
             format!("~ topic {name}: replication factor from {had} to {replication_factor}");
-        add(change, Step::Replicate(name.clone(), *replication_factor));
+        add(change, ApplyStep::Replicate(name.clone(), *replication_factor));
     }
     let changes = setting_changes(&found.config, config);
     for change in setting_lines(name, &found.config, &changes) {
         // The first step applies all changes at once, because one of the two compaction lags alone may be invalid.
-        add(change, Step::Configure(name.clone(), changes.clone()));
+        add(change, ApplyStep::Configure(name.clone(), changes.clone()));
     }
 }
 
@@ -491,7 +497,7 @@ mod tests {
             with(&format!("'min.compaction.lag.ms' = '{min}'\n'max.compaction.lag.ms' = '{max}'"))
         };
         let planned = compare(&declared(&lags(30, 40)), &declared(&lags(1, 2)), false).unwrap();
-        assert!(matches!(&planned[0].step, Step::Configure(_, both) if both.len() == 2));
+        assert!(matches!(&planned[0].step, ApplyStep::Configure(_, both) if both.len() == 2));
     }
 
     #[test]

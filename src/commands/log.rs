@@ -7,7 +7,7 @@ use super::offline::{DataArgs, each_entry, image};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
-use crate::cli::record::{InBatch, Object};
+use crate::cli::record::{BorrowedRecord, RecordAsJson};
 use crate::cli::size::Size;
 use crate::cli::table::Table;
 use clap::{Args, Subcommand};
@@ -170,7 +170,11 @@ fn records(
         let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for record in &records {
             let record = record.map_err(io::Error::other)?;
-            output.json(&Object(&InBatch { topic, partition: *partition, record: &record }))?;
+            output.json(&RecordAsJson(&BorrowedRecord {
+                topic,
+                partition: *partition,
+                record: &record,
+            }))?;
         }
         Ok(())
     })

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The `--wait` flag.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Wait {
+pub(crate) struct WaitFlag {
     /// Wait for the operation to complete, with no time limit
     #[arg(long, short, conflicts_with = "dry_run")]
     pub(crate) wait: bool,
@@ -32,7 +32,7 @@ pub(crate) struct DryRun {
 
 /// The `--yes` flag.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Sure {
+pub(crate) struct YesFlag {
     /// Skip the confirmation prompt for reducing replicas, which appears only on a terminal
     #[arg(long, short)]
     pub(crate) yes: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Sure {
 /// Prompts for confirmation if the plan would leave any partition with fewer replicas.
 pub(crate) async fn confirm_fewer(
     plan: &MovePlan,
-    sure: Sure,
+    sure: YesFlag,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {

@@ -1,7 +1,8 @@
 //! `ottla partition`: moves replicas and leadership between brokers.
 
 use super::moves::{
-    DryRun, Sure, Wait, await_leader_changes, await_moves, confirm_fewer, ids, planned, show_plan,
+    DryRun, WaitFlag, YesFlag, await_leader_changes, await_moves, confirm_fewer, ids, planned,
+    show_plan,
 };
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -48,9 +49,9 @@ pub(crate) struct MoveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    sure: Sure,
+    sure: YesFlag,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
 }
 
 /// Flags of `ottla partition move-leader`.
@@ -62,7 +63,7 @@ pub(crate) struct LeaderArgs {
     #[arg(long, value_name = "BROKER")]
     to: Option<u64>,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
     #[command(flatten)]
     plan: DryRun,
 }
@@ -77,7 +78,7 @@ pub(crate) struct CancelArgs {
     #[arg(long, conflicts_with = "partition")]
     all: bool,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitFlag,
     #[command(flatten)]
     plan: DryRun,
 }

@@ -18,19 +18,19 @@ pub(crate) enum QuotaCommand {
     /// Set the quota of a user, client id or IP address, replacing its previous limits
     Set {
         #[command(flatten)]
-        owner: Owner,
+        owner: QuotaEntityArgs,
         #[command(flatten)]
         limits: Limits,
     },
     /// Remove the quota of a user, client id or IP address, so that the default quota applies
     #[command(visible_alias = "rm")]
-    Remove(Owner),
+    Remove(QuotaEntityArgs),
 }
 
 /// The entity that a quota applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub(crate) struct Owner {
+pub(crate) struct QuotaEntityArgs {
     /// A user name, or * as the default for users without their own quota
     #[arg(long)]
     user: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     match command {
         QuotaCommand::List => output.result(&client.quotas().await?, |quotas| table(quotas))?,
-        QuotaCommand::Set { owner: Owner { user, client_id, ip }, limits } => {
+        QuotaCommand::Set { owner: QuotaEntityArgs { user, client_id, ip }, limits } => {
             let quota = OwnedQuota {
                 user: user.map(|user| user_name(&user).to_owned()),
                 client_id,
@@ -85,7 +85,7 @@ pub(crate) async fn run(
             client.set_quota(&quota).await?;
             output.done(&quota, |quota| table(std::slice::from_ref(quota)))?;
         }
-        QuotaCommand::Remove(Owner { user, client_id, ip }) => {
+        QuotaCommand::Remove(QuotaEntityArgs { user, client_id, ip }) => {
             let quotas = client.quotas().await?;
             let mut quota = OwnedQuota { user, client_id, ip, ..OwnedQuota::default() };
             // A stored quota may have `User:` as part of its name.

@@ -64,13 +64,13 @@ pub(crate) struct IssueArgs {
     #[arg(default_value = "ottla-security")]
     folder: PathBuf,
     #[command(flatten)]
-    whom: Whom,
+    whom: CertificateSubject,
 }
 
 /// The subject of a certificate: a node or a user.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Whom {
+struct CertificateSubject {
     /// A node id and the node's host names or IP addresses, joined by +
     #[arg(long, value_name = "ID=HOST")]
     node: Option<NodeNames>,
@@ -81,7 +81,7 @@ struct Whom {
 
 /// The result of `ottla security init`.
 #[derive(Debug, Serialize)]
-struct Made {
+struct SecurityInitSummary {
     folder: PathBuf,
     cluster: Uuid,
     nodes: Vec<PathBuf>,
@@ -95,7 +95,8 @@ pub(crate) fn run(command: SecurityCommand, output: &mut Output) -> Result<Exit,
             let folder = ClusterFolder::make(&args.folder, cluster).map_err(failed)?;
             let issue = |node: &NodeNames| folder.issue_node(node.id, &node.hosts);
             let nodes: Result<Vec<PathBuf>, _> = args.nodes.iter().map(issue).collect();
-            let made = Made { cluster, nodes: nodes.map_err(failed)?, folder: args.folder };
+            let made =
+                SecurityInitSummary { cluster, nodes: nodes.map_err(failed)?, folder: args.folder };
             output.result(&made, next)?;
         }
         SecurityCommand::Revoke(IssueArgs { folder, whom }) => {
@@ -139,7 +140,7 @@ fn failed(error: std::io::Error) -> Failure {
     Failure::new(if exists { Exit::Conflict } else { Exit::Failed }, error.to_string())
 }
 
-fn next(made: &Made) -> String {
+fn next(made: &SecurityInitSummary) -> String {
     let ottla = program::name();
     let nodes: Vec<String> =
         made.nodes.iter().map(|node| format!("  {}", node.display())).collect();

@@ -227,7 +227,7 @@ fn report_valid() -> ExitCode {
 }
 
 /// A handle for changing the log filter at runtime.
-type Filter = reload::Handle<Targets, Registry>;
+type LogFilterHandle = reload::Handle<Targets, Registry>;
 
 /// Parses a log level or filter, and applies it on top of `QUIET`.
 fn targets(level: &str) -> Result<Targets, String> {
@@ -236,7 +236,11 @@ fn targets(level: &str) -> Result<Targets, String> {
 }
 
 /// Applies changes of the log level while the server runs, and reloads the config file and the certificates on SIGHUP.
-async fn follow_settings(server: &Server, filter: Filter, file: Option<&Path>) -> Infallible {
+async fn follow_settings(
+    server: &Server,
+    filter: LogFilterHandle,
+    file: Option<&Path>,
+) -> Infallible {
     let live = server.live();
     let mut changes = live.changes();
     let mut hangups = signal(SignalKind::hangup()).ok();
@@ -284,7 +288,7 @@ fn read_again(live: &LiveConfig, file: Option<&Path>) {
 }
 
 /// Sets up logging to standard error.
-fn log(config: &Config) -> Result<Filter, String> {
+fn log(config: &Config) -> Result<LogFilterHandle, String> {
     let (filter, handle) = reload::Layer::new(targets(&config.log_level)?);
     let lines = fmt::layer().with_writer(io::stderr).with_ansi(coloured_stderr());
     let lines = match config.log_format {

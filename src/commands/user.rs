@@ -109,7 +109,7 @@ pub(crate) struct RuleArgs {
     /// The operation that the ACL applies to
     operation: Operation,
     #[command(flatten)]
-    what: What,
+    what: AclResourceArgs,
     /// The client host that the ACL applies to: an IP address, or a network such as 10.1.0.0/16
     #[arg(long, default_value = "*")]
     host: String,
@@ -118,7 +118,7 @@ pub(crate) struct RuleArgs {
 /// The resource that an operation is performed on.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct What {
+struct AclResourceArgs {
     /// A topic name, * for all topics, or a prefix such as orders-*
     #[arg(long)]
     topic: Option<String>,
@@ -138,10 +138,10 @@ pub(crate) struct CheckArgs {
     /// The operation to check
     operation: Operation,
     #[command(flatten)]
-    what: What,
+    what: AclResourceArgs,
 }
 
-impl What {
+impl AclResourceArgs {
     /// Returns the resource kind, the resource name, and whether the name is a prefix.
     fn named(&self) -> (ResourceKind, String, bool) {
         let (kind, name) = match (&self.topic, &self.group) {

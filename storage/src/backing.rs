@@ -1,39 +1,39 @@
 //! The resources that all logs of a node share: the engine, the state store and the commit queue.
 
-use crate::commit::{Queue, Stepped};
+use crate::commit::{ManualCommitDriver, Queue};
 use crate::counters::{Counters, Totals};
 use crate::directory::Directory;
 use crate::engine::Engine;
-use crate::log::Budget;
-use crate::space::Space;
+use crate::log::TailCacheBudget;
+use crate::space::DiskSpaceMonitor;
 use crate::{Clock, Fault, GroupId, MemoryPart, State, fault};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 
-pub(crate) struct Backing {
+pub(crate) struct SharedLogResources {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) state: State,
     pub(crate) queue: Queue,
     /// The driver that runs commit cycles when there is no commit thread.
-    pub(crate) stepped: OnceLock<Weak<Stepped>>,
+    pub(crate) stepped: OnceLock<Weak<ManualCommitDriver>>,
     pub(crate) totals: Totals,
     pub(crate) clock: Clock,
     /// The memory budget shared by the tail caches of all logs.
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<TailCacheBudget>,
     /// The segment size limit. A segment is sealed when the next entry would exceed it.
     pub(crate) segment_bytes: u64,
     /// The tracker of free disk space.
-    pub(crate) space: Arc<Space>,
+    pub(crate) space: Arc<DiskSpaceMonitor>,
     /// The failure that stopped the commit thread, if any.
     failure: OnceLock<(Fault, String)>,
     /// The data directory lock. It is held until the last handle is dropped, because sled may write until then.
     _directory: Directory,
 }
 
-impl Backing {
+impl SharedLogResources {
     pub(crate) fn new(
         (engine, state): (Arc<dyn Engine>, State),
-        (directory, space): (Directory, Arc<Space>),
+        (directory, space): (Directory, Arc<DiskSpaceMonitor>),
         (segment_bytes, cache_bytes): (u64, usize),
     ) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl Backing {
             stepped: OnceLock::new(),
             totals: Totals::default(),
             clock: Clock::default(),
-            budget: Arc::new(Budget::new(cache_bytes)),
+            budget: Arc::new(TailCacheBudget::new(cache_bytes)),
             segment_bytes,
             space,
             failure: OnceLock::new(),
@@ -96,7 +96,7 @@ impl Backing {
     }
 }
 
-impl Backing {
+impl SharedLogResources {
     /// Returns the memory usage of the caches and queues.
     pub(crate) fn memory(&self) -> Vec<MemoryPart> {
         vec![self.budget.memory(), self.queue.memory(), self.engine.memory(), self.state.memory()]

@@ -38,7 +38,7 @@ pub(crate) struct Database {
     file: DataFile,
     /// The length of the data file at the last preallocation.
     ahead_of: AtomicU64,
-    flushes: Mutex<Flushes>,
+    flushes: Mutex<SharedFlushState>,
     flushed: Condvar,
     device_flushes: AtomicU64,
     after_flush: Mutex<Option<AfterFlush>>,
@@ -78,7 +78,7 @@ impl Drop for Database {
 
 /// The state that lets concurrent callers share flushes. Any flush that starts after a caller's writes covers them.
 #[derive(Default)]
-struct Flushes {
+struct SharedFlushState {
     begun: u64,
     ended: u64,
     running: bool,

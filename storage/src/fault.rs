@@ -60,7 +60,7 @@ impl Fault {
 
     /// Creates an error of this category with the message `text`.
     pub(crate) fn error(self, text: &str) -> io::Error {
-        io::Error::other(Named { text: text.to_owned(), fault: self })
+        io::Error::other(ContextualError { text: text.to_owned(), fault: self })
     }
 
     /// Returns the name used in metric labels.
@@ -76,23 +76,23 @@ impl Fault {
 
 /// An error message with added context that preserves the fault category.
 #[derive(Debug)]
-struct Named {
+struct ContextualError {
     text: String,
     fault: Fault,
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for ContextualError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl std::error::Error for Named {}
+impl std::error::Error for ContextualError {}
 
 /// Returns the category of an error that this crate has wrapped with context, or `None` for any other error.
 pub fn of_storage(error: &io::Error) -> Option<Fault> {
     let inner = error.get_ref()?;
-    inner.downcast_ref::<Named>().map(|named| named.fault)
+    inner.downcast_ref::<ContextualError>().map(|named| named.fault)
 }
 
 /// Duplicates an error, so that it can be reported to another caller.
@@ -102,7 +102,7 @@ pub(crate) fn copied(error: &io::Error) -> io::Error {
 
 /// Replaces the message of `error` with `text`, preserving its kind and fault category.
 pub fn named(error: &io::Error, text: String) -> io::Error {
-    io::Error::new(error.kind(), Named { text, fault: Fault::of(error) })
+    io::Error::new(error.kind(), ContextualError { text, fault: Fault::of(error) })
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! private.
 
 use crate::disk::Disk;
-use crate::engine::segment::{Helpers, SegmentEngine};
-use crate::log::Row;
+use crate::engine::segment::{HelperThreadMode, SegmentEngine};
+use crate::log::SegmentRow;
 use crate::{Marker, Position, codec};
 use serde::{Serialize, de::DeserializeOwned};
 use std::io;
@@ -15,7 +15,7 @@ pub type Reread = fn(&[u8]) -> io::Result<Vec<u8>>;
 
 /// Each type of row that a log keeps in the state store, with its round-trip function.
 pub const ROWS: &[(&str, Reread)] = &[
-    ("segment", value::<Row>),
+    ("segment", value::<SegmentRow>),
     ("purge marker", value::<Marker>),
     ("committed position", value::<Position>),
     ("durable mark", value::<u64>),
@@ -27,5 +27,5 @@ fn value<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Opens a segment engine that does all its work on the calling thread.
 pub fn engine(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<SegmentEngine> {
-    SegmentEngine::open_with(disk, dir, segment_bytes, Helpers::None)
+    SegmentEngine::open_with(disk, dir, segment_bytes, HelperThreadMode::None)
 }

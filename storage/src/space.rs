@@ -122,21 +122,21 @@ impl Limits {
 }
 
 /// Monitors the disk of a data directory and manages the reserve.
-pub(crate) struct Space {
+pub(crate) struct DiskSpaceMonitor {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     limits: Limits,
-    now: Mutex<Now>,
+    now: Mutex<DiskSpaceEstimate>,
 }
 
 #[derive(Default)]
-struct Now {
+struct DiskSpaceEstimate {
     space: DiskSpace,
     /// The number of bytes written since the file system was last queried.
     written: u64,
 }
 
-impl Space {
+impl DiskSpaceMonitor {
     /// Starts monitoring the disk of a data directory. If almost no space is free, releases the reserve, because the
     /// rest of the startup needs some space.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: SpaceOptions) -> io::Result<Self> {
@@ -246,7 +246,7 @@ impl Space {
         self.dir.join(RESERVE_FILE)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Now> {
+    fn lock(&self) -> MutexGuard<'_, DiskSpaceEstimate> {
         self.now.lock()
     }
 }
@@ -289,12 +289,12 @@ mod tests {
         }
     }
 
-    fn space(disk: &FaultyDisk) -> Space {
+    fn space(disk: &FaultyDisk) -> DiskSpaceMonitor {
         let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         let options =
             SpaceOptions { low: Some(40 * MIB), least: Some(20 * MIB), reserve: Some(8 * MIB) };
-        Space::open(Arc::new(disk.clone()), dir, options).unwrap()
+        DiskSpaceMonitor::open(Arc::new(disk.clone()), dir, options).unwrap()
     }
 
     #[test]

@@ -1,15 +1,15 @@
 //! All logs of a node, and the thread that commits them.
 
-use crate::backing::Backing;
-use crate::commit::{CommitThread, Stepped, Work};
+use crate::backing::SharedLogResources;
+use crate::commit::{CommitThread, ManualCommitDriver, OpKind};
 use crate::counters::Counters;
 use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::engine::segment::{Helpers, SegmentEngine, discard_left};
+use crate::engine::segment::{HelperThreadMode, SegmentEngine, discard_left};
 use crate::engine::sled::SledEngine;
-use crate::log::{Core, half_removed, remove_group};
-use crate::space::{ReservedDisk, Space};
+use crate::log::{LogCore, half_removed, remove_group};
+use crate::space::{DiskSpaceMonitor, ReservedDisk};
 use crate::{
     Clock, DiskSpace, DiskState, Fault, GroupId, Log, MemoryPart, SpaceOptions, State, Table,
 };
@@ -73,20 +73,20 @@ pub struct Store {
 }
 
 struct Inner {
-    backing: Arc<Backing>,
-    committing: Committing,
-    logs: Mutex<HashMap<GroupId, Arc<Slot>>>,
+    backing: Arc<SharedLogResources>,
+    committing: CommitDriver,
+    logs: Mutex<HashMap<GroupId, Arc<OpenLogSlot>>>,
 }
 
 /// The driver of the commit cycles: a dedicated thread or the caller.
-enum Committing {
+enum CommitDriver {
     Thread(CommitThread),
-    Caller(Arc<Stepped>),
+    Caller(Arc<ManualCommitDriver>),
 }
 
 /// A handle for running the commit cycles of a store that was opened without a commit thread.
 pub struct CommitCycles {
-    stepped: Arc<Stepped>,
+    stepped: Arc<ManualCommitDriver>,
 }
 
 impl CommitCycles {
@@ -99,7 +99,7 @@ impl CommitCycles {
 /// The slot of a log that is open or being opened. Its lock lets different logs open concurrently while each opens only
 /// once.
 #[derive(Default)]
-struct Slot(Mutex<Option<Arc<Core>>>);
+struct OpenLogSlot(Mutex<Option<Arc<LogCore>>>);
 
 impl Store {
     /// Opens the store without a disk reserve, and starts its commit thread. Locks the directory, so that only one
@@ -111,8 +111,8 @@ impl Store {
     /// Opens the store with the given free space thresholds and reserve, locks its directory and starts its commit
     /// thread.
     pub fn open_with(options: StoreOptions, space: SpaceOptions) -> io::Result<Self> {
-        let backing = prepare(options, space, Helpers::Threads)?;
-        let committing = Committing::Thread(CommitThread::start(Arc::clone(&backing))?);
+        let backing = prepare(options, space, HelperThreadMode::Threads)?;
+        let committing = CommitDriver::Thread(CommitThread::start(Arc::clone(&backing))?);
         Ok(Self { inner: Arc::new(Inner { backing, committing, logs: Mutex::default() }) })
     }
 
@@ -125,11 +125,11 @@ impl Store {
         clock: fn() -> Instant,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Self, CommitCycles)> {
-        let backing = prepare(options, space, Helpers::None)?;
-        let stepped = Arc::new(Stepped::new(&backing, clock));
+        let backing = prepare(options, space, HelperThreadMode::None)?;
+        let stepped = Arc::new(ManualCommitDriver::new(&backing, clock));
         backing.queue.on_work(Box::new(on_work));
         backing.stepped.get_or_init(|| Arc::downgrade(&stepped));
-        let committing = Committing::Caller(Arc::clone(&stepped));
+        let committing = CommitDriver::Caller(Arc::clone(&stepped));
         let inner = Inner { backing, committing, logs: Mutex::default() };
         Ok((Self { inner: Arc::new(inner) }, CommitCycles { stepped }))
     }
@@ -146,13 +146,13 @@ impl Store {
         self.inner.backing.check()?;
         let slot = Arc::clone(self.inner.lock().entry(group).or_default());
         let mut open = slot.0.lock();
-        let passed = |core: &mut Arc<Core>| {
+        let passed = |core: &mut Arc<LogCore>| {
             core.failure().is_some() && core.fault().is_some_and(Fault::passes)
         };
         drop(open.take_if(passed));
         let core = match &*open {
             Some(core) => Arc::clone(core),
-            None => Arc::clone(open.insert(Core::open(&self.inner.backing, group, name)?)),
+            None => Arc::clone(open.insert(LogCore::open(&self.inner.backing, group, name)?)),
         };
         core.check()?;
         Ok(Log { core })
@@ -177,7 +177,7 @@ impl Store {
         let backing = &self.inner.backing;
         let open = slot.map(|slot| slot.0.lock().clone());
         match open.flatten() {
-            Some(core) => core.push_and_wait(Work::Remove)()?,
+            Some(core) => core.push_and_wait(OpKind::Remove)()?,
             None => remove_group(backing.engine.as_ref(), &backing.state, group)?,
         }
         self.inner.lock().remove(&group);
@@ -238,10 +238,10 @@ impl Store {
     /// Flushes all logs, records a clean shutdown and stops the commit thread. Later writes to the logs fail. The
     /// directory is unlocked once all handles are dropped.
     pub fn close(&self) -> io::Result<()> {
-        let slots: Vec<Arc<Slot>> = self.inner.lock().values().cloned().collect();
-        let open = |slot: &Arc<Slot>| slot.0.lock().clone();
-        let cores: Vec<Arc<Core>> = slots.iter().filter_map(open).collect();
-        let synced: Vec<_> = cores.iter().map(|core| core.push_and_wait(Work::Sync)).collect();
+        let slots: Vec<Arc<OpenLogSlot>> = self.inner.lock().values().cloned().collect();
+        let open = |slot: &Arc<OpenLogSlot>| slot.0.lock().clone();
+        let cores: Vec<Arc<LogCore>> = slots.iter().filter_map(open).collect();
+        let synced: Vec<_> = cores.iter().map(|core| core.push_and_wait(OpKind::Sync)).collect();
         let mut outcome = Ok(());
         for (core, synced) in cores.iter().zip(synced) {
             let noted = synced().and_then(|()| core.note_durable());
@@ -253,15 +253,15 @@ impl Store {
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, HashMap<GroupId, Arc<Slot>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<GroupId, Arc<OpenLogSlot>>> {
         self.logs.lock()
     }
 
     fn end(&self) {
         self.backing.queue.close();
         match &self.committing {
-            Committing::Thread(thread) => thread.join(),
-            Committing::Caller(stepped) => stepped.work_off(),
+            CommitDriver::Thread(thread) => thread.join(),
+            CommitDriver::Caller(stepped) => stepped.work_off(),
         }
     }
 }
@@ -276,10 +276,10 @@ impl Drop for Inner {
 fn prepare(
     options: StoreOptions,
     space: SpaceOptions,
-    helpers: Helpers,
-) -> io::Result<Arc<Backing>> {
+    helpers: HelperThreadMode,
+) -> io::Result<Arc<SharedLogResources>> {
     let directory = Directory::lock(&options.dir)?;
-    let space = Space::open(Arc::clone(&options.disk), &options.dir, space)?;
+    let space = DiskSpaceMonitor::open(Arc::clone(&options.disk), &options.dir, space)?;
     if space.now().state == DiskState::Full {
         discard_left(&*options.disk, &options.dir)?;
     }
@@ -304,7 +304,7 @@ fn prepare(
     }
     space.survey()?;
     let sizes = (options.segment_bytes, options.tail_cache_bytes);
-    Ok(Arc::new(Backing::new((engine, state), (directory, space), sizes)))
+    Ok(Arc::new(SharedLogResources::new((engine, state), (directory, space), sizes)))
 }
 
 /// Records the engine kind on first use, and rejects a different one later, because another engine would not find the

@@ -16,11 +16,11 @@ pub(super) const WAITING_MAX: usize = 16;
 /// A handle for committing a consumer's offsets. Clones share the same commit queue.
 #[derive(Debug, Clone)]
 pub struct Commits {
-    queue: mpsc::Sender<Job>,
+    queue: mpsc::Sender<CommitJob>,
 }
 
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct CommitJob {
     offsets: Vec<Commit>,
     done: oneshot::Sender<Result<(), Error>>,
 }
@@ -39,7 +39,7 @@ impl Future for Committing {
 }
 
 impl Commits {
-    pub(super) fn new() -> (Self, mpsc::Receiver<Job>) {
+    pub(super) fn new() -> (Self, mpsc::Receiver<CommitJob>) {
         let (queue, jobs) = mpsc::channel(WAITING_MAX);
         (Self { queue }, jobs)
     }
@@ -59,14 +59,14 @@ impl Commits {
     /// Returns [`Error::Closed`] if the consumer was closed or dropped.
     pub async fn begin(&self, offsets: Vec<Commit>) -> Result<Committing, Error> {
         let (done, committing) = oneshot::channel();
-        let sent = self.queue.send(Job { offsets, done }).await;
+        let sent = self.queue.send(CommitJob { offsets, done }).await;
         sent.map(|()| Committing(committing)).map_err(|_closed| Error::Closed)
     }
 
     /// Queues a commit unless the queue is full. Returns whether it was queued.
     pub(super) fn offer(&self, offsets: Vec<Commit>) -> bool {
         let (done, _unheard) = oneshot::channel();
-        self.queue.try_send(Job { offsets, done }).is_ok()
+        self.queue.try_send(CommitJob { offsets, done }).is_ok()
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) struct CommitTask {
     pub(super) group: String,
     /// The consumer's identity in its group, if it is a member.
     pub(super) member: Member,
-    pub(super) jobs: mpsc::Receiver<Job>,
+    pub(super) jobs: mpsc::Receiver<CommitJob>,
 }
 
 /// The consumer's current member identity, shared between its tasks. It is empty while the consumer is not a member.
@@ -98,7 +98,7 @@ impl Member {
 
 impl CommitTask {
     pub(super) async fn run(mut self) {
-        while let Some(Job { offsets, done }) = self.jobs.recv().await {
+        while let Some(CommitJob { offsets, done }) = self.jobs.recv().await {
             let committed = if offsets.is_empty() {
                 Ok(())
             } else {

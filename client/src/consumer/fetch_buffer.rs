@@ -3,7 +3,7 @@
 //!
 //! Invariant: a partition's position is the offset of the next record to return to the application.
 
-use super::fetcher::{Event, Page, What};
+use super::fetcher::{FetcherEvent, FetcherEventKind, Page};
 use super::record::Record;
 use crate::Error;
 use protocol::TopicPartition;
@@ -18,14 +18,14 @@ const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The read state of all assigned partitions.
 #[derive(Debug, Default)]
 pub(super) struct FetchBuffer {
-    readings: BTreeMap<Arc<TopicPartition>, Reading>,
+    readings: BTreeMap<Arc<TopicPartition>, PartitionReadState>,
     /// The partition that returned records most recently. It comes last in the next round-robin pass.
     turn: Option<Arc<TopicPartition>>,
 }
 
 /// Whether a partition's records are returned to the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Flow {
+pub(super) enum PartitionFlowState {
     /// The records are returned.
     Given,
     /// The partition is paused, and its records stay buffered.
@@ -34,11 +34,11 @@ pub(super) enum Flow {
 
 /// The read state of one partition.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct PartitionReadState {
     round: u64,
     /// The offset of the next record to return, or `None` until the start offset is resolved.
     position: Option<u64>,
-    flow: Flow,
+    flow: PartitionFlowState,
     /// Whether the position has changed since the last commit.
     has_moved: bool,
     /// Decompressed records that have not been returned yet.
@@ -58,8 +58,8 @@ impl FetchBuffer {
         round: u64,
         fetching: Option<DropGuard>,
     ) {
-        let flow = self.readings.get(&at).map_or(Flow::Given, |reading| reading.flow);
-        let reading = Reading {
+        let flow = self.readings.get(&at).map_or(PartitionFlowState::Given, |reading| reading.flow);
+        let reading = PartitionReadState {
             round,
             position: None,
             flow,
@@ -111,32 +111,32 @@ impl FetchBuffer {
     }
 
     /// Pauses or resumes a partition. Returns `false` if the partition is not assigned.
-    pub(super) fn set_flow(&mut self, at: &TopicPartition, flow: Flow) -> bool {
+    pub(super) fn set_flow(&mut self, at: &TopicPartition, flow: PartitionFlowState) -> bool {
         let Some(reading) = self.readings.get_mut(at) else { return false };
         reading.flow = flow;
         true
     }
 
     /// Applies an event from a fetcher, unless that fetcher has been replaced.
-    pub(super) fn hear(&mut self, event: Event) {
-        let Event { at, round, what } = event;
+    pub(super) fn hear(&mut self, event: FetcherEvent) {
+        let FetcherEvent { at, round, what } = event;
         let Some(reading) = self.readings.get_mut(&at).filter(|reading| reading.round == round)
         else {
             return;
         };
         match what {
-            What::Begins(offset) => {
+            FetcherEventKind::Begins(offset) => {
                 reading.position = Some(offset);
                 // The start offset is committed even if no record is returned, as in Kafka's consumers. The group's lag
                 // is measured from it, and the partition's next owner starts there too.
                 reading.has_moved = true;
             }
-            What::Page(page) => {
+            FetcherEventKind::Page(page) => {
                 // If the fetcher had to reset its offset, the position follows it.
                 reading.position = Some(page.from);
                 reading.page = Some(page);
             }
-            What::Failed(error) => {
+            FetcherEventKind::Failed(error) => {
                 reading.failed = Some(error);
                 reading.fetching = None;
             }
@@ -149,7 +149,7 @@ impl FetchBuffer {
         // Fast path: enough records are already decompressed, so the other partitions need not be scanned.
         if let Some(turn) = &self.turn
             && let Some(reading) = self.readings.get_mut(turn)
-            && reading.flow == Flow::Given
+            && reading.flow == PartitionFlowState::Given
             && reading.records.len() >= records_max
         {
             let mut taken = Vec::with_capacity(records_max);
@@ -159,7 +159,7 @@ impl FetchBuffer {
         let mut taken = Vec::new();
         for at in self.order() {
             let Some(reading) = self.readings.get_mut(&at) else { continue };
-            if reading.flow == Flow::Held {
+            if reading.flow == PartitionFlowState::Held {
                 continue;
             }
             let before = taken.len();
@@ -190,7 +190,7 @@ impl FetchBuffer {
     }
 }
 
-impl Reading {
+impl PartitionReadState {
     fn take(
         &mut self,
         at: &Arc<TopicPartition>,
@@ -263,9 +263,9 @@ mod tests {
         RecordBatch::stored(bytes.freeze()).unwrap()
     }
 
-    fn page(from: u64, batches: Vec<RecordBatch>, next: u64) -> What {
+    fn page(from: u64, batches: Vec<RecordBatch>, next: u64) -> FetcherEventKind {
         let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        What::Page(Page { from, batches: batches.into(), next, _slot: slot })
+        FetcherEventKind::Page(Page { from, batches: batches.into(), next, _slot: slot })
     }
 
     struct Reader(FetchBuffer);
@@ -279,8 +279,8 @@ mod tests {
             Self(fetch_buffer)
         }
 
-        fn hear(&mut self, partition: u32, round: u64, what: What) {
-            self.0.hear(Event { at: at(partition), round, what });
+        fn hear(&mut self, partition: u32, round: u64, what: FetcherEventKind) {
+            self.0.hear(FetcherEvent { at: at(partition), round, what });
         }
 
         fn take(&mut self, records_max: usize) -> Vec<(u32, u64)> {
@@ -293,7 +293,7 @@ mod tests {
     fn a_position_moves_with_each_record_and_over_what_holds_none() {
         let mut reader = Reader::new(1);
         assert_eq!(reader.0.position(&at(0)), None);
-        reader.hear(0, 0, What::Begins(3));
+        reader.hear(0, 0, FetcherEventKind::Begins(3));
         assert_eq!(reader.0.position(&at(0)), Some(3));
         assert_eq!(reader.0.moved().count(), 1, "the start offset is committed too");
         reader.hear(0, 0, page(3, vec![batch(2, 3), batch(5, 2)], 9));
@@ -321,11 +321,11 @@ mod tests {
         for partition in 0..2 {
             reader.hear(partition, 0, page(0, vec![batch(0, 1)], 1));
         }
-        assert!(reader.0.set_flow(&at(0), Flow::Held));
+        assert!(reader.0.set_flow(&at(0), PartitionFlowState::Held));
         assert_eq!(reader.take(9), [(1, 0)]);
-        assert!(reader.0.set_flow(&at(0), Flow::Given));
+        assert!(reader.0.set_flow(&at(0), PartitionFlowState::Given));
         assert_eq!(reader.take(9), [(0, 0)]);
-        assert!(!reader.0.set_flow(&at(7), Flow::Held));
+        assert!(!reader.0.set_flow(&at(7), PartitionFlowState::Held));
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
     fn an_error_comes_once_and_after_the_records_before_it() {
         let mut reader = Reader::new(1);
         reader.hear(0, 0, page(0, vec![batch(0, 2)], 2));
-        reader.hear(0, 0, What::Failed(Error::Closed));
+        reader.hear(0, 0, FetcherEventKind::Failed(Error::Closed));
         assert_eq!(reader.take(9), [(0, 0), (0, 1)]);
         assert_eq!(reader.0.take(9), Err(Error::Closed));
         assert_eq!(reader.take(9), []);

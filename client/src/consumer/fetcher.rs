@@ -3,7 +3,7 @@
 
 use super::delay::TaskDelay;
 use super::place::{Begin, Place};
-use crate::leaders::Leaders;
+use crate::leaders::MetadataCache;
 use crate::{Backoff, Client, Error, FetchAt};
 use protocol::TopicPartition;
 use protocol::batch::RecordBatch;
@@ -21,18 +21,18 @@ const FETCH_GRACE: Duration = Duration::from_secs(5);
 
 /// A message from a partition's fetcher to the consumer.
 #[derive(Debug)]
-pub(super) struct Event {
+pub(super) struct FetcherEvent {
     /// The partition that was read.
     pub(super) at: Arc<TopicPartition>,
     /// The ID of the fetcher. Events from fetchers started before the last seek are ignored.
     pub(super) round: u64,
     /// The payload of the event.
-    pub(super) what: What,
+    pub(super) what: FetcherEventKind,
 }
 
 /// The payload of a fetcher's event.
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum FetcherEventKind {
     /// The resolved start offset.
     Begins(u64),
     /// A page with records.
@@ -58,7 +58,7 @@ pub(super) struct Page {
 #[derive(Debug)]
 pub(super) struct Fetcher {
     pub(super) client: Client,
-    pub(super) leaders: Leaders,
+    pub(super) leaders: MetadataCache,
     pub(super) at: Arc<TopicPartition>,
     pub(super) round: u64,
     pub(super) place: Place,
@@ -67,7 +67,7 @@ pub(super) struct Fetcher {
     /// The number of bytes to request per fetch. It changes with the number of assigned partitions.
     pub(super) page_bytes: Arc<AtomicU64>,
     /// The channel to the consumer. In practice it is bounded by one page permit per partition.
-    pub(super) events: mpsc::UnboundedSender<Event>,
+    pub(super) events: mpsc::UnboundedSender<FetcherEvent>,
     /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
 }
@@ -76,13 +76,13 @@ impl Fetcher {
     /// Fetches until a non-retriable error occurs or the consumer is dropped.
     pub(super) async fn run(self) {
         if let Err(error) = self.read().await {
-            self.tell(What::Failed(error));
+            self.tell(FetcherEventKind::Failed(error));
         }
     }
 
     async fn read(&self) -> Result<(), Error> {
         let mut next = self.first(self.place).await?;
-        if !self.tell(What::Begins(next)) {
+        if !self.tell(FetcherEventKind::Begins(next)) {
             return Ok(());
         }
         let slots = Arc::new(Semaphore::new(1));
@@ -104,7 +104,7 @@ impl Fetcher {
             let slot = Arc::clone(&slots).acquire_owned().await;
             let slot = slot.map_err(|_closed| Error::Closed)?;
             let page = Page { from: next, batches, next: after, _slot: slot };
-            if !self.tell(What::Page(page)) {
+            if !self.tell(FetcherEventKind::Page(page)) {
                 return Ok(());
             }
             next = after;
@@ -181,8 +181,8 @@ impl Fetcher {
     }
 
     /// Sends an event to the consumer. Returns `false` if the consumer was dropped.
-    fn tell(&self, what: What) -> bool {
-        let event = Event { at: Arc::clone(&self.at), round: self.round, what };
+    fn tell(&self, what: FetcherEventKind) -> bool {
+        let event = FetcherEvent { at: Arc::clone(&self.at), round: self.round, what };
         self.events.send(event).is_ok()
     }
 }

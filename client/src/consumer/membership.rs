@@ -23,7 +23,7 @@ const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A notification from the membership task to the consumer.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum MembershipEvent {
     /// Partitions that the consumer must start reading.
     Assigned(BTreeSet<TopicPartition>),
     /// Partitions that the consumer must release. It confirms the release through the channel.
@@ -42,7 +42,7 @@ pub(super) struct Membership {
     /// The member whose offsets are committed.
     pub(super) member: Member,
     /// The channel to the consumer. In practice it is bounded, because each revocation waits for its confirmation.
-    pub(super) news: mpsc::UnboundedSender<News>,
+    pub(super) news: mpsc::UnboundedSender<MembershipEvent>,
     /// The handle that records why this task is delayed.
     pub(super) delay: TaskDelay,
     pub(super) stopping: CancellationToken,
@@ -78,7 +78,7 @@ impl Membership {
                     sleep(backoff.next(error.retry_after())).await;
                     continue;
                 }
-                Err(error) => return self.tell(News::Failed(error)),
+                Err(error) => return self.tell(MembershipEvent::Failed(error)),
             };
             self.delay.ended();
             *member = Some(joined.member_id.clone());
@@ -88,10 +88,10 @@ impl Membership {
             self.member.set(None);
             *member = None;
             if !is_expelled(&error) {
-                return self.tell(News::Failed(error));
+                return self.tell(MembershipEvent::Failed(error));
             }
             tracing::warn!(group = self.group, %error, "rejoining the group");
-            self.tell(News::Lost(held));
+            self.tell(MembershipEvent::Lost(held));
         }
     }
 
@@ -113,7 +113,7 @@ impl Membership {
             let assigned: BTreeSet<_> = share.assigned.difference(held).cloned().collect();
             if !assigned.is_empty() {
                 held.extend(assigned.iter().cloned());
-                self.tell(News::Assigned(assigned));
+                self.tell(MembershipEvent::Assigned(assigned));
             }
             // Acknowledge a new generation without waiting, because that may trigger further assignments.
             let wait = if acknowledged == Some(share.generation) { every } else { Duration::ZERO };
@@ -135,7 +135,7 @@ impl Membership {
         every: Duration,
     ) -> Result<(), Error> {
         let (done, mut heard) = oneshot::channel();
-        self.tell(News::Revoked(revoked, done));
+        self.tell(MembershipEvent::Revoked(revoked, done));
         loop {
             match timeout(every, &mut heard).await {
                 Ok(_done_or_dropped) => return Ok(()),
@@ -172,7 +172,7 @@ impl Membership {
     }
 
     /// Notifies the consumer. A closed channel is ignored: the consumer was dropped, so this task is about to stop.
-    fn tell(&self, news: News) {
+    fn tell(&self, news: MembershipEvent) {
         self.news.send(news).ok();
     }
 }

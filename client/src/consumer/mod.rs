@@ -31,15 +31,15 @@ pub use rebalance::{OnRebalance, Rebalance};
 pub use record::Record;
 
 use super::groups::{Commit, Committed, NewMember};
-use super::leaders::Leaders;
+use super::leaders::MetadataCache;
 use super::{Client, Error};
 use crate::tasks::Tasks;
 use commits::{CommitTask, Member};
 use delay::Delays;
-use fetch_buffer::{FetchBuffer, Flow};
-use fetcher::{Event, Fetcher};
+use fetch_buffer::{FetchBuffer, PartitionFlowState};
+use fetcher::{Fetcher, FetcherEvent};
 use futures::Stream;
-use membership::{Membership, News};
+use membership::{Membership, MembershipEvent};
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -103,11 +103,11 @@ struct Options {
 /// ```
 pub struct Consumer {
     client: Client,
-    leaders: Leaders,
+    leaders: MetadataCache,
     group: Option<String>,
     options: Options,
     fetch_buffer: FetchBuffer,
-    events: (UnboundedSender<Event>, UnboundedReceiver<Event>),
+    events: (UnboundedSender<FetcherEvent>, UnboundedReceiver<FetcherEvent>),
     /// The number of fetchers started so far, which is also the ID of the latest one.
     rounds: u64,
     /// The reasons why the consumer's tasks are delayed.
@@ -120,9 +120,9 @@ pub struct Consumer {
     commit_due: Instant,
     listener: Option<Box<dyn OnRebalance>>,
     /// Notifications from the membership task, if the consumer has a subscription.
-    news: Option<UnboundedReceiver<News>>,
+    news: Option<UnboundedReceiver<MembershipEvent>>,
     /// A notification that was received but has not been fully handled yet.
-    pending: Option<News>,
+    pending: Option<MembershipEvent>,
     tasks: Tasks,
 }
 
@@ -160,7 +160,7 @@ impl Consumer {
             heard
         });
         Self {
-            leaders: Leaders::new(client.clone()),
+            leaders: MetadataCache::new(client.clone()),
             client,
             group,
             options,
@@ -287,7 +287,10 @@ impl Consumer {
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
     pub fn pause(&mut self, at: &TopicPartition) -> Result<(), Error> {
-        self.fetch_buffer.set_flow(at, Flow::Held).then_some(()).ok_or_else(|| not_read(at))
+        self.fetch_buffer
+            .set_flow(at, PartitionFlowState::Held)
+            .then_some(())
+            .ok_or_else(|| not_read(at))
     }
 
     /// Resumes returning records from a paused partition.
@@ -295,7 +298,10 @@ impl Consumer {
     /// # Errors
     /// Fails if the partition is not assigned to this consumer.
     pub fn resume(&mut self, at: &TopicPartition) -> Result<(), Error> {
-        self.fetch_buffer.set_flow(at, Flow::Given).then_some(()).ok_or_else(|| not_read(at))
+        self.fetch_buffer
+            .set_flow(at, PartitionFlowState::Given)
+            .then_some(())
+            .ok_or_else(|| not_read(at))
     }
 
     /// Commits the offsets of all records returned so far, and waits for the response.
@@ -413,10 +419,14 @@ impl Consumer {
             }
             let event = match &self.pending {
                 None => return Ok(()),
-                Some(News::Assigned(partitions)) => Rebalance::Assigned(shared(partitions)),
-                Some(News::Revoked(partitions, _)) => Rebalance::Revoked(shared(partitions)),
-                Some(News::Lost(partitions)) => Rebalance::Lost(shared(partitions)),
-                Some(News::Failed(error)) => {
+                Some(MembershipEvent::Assigned(partitions)) => {
+                    Rebalance::Assigned(shared(partitions))
+                }
+                Some(MembershipEvent::Revoked(partitions, _)) => {
+                    Rebalance::Revoked(shared(partitions))
+                }
+                Some(MembershipEvent::Lost(partitions)) => Rebalance::Lost(shared(partitions)),
+                Some(MembershipEvent::Failed(error)) => {
                     let error = error.clone();
                     self.pending = None;
                     return Err(error);
@@ -434,7 +444,7 @@ impl Consumer {
                 Rebalance::Revoked(partitions) => self.give_up(&partitions).await,
                 Rebalance::Lost(partitions) => self.end(&partitions),
             }
-            if let Some(News::Revoked(_, done)) = self.pending.take() {
+            if let Some(MembershipEvent::Revoked(_, done)) = self.pending.take() {
                 // The receiver is gone if the member was expelled in the meantime.
                 done.send(()).ok();
             }

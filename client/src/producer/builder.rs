@@ -1,7 +1,7 @@
 //! The builder of a producer, with its options.
 
 use super::Producer;
-use super::lane::Sending;
+use super::lane::SendSettings;
 use super::queue::Limits;
 use crate::Security;
 use crate::{Acks, Client, Error, address};
@@ -34,7 +34,7 @@ pub struct ProducerBuilder {
     buffer_bytes: usize,
     in_flight: Option<usize>,
     idempotent: bool,
-    sending: Sending,
+    sending: SendSettings,
 }
 
 impl ProducerBuilder {
@@ -47,7 +47,7 @@ impl ProducerBuilder {
             buffer_bytes: BUFFER_BYTES,
             in_flight: None,
             idempotent: true,
-            sending: Sending {
+            sending: SendSettings {
                 acks: Acks::Quorum,
                 compression: Compression::None,
                 in_flight_max: IN_FLIGHT_MAX,
@@ -179,7 +179,7 @@ impl ProducerBuilder {
                 "buffer_bytes {buffer_bytes} must be at least batch_bytes ({batch_bytes})"
             ));
         }
-        let Sending { request_timeout, delivery_timeout, acks, .. } = self.sending;
+        let SendSettings { request_timeout, delivery_timeout, acks, .. } = self.sending;
         if request_timeout > delivery_timeout {
             return Err(format!(
                 "request_timeout {request_timeout:?} is more than delivery_timeout \

@@ -3,8 +3,8 @@
 
 use super::delivery::SendError;
 use super::queue::{Batch, Queue};
-use super::window::{Attempt, Done, Session, Window};
-use crate::leaders::Leaders;
+use super::window::{AppendAttempt, BatchResult, Session, Window};
+use crate::leaders::MetadataCache;
 use crate::{Acks, AppendAt, Client, Error};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The settings for sending batches.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sending {
+pub(super) struct SendSettings {
     /// The acknowledgement level at which a batch counts as sent.
     pub(super) acks: Acks,
     /// The codec that batches are compressed with.
@@ -35,14 +35,14 @@ pub(super) struct Sending {
 #[derive(Debug)]
 pub(super) struct Sender {
     pub(super) client: Client,
-    pub(super) leaders: Leaders,
-    pub(super) sending: Sending,
+    pub(super) leaders: MetadataCache,
+    pub(super) sending: SendSettings,
     /// The first failure since the last flush.
     pub(super) failed: Mutex<Option<SendError>>,
 }
 
 /// The state of the task that sends one partition's batches.
-pub(super) struct Lane {
+pub(super) struct PartitionSender {
     pub(super) sender: Arc<Sender>,
     pub(super) topic: TopicName,
     pub(super) partition: PartitionId,
@@ -52,9 +52,9 @@ pub(super) struct Lane {
 }
 
 /// The outcome sender and buffer permit of a batch, which the window returns when the batch completes.
-type Load = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphorePermit);
+type BatchCompletion = (oneshot::Sender<Result<u64, SendError>>, OwnedSemaphorePermit);
 
-impl Lane {
+impl PartitionSender {
     /// Sends batches until the future is dropped.
     pub(super) async fn run(self) {
         let mut window = Window::new(self.sender.sending.in_flight_max, self.session);
@@ -86,15 +86,15 @@ impl Lane {
         }
     }
 
-    fn admit(&self, window: &mut Window<Load>, batch: Batch) -> Attempt {
+    fn admit(&self, window: &mut Window<BatchCompletion>, batch: Batch) -> AppendAttempt {
         let sending = &self.sender.sending;
         let Batch { number, records, since, tell, room } = batch;
         let built = records.finish(sending.compression);
         window.admit(number, built, since + sending.delivery_timeout, (tell, room))
     }
 
-    async fn request(&self, attempt: Attempt) -> (u64, Result<u64, Error>) {
-        let Attempt { number, batch, deadline } = attempt;
+    async fn request(&self, attempt: AppendAttempt) -> (u64, Result<u64, Error>) {
+        let AppendAttempt { number, batch, deadline } = attempt;
         let Sender { client, leaders, sending, .. } = &*self.sender;
         let at = AppendAt {
             topic: &self.topic,
@@ -118,7 +118,7 @@ impl Lane {
     }
 
     /// Returns when the next timer is due: the end of a linger period, a retry, or a delivery timeout.
-    fn due(&self, window: &Window<Load>) -> Option<Instant> {
+    fn due(&self, window: &Window<BatchCompletion>) -> Option<Instant> {
         let queued = if window.has_room() {
             self.queue.due()
         } else {
@@ -136,12 +136,12 @@ impl Lane {
             let why = format!("{topic} partition {partition}: not sent within {timeout:?}");
             let Batch { number, tell, room, .. } = batch;
             let result = Err((WriteOutcome::NotAppended, Error::NotSent(why.into())));
-            self.done(Done { number, result, load: (tell, room) });
+            self.done(BatchResult { number, result, load: (tell, room) });
         }
     }
 
-    fn done(&self, done: Done<Load>) {
-        let Done { number, result, load: (tell, room) } = done;
+    fn done(&self, done: BatchResult<BatchCompletion>) {
+        let BatchResult { number, result, load: (tell, room) } = done;
         drop(room);
         let outcome = result.map_err(|(outcome, error)| SendError { outcome, error });
         if let Err(error) = &outcome {

@@ -27,12 +27,12 @@ pub use builder::{IN_FLIGHT_MAX, ProducerBuilder};
 pub use delivery::{Delivery, SendError, Sent};
 pub use record::NewRecord;
 
-use super::leaders::{KNOWN_FOR, Leaders};
+use super::leaders::{KNOWN_FOR, MetadataCache};
 use super::{Client, Error};
 use crate::tasks::Tasks;
 use futures::future::join_all;
 use jiff::Timestamp;
-use lane::{Lane, Sender, Sending};
+use lane::{PartitionSender, SendSettings, Sender};
 use parking_lot::{Mutex, RwLock};
 use protocol::partitioner::Partitioner;
 use protocol::{PartitionId, TopicName};
@@ -109,9 +109,9 @@ impl Producer {
         partitioner: Arc<dyn Partitioner>,
         limits: Limits,
         (buffer_bytes, room): (usize, Semaphore),
-        (sending, idempotent): (Sending, bool),
+        (sending, idempotent): (SendSettings, bool),
     ) -> Self {
-        let leaders = Leaders::new(client.clone());
+        let leaders = MetadataCache::new(client.clone());
         let sender = Arc::new(Sender { client, leaders, sending, failed: Mutex::default() });
         let inner = Inner {
             sender,
@@ -231,7 +231,7 @@ impl Producer {
     fn open(&self, topic: &TopicName, partition: PartitionId) -> Arc<Queue> {
         let queue = Arc::new(Queue::new(partition, self.inner.limits));
         let identity = self.inner.identity.get();
-        let lane = Lane {
+        let lane = PartitionSender {
             sender: Arc::clone(&self.inner.sender),
             topic: topic.clone(),
             partition,

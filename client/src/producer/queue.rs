@@ -1,5 +1,5 @@
 //! The unsent records of one partition, accumulated into batches. Callers of `send` fill the queue, and the partition's
-//! [`Lane`](super::lane::Lane) drains it.
+//! [`Lane`](super::lane::PartitionSender) drains it.
 //!
 //! | the open batch | is closed |
 //! |---|---|
@@ -48,13 +48,13 @@ pub(super) struct Batch {
 pub(super) struct Queue {
     partition: PartitionId,
     limits: Limits,
-    gathered: Mutex<Gathered>,
+    gathered: Mutex<BatchQueueState>,
     /// Notified when a batch is opened, closed or flushed.
     pub(super) changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Gathered {
+struct BatchQueueState {
     open: Option<Batch>,
     full: VecDeque<Batch>,
     /// Whether the open batch was flushed and skips its linger period.
@@ -175,12 +175,12 @@ impl Queue {
         fates
     }
 
-    fn gathered(&self) -> MutexGuard<'_, Gathered> {
+    fn gathered(&self) -> MutexGuard<'_, BatchQueueState> {
         self.gathered.lock()
     }
 }
 
-impl Gathered {
+impl BatchQueueState {
     /// Closes the open batch if `bytes` more would exceed the limit. Returns whether it closed the batch.
     fn close_unless_fits(&mut self, bytes: usize, limits: Limits) -> bool {
         let is_full = |open: &Batch| open.records.len_bytes() + bytes > limits.batch_bytes;

@@ -53,7 +53,7 @@ impl Session {
 
 /// A batch in the window.
 #[derive(Debug)]
-struct Flight<T> {
+struct InFlightBatch<T> {
     number: u64,
     batch: RecordBatch,
     /// The time at which the delivery timeout expires.
@@ -76,7 +76,7 @@ enum State {
 
 /// An append request that the caller must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Attempt {
+pub(super) struct AppendAttempt {
     /// The number of the batch in the window.
     pub(super) number: u64,
     /// The batch, ready to be sent.
@@ -87,7 +87,7 @@ pub(super) struct Attempt {
 
 /// The final result of a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Done<T> {
+pub(super) struct BatchResult<T> {
     /// The number of the batch in the window.
     pub(super) number: u64,
     /// The base offset, or the write outcome and the last error.
@@ -101,7 +101,7 @@ pub(super) struct Done<T> {
 pub(super) struct Window<T> {
     size: usize,
     session: Option<Session>,
-    flights: VecDeque<Flight<T>>,
+    flights: VecDeque<InFlightBatch<T>>,
     /// Whether a batch of this epoch failed with an unknown outcome, and may therefore still reach the partition.
     doubtful: bool,
 }
@@ -126,7 +126,7 @@ impl<T> Window<T> {
         batch: RecordBatch,
         deadline: Instant,
         load: T,
-    ) -> Attempt {
+    ) -> AppendAttempt {
         let batch = match &mut self.session {
             Some(session) => {
                 let sequence = session.take(batch.record_count());
@@ -134,8 +134,8 @@ impl<T> Window<T> {
             }
             None => batch,
         };
-        let attempt = Attempt { number, batch: batch.clone(), deadline };
-        self.flights.push_back(Flight {
+        let attempt = AppendAttempt { number, batch: batch.clone(), deadline };
+        self.flights.push_back(InFlightBatch {
             number,
             batch,
             deadline,
@@ -148,7 +148,7 @@ impl<T> Window<T> {
     }
 
     /// Returns the request for the first batch if its retry is due.
-    pub(super) fn again(&mut self, now: Instant) -> Option<Attempt> {
+    pub(super) fn again(&mut self, now: Instant) -> Option<AppendAttempt> {
         let first = self.flights.front_mut()?;
         match first.state {
             State::Waiting(at, _) if at <= now && now < first.deadline => {}
@@ -156,7 +156,7 @@ impl<T> Window<T> {
         }
         first.state = State::UnderWay;
         let (number, deadline) = (first.number, first.deadline);
-        Some(Attempt { number, batch: first.batch.clone(), deadline })
+        Some(AppendAttempt { number, batch: first.batch.clone(), deadline })
     }
 
     /// Returns when [`Window::again`] or [`Window::late`] will next return a batch.
@@ -169,7 +169,7 @@ impl<T> Window<T> {
     }
 
     /// Fails the first batch if its deadline passed while it was waiting for a retry.
-    pub(super) fn late(&mut self, now: Instant) -> Option<Done<T>> {
+    pub(super) fn late(&mut self, now: Instant) -> Option<BatchResult<T>> {
         let first = self.flights.front()?;
         match &first.state {
             State::Waiting(_, error) if first.deadline <= now => {
@@ -186,15 +186,15 @@ impl<T> Window<T> {
         number: u64,
         answer: Result<u64, Error>,
         now: Instant,
-    ) -> Option<Done<T>> {
+    ) -> Option<BatchResult<T>> {
         let at = self.flights.iter().position(|flight| flight.number == number)?;
         let error = match answer {
             Ok(base_offset) => {
                 if let Some(session) = &mut self.session {
                     session.known = true;
                 }
-                let Flight { number, load, .. } = self.flights.remove(at)?;
-                return Some(Done { number, result: Ok(base_offset), load });
+                let InFlightBatch { number, load, .. } = self.flights.remove(at)?;
+                return Some(BatchResult { number, result: Ok(base_offset), load });
             }
             Err(error) => error,
         };
@@ -216,7 +216,7 @@ impl<T> Window<T> {
 
     /// Starts a new epoch and renumbers the remaining batches, after the first one hit a gap left by an earlier failed
     /// batch.
-    fn begin_epoch(&mut self, error: Error, now: Instant) -> Option<Done<T>> {
+    fn begin_epoch(&mut self, error: Error, now: Instant) -> Option<BatchResult<T>> {
         let session = self.session.as_mut()?;
         let may_still_come = self.doubtful && self.flights.front()?.doubtful;
         let (false, Some(epoch)) = (may_still_come, session.epoch.checked_add(1)) else {
@@ -235,11 +235,11 @@ impl<T> Window<T> {
         None
     }
 
-    fn fail(&mut self, at: usize, error: Error) -> Option<Done<T>> {
-        let Flight { number, load, doubtful, .. } = self.flights.remove(at)?;
+    fn fail(&mut self, at: usize, error: Error) -> Option<BatchResult<T>> {
+        let InFlightBatch { number, load, doubtful, .. } = self.flights.remove(at)?;
         let outcome = if doubtful { WriteOutcome::Unknown } else { error.outcome() };
         self.doubtful |= outcome == WriteOutcome::Unknown;
-        Some(Done { number, result: Err((outcome, error)), load })
+        Some(BatchResult { number, result: Err((outcome, error)), load })
     }
 }
 
@@ -324,7 +324,7 @@ mod tests {
 
     type Told = Result<u64, (WriteOutcome, Error)>;
 
-    fn fields(attempt: &Attempt) -> (i64, i16, i32) {
+    fn fields(attempt: &AppendAttempt) -> (i64, i16, i32) {
         let batch = &attempt.batch;
         (batch.producer_id(), batch.producer_epoch(), batch.base_sequence())
     }

@@ -11,12 +11,12 @@ use crate::history::{Key, Outcome};
 use crate::index::{GroupAct, GroupBody, Index, OpId};
 
 /// A description of a group by its coordinator: the operation, and the target assignment of each member.
-type View<'a> = (OpId, &'a [(u32, Vec<Key>)]);
+type GroupObservation<'a> = (OpId, &'a [(u32, Vec<Key>)]);
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
     let acts = || index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok);
-    let mut meant: HashMap<(u32, u64), Vec<View<'_>>> = HashMap::new();
+    let mut meant: HashMap<(u32, u64), Vec<GroupObservation<'_>>> = HashMap::new();
     for (generation, view) in acts().filter_map(view) {
         meant.entry(generation).or_default().push(view);
     }
@@ -42,7 +42,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn view(act: &GroupAct) -> Option<((u32, u64), View<'_>)> {
+fn view(act: &GroupAct) -> Option<((u32, u64), GroupObservation<'_>)> {
     let GroupBody::View { generation: Some(generation), members, .. } = &act.body else {
         return None;
     };

@@ -9,7 +9,7 @@ use crate::index::{GroupBody, Index, Op, OpId};
 
 /// The operations on one committed offset.
 #[derive(Default)]
-struct Offset {
+struct CommittedOffsetOps {
     commits: Vec<(OpId, u64)>,
     /// Resets that may have taken effect. A reset is allowed to lower the offset.
     resets: Vec<OpId>,
@@ -58,8 +58,8 @@ fn was_reset(index: &Index, resets: &[OpId], commit: OpId, question: &Op) -> boo
     })
 }
 
-fn offsets(index: &Index) -> BTreeMap<(u32, Key), Offset> {
-    let mut offsets: BTreeMap<(u32, Key), Offset> = BTreeMap::new();
+fn offsets(index: &Index) -> BTreeMap<(u32, Key), CommittedOffsetOps> {
+    let mut offsets: BTreeMap<(u32, Key), CommittedOffsetOps> = BTreeMap::new();
     for act in &index.groups {
         let outcome = index.op(act.op).outcome;
         match &act.body {

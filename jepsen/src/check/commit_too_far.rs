@@ -2,13 +2,13 @@
 //! of the group before the fetch completed. The check applies only where the history contains the members' polls.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut polled = Floors::<(u32, Key)>::new();
+    let mut polled = RunningMaxima::<(u32, Key)>::new();
     for (id, group, _) in index.group_polls() {
         let op = index.op(*id);
         for reading in index.readings(op) {

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use crate::index::OpId;
 
 /// An observation: the event index, the observed number and the operation.
-type Told = (u32, u64, OpId);
+type FloorObservation = (u32, u64, OpId);
 
 /// Observations of numbers, with a separate running maximum for each key.
-pub(super) struct Floors<K> {
-    told: BTreeMap<K, Vec<Told>>,
+pub(super) struct RunningMaxima<K> {
+    told: BTreeMap<K, Vec<FloorObservation>>,
 }
 
-impl<K: Ord> Floors<K> {
-    pub(super) fn new() -> Floors<K> {
-        Floors { told: BTreeMap::new() }
+impl<K: Ord> RunningMaxima<K> {
+    pub(super) fn new() -> RunningMaxima<K> {
+        RunningMaxima { told: BTreeMap::new() }
     }
 
     /// Records that operation `by` observed `number` for the key `what` at `event`.
@@ -23,7 +23,7 @@ impl<K: Ord> Floors<K> {
     }
 
     /// Sorts the observations by event and keeps only those that raise the maximum.
-    pub(super) fn settle(mut self) -> Floors<K> {
+    pub(super) fn settle(mut self) -> RunningMaxima<K> {
         for told in self.told.values_mut() {
             told.sort_unstable();
             let mut floor = None;

@@ -2,13 +2,13 @@
 //! than it reported before the request began, and a member must not receive a lower one than it received earlier.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::Outcome;
 use crate::index::{GroupAct, GroupBody, Index};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<(u32, Option<u32>)>::new();
+    let mut floors = RunningMaxima::<(u32, Option<u32>)>::new();
     let acts = || index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok);
     for act in acts() {
         if let (Some((scope, generation)), Some(event)) = (told(act), index.op(act.op).completed) {

@@ -2,13 +2,13 @@
 //! the read began. A local read is compared only with earlier local reads on the same node.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<(Key, Option<u32>)>::new();
+    let mut floors = RunningMaxima::<(Key, Option<u32>)>::new();
     let marks = || {
         index.marks.iter().filter(|mark| {
             mark.kind == MarkKind::HighWatermark && index.op(mark.op).outcome == Outcome::Ok

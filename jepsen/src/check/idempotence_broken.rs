@@ -8,7 +8,7 @@ use crate::history::{Key, Kind, Outcome, ProducerStamp};
 use crate::index::{Index, OpId, SendNote};
 
 /// A record's producer, epoch and sequence number in a partition, and an offset at which it was acknowledged or read.
-struct Told {
+struct SequenceObservation {
     key: Key,
     id: u64,
     epoch: u32,
@@ -25,7 +25,7 @@ pub(super) fn check(index: &Index) -> Found {
             offsets(index, *id, note, stamp, &mut told);
         }
     }
-    let number = |told: &Told| (told.key, told.id, told.epoch, told.seq);
+    let number = |told: &SequenceObservation| (told.key, told.id, told.epoch, told.seq);
     told.sort_unstable_by_key(|told| (number(told), told.offset, told.op));
     for same in told.chunk_by(|one, other| number(one) == number(other)) {
         let (Some(first), Some(last)) = (same.first(), same.last()) else { continue };
@@ -36,21 +36,27 @@ pub(super) fn check(index: &Index) -> Found {
         offsets.dedup();
         let ops = [first.op, last.op];
         found.add(index, Name::IdempotenceBroken, Some(first.key), &Proof::ops(&ops), || {
-            let Told { id, epoch, seq, .. } = first;
+            let SequenceObservation { id, epoch, seq, .. } = first;
             format!("sequence {seq} of producer {id} in epoch {epoch} has the offsets {offsets:?}")
         });
     }
     found
 }
 
-fn offsets(index: &Index, id: OpId, note: &SendNote, stamp: ProducerStamp, told: &mut Vec<Told>) {
+fn offsets(
+    index: &Index,
+    id: OpId,
+    note: &SendNote,
+    stamp: ProducerStamp,
+    told: &mut Vec<SequenceObservation>,
+) {
     let op = index.op(id);
     let mut nth: BTreeMap<Key, u64> = BTreeMap::new();
     for sent in index.sends(op) {
         let place = nth.entry(sent.key).or_default();
         let seq = stamp.seq + *place;
         let mut tell = |offset: u64| {
-            told.push(Told {
+            told.push(SequenceObservation {
                 key: sent.key,
                 id: stamp.id,
                 epoch: stamp.epoch,

@@ -2,13 +2,13 @@
 //! acknowledged trim, before the request began.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind, MetadataBody};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<Key>::new();
+    let mut floors = RunningMaxima::<Key>::new();
     let marks = || {
         index.marks.iter().filter(|mark| {
             let op = index.op(mark.op);

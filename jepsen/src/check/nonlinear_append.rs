@@ -5,13 +5,13 @@
 //! send's own completion.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, Op, OpId, SentAt};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut floors = Floors::<Key>::new();
+    let mut floors = RunningMaxima::<Key>::new();
     let mut appends = Vec::new();
     for (id, op) in index.numbered() {
         for sent in index.sends(op) {

@@ -4,16 +4,19 @@
 use std::collections::BTreeMap;
 
 use super::anomaly::{Found, Name, Proof};
-use super::register::{Access, Operated, Order, order};
+use super::register::{Access, LinearizationResult, RegisterOperation, order};
 use crate::history::Key;
 use crate::index::{GroupBody, Index};
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut registers: BTreeMap<(u32, Key), Vec<Operated>> = BTreeMap::new();
+    let mut registers: BTreeMap<(u32, Key), Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.groups {
         let mut access = |key: Key, access| {
-            registers.entry((act.group, key)).or_default().push(Operated { op: act.op, access });
+            registers
+                .entry((act.group, key))
+                .or_default()
+                .push(RegisterOperation { op: act.op, access });
         };
         match &act.body {
             GroupBody::Commit { offsets, .. } => {
@@ -30,7 +33,7 @@ pub(super) fn check(index: &Index) -> Found {
         }
     }
     for ((group, key), operated) in registers {
-        if let Order::None { op, states } = order(index, &[None], operated) {
+        if let LinearizationResult::None { op, states } = order(index, &[None], operated) {
             found.add(index, Name::NonlinearCommit, Some(key), &Proof::ops(&[op]), || {
                 let group = index.names.name(group);
                 format!(

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::anomaly::{Found, Name, Proof};
-use super::register::{Access, Operated, Order, State, order};
+use super::register::{Access, LinearizationResult, RegisterOperation, State, order};
 use crate::history::Outcome;
 use crate::index::{Index, MetadataAct, MetadataBody};
 
@@ -13,10 +13,10 @@ const PRESENT: State = Some(1);
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
-    let mut registers: BTreeMap<u32, Vec<Operated>> = BTreeMap::new();
+    let mut registers: BTreeMap<u32, Vec<RegisterOperation>> = BTreeMap::new();
     for act in &index.metadata {
         if let Some((name, access)) = access(index, act) {
-            registers.entry(name).or_default().push(Operated { op: act.op, access });
+            registers.entry(name).or_default().push(RegisterOperation { op: act.op, access });
         }
     }
     for (name, operated) in registers {
@@ -24,7 +24,7 @@ pub(super) fn check(index: &Index) -> Found {
         let mut initial: BTreeSet<State> = operated.iter().filter_map(expects).collect();
         initial.insert(None);
         let initial: Vec<State> = initial.into_iter().collect();
-        if let Order::None { op, states } = order(index, &initial, operated) {
+        if let LinearizationResult::None { op, states } = order(index, &initial, operated) {
             found.add(index, Name::NonlinearRegister, None, &Proof::ops(&[op]), || {
                 let name = index.names.name(name);
                 format!(
@@ -37,7 +37,7 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn expects(operated: &Operated) -> Option<State> {
+fn expects(operated: &RegisterOperation) -> Option<State> {
     match operated.access {
         Access::Read(state) | Access::Exchange(state, _) => Some(state),
         Access::Write(_) => None,

@@ -32,14 +32,14 @@ pub(super) enum Access {
 
 /// An operation and its access to the register.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Operated {
+pub(super) struct RegisterOperation {
     pub(super) op: OpId,
     pub(super) access: Access,
 }
 
 /// The result of the search for a linearization.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum LinearizationResult {
     Exists,
     /// No linearization includes `op`. `states` are the states that the operation could have observed.
     None {
@@ -58,7 +58,7 @@ struct Configuration {
 }
 
 struct Search<'a> {
-    operated: &'a [Operated],
+    operated: &'a [RegisterOperation],
     /// Operations that have begun and not returned.
     open: Vec<usize>,
     configurations: BTreeSet<Configuration>,
@@ -75,7 +75,11 @@ impl Access {
 }
 
 /// Searches for a linearization that starts from one of the states in `initial`.
-pub(super) fn order(index: &Index, initial: &[State], operated: Vec<Operated>) -> Order {
+pub(super) fn order(
+    index: &Index,
+    initial: &[State],
+    operated: Vec<RegisterOperation>,
+) -> LinearizationResult {
     let operated = relevant(index, operated);
     let mut line = Vec::new();
     for (place, one) in operated.iter().enumerate() {
@@ -99,19 +103,19 @@ pub(super) fn order(index: &Index, initial: &[State], operated: Vec<Operated>) -
             Ok(()) if !search.configurations.is_empty() => {}
             Ok(()) => {
                 let op = operated.get(place).map_or(OpId(0), |one| one.op);
-                return Order::None { op, states };
+                return LinearizationResult::None { op, states };
             }
-            Err(TooMany) => return Order::Open,
+            Err(SearchLimitExceeded) => return LinearizationResult::Open,
         }
     }
-    Order::Exists
+    LinearizationResult::Exists
 }
 
-struct TooMany;
+struct SearchLimitExceeded;
 
 /// Drops the operations that cannot affect the result.
-fn relevant(index: &Index, operated: Vec<Operated>) -> Vec<Operated> {
-    let outcome = |one: &Operated| index.op(one.op).outcome;
+fn relevant(index: &Index, operated: Vec<RegisterOperation>) -> Vec<RegisterOperation> {
+    let outcome = |one: &RegisterOperation| index.op(one.op).outcome;
     let wanted: BTreeSet<State> = operated
         .iter()
         .filter_map(|one| match one.access {
@@ -120,7 +124,7 @@ fn relevant(index: &Index, operated: Vec<Operated>) -> Vec<Operated> {
             Access::Read(_) | Access::Write(_) => None,
         })
         .collect();
-    let keep = |one: &Operated| match (outcome(one), one.access) {
+    let keep = |one: &RegisterOperation| match (outcome(one), one.access) {
         (Outcome::Ok, _) | (Outcome::Info, Access::Exchange(..)) => true,
         (Outcome::Info, Access::Write(value)) => wanted.contains(&value),
         (Outcome::Info, Access::Read(_)) | (Outcome::Fail, _) => false,
@@ -152,7 +156,7 @@ impl Search<'_> {
         }
     }
 
-    fn returns(&mut self, place: usize) -> Result<(), TooMany> {
+    fn returns(&mut self, place: usize) -> Result<(), SearchLimitExceeded> {
         let before = std::mem::take(&mut self.configurations);
         let mut after = BTreeSet::new();
         let mut seen: BTreeSet<Configuration> = BTreeSet::new();
@@ -175,7 +179,7 @@ impl Search<'_> {
                 }
             }
             if seen.len() + after.len() > CONFIGURATIONS_MAX {
-                return Err(TooMany);
+                return Err(SearchLimitExceeded);
             }
         }
         self.open.retain(|open| *open != place);

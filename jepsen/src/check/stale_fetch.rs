@@ -2,7 +2,7 @@
 //! read by any client before the read began.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, MarkKind};
 
@@ -27,8 +27,8 @@ pub(super) fn check(index: &Index) -> Found {
 }
 
 /// Returns the known end of each log over time: one past the highest offset that was acknowledged or read.
-pub(super) fn ends(index: &Index) -> Floors<Key> {
-    let mut floors = Floors::new();
+pub(super) fn ends(index: &Index) -> RunningMaxima<Key> {
+    let mut floors = RunningMaxima::new();
     for (id, op) in index.numbered().filter(|(_, op)| op.outcome == Outcome::Ok) {
         let Some(event) = op.completed else { continue };
         for sent in index.sends(op) {

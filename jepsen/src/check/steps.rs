@@ -10,7 +10,7 @@ use crate::history::{Key, Outcome};
 use crate::index::{Act, Index, Log, OpId, Reading};
 
 /// A step to any record other than the next one in the log.
-pub(super) struct Step {
+pub(super) struct OffsetJump {
     pub(super) key: Key,
     /// The previous operation. It equals `op` for a step within one operation.
     pub(super) last_op: OpId,
@@ -21,7 +21,7 @@ pub(super) struct Step {
     pub(super) ranks: (u64, u64),
 }
 
-impl Step {
+impl OffsetJump {
     pub(super) fn skips(&self) -> bool {
         self.ranks.1 > self.ranks.0 + 1
     }
@@ -61,22 +61,28 @@ impl Step {
     }
 }
 
-fn step(index: &Index, log: &Log, key: Key, ops: (OpId, OpId), values: (u64, u64)) -> Option<Step> {
+fn step(
+    index: &Index,
+    log: &Log,
+    key: Key,
+    ops: (OpId, OpId),
+    values: (u64, u64),
+) -> Option<OffsetJump> {
     let after = log.position(values.1)?;
     // Records that may have been trimmed do not count as skipped.
     let kept = log.rank(index.trimmed_below(key)).min(after);
     let before = log.position(values.0)?;
     let ranks = (if before < after { before.max(kept.saturating_sub(1)) } else { before }, after);
-    let step = Step { key, last_op: ops.0, op: ops.1, values, ranks };
+    let step = OffsetJump { key, last_op: ops.0, op: ops.1, values, ranks };
     let skips = step.skips() && !step.is_compacted(index, log);
     (skips || step.goes_back()).then_some(step)
 }
 
 /// The first and last value that an operation read, or sent, in each partition.
-type Edges = BTreeMap<Key, (u64, u64)>;
+type FirstAndLastValues = BTreeMap<Key, (u64, u64)>;
 
-fn read_edges(index: &Index, id: OpId) -> Edges {
-    let mut edges = Edges::new();
+fn read_edges(index: &Index, id: OpId) -> FirstAndLastValues {
+    let mut edges = FirstAndLastValues::new();
     for reading in index.readings(index.op(id)) {
         let key = reading.key();
         let (first, last) = match *reading {
@@ -92,8 +98,8 @@ fn read_edges(index: &Index, id: OpId) -> Edges {
     edges
 }
 
-fn send_edges(index: &Index, id: OpId) -> Edges {
-    let mut edges = Edges::new();
+fn send_edges(index: &Index, id: OpId) -> FirstAndLastValues {
+    let mut edges = FirstAndLastValues::new();
     for sent in index.sends(index.op(id)) {
         edges
             .entry(sent.key)
@@ -109,8 +115,8 @@ fn between(
     index: &Index,
     wanted: impl Fn(Outcome) -> bool,
     moves: impl Fn(Outcome) -> bool,
-    edges: impl Fn(&Index, OpId) -> Edges,
-    mut each: impl FnMut(Step),
+    edges: impl Fn(&Index, OpId) -> FirstAndLastValues,
+    mut each: impl FnMut(OffsetJump),
 ) {
     let mut last: HashMap<u32, BTreeMap<Key, (OpId, u64)>> = HashMap::new();
     for (id, op) in index.numbered() {
@@ -147,19 +153,19 @@ fn between(
 
 /// Visits the steps between consecutive polls. Only an `ok` poll advances the position, but every poll is compared with
 /// it.
-pub(super) fn between_polls(index: &Index, each: impl FnMut(Step)) {
+pub(super) fn between_polls(index: &Index, each: impl FnMut(OffsetJump)) {
     between(index, |_| true, |outcome| outcome == Outcome::Ok, read_edges, each);
 }
 
 /// Visits the steps between consecutive sends that may have taken effect.
-pub(super) fn between_sends(index: &Index, each: impl FnMut(Step)) {
+pub(super) fn between_sends(index: &Index, each: impl FnMut(OffsetJump)) {
     let happened = |outcome| outcome != Outcome::Fail;
     between(index, happened, happened, send_edges, each);
 }
 
 /// Visits the steps between the records within each poll, whatever its outcome. Partitions that were rebalanced during
 /// the poll are exempt.
-pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(Step)) {
+pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(OffsetJump)) {
     let mut last: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
         last.clear();
@@ -195,7 +201,7 @@ pub(super) fn inside_polls(index: &Index, mut each: impl FnMut(Step)) {
 }
 
 /// Visits the steps between the records within each send, whatever its outcome.
-pub(super) fn inside_sends(index: &Index, mut each: impl FnMut(Step)) {
+pub(super) fn inside_sends(index: &Index, mut each: impl FnMut(OffsetJump)) {
     let mut last: BTreeMap<Key, u64> = BTreeMap::new();
     for (id, op) in index.numbered() {
         last.clear();

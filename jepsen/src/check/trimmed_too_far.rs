@@ -3,7 +3,7 @@
 //! trimmed, so without this check they would miss records that retention deleted wrongly.
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Kept, Key};
 use crate::index::{Index, MarkKind, MetadataBody};
 
@@ -12,7 +12,7 @@ pub(super) fn check(index: &Index) -> Found {
     if index.header.kept == Kept::Limited {
         return found;
     }
-    let mut asked = Floors::<Key>::new();
+    let mut asked = RunningMaxima::<Key>::new();
     for act in &index.metadata {
         // Count every trim, because it may have taken effect even if the client saw a failure.
         if let MetadataBody::Trimmed { key, offset } = &act.body {

@@ -8,7 +8,7 @@ use crate::history::{Key, Outcome};
 use crate::index::{GroupBody, Index, OpId};
 
 /// The last committed offset of each group and partition, with the operation that read it.
-type Ends = BTreeMap<(u32, Key), (OpId, u64)>;
+type FinalCommittedOffsets = BTreeMap<(u32, Key), (OpId, u64)>;
 
 pub(super) fn check(index: &Index) -> Found {
     let mut found = Found::default();
@@ -38,8 +38,8 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn ends(index: &Index) -> Ends {
-    let mut ends = Ends::new();
+fn ends(index: &Index) -> FinalCommittedOffsets {
+    let mut ends = FinalCommittedOffsets::new();
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
         if let GroupBody::Committed { offsets } = &act.body {
             for (key, told) in offsets {

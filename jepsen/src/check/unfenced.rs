@@ -7,19 +7,19 @@
 //! | cooperative | another member held, in a newer generation, a partition that the request commits |
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{GroupProtocol, Key, Outcome};
 use crate::index::{GroupAct, GroupBody, Index, OpId};
 
-struct Known {
+struct ObservedGenerations {
     /// By group and member: the generation the member has acknowledged.
-    acknowledged: Floors<(u32, u32)>,
+    acknowledged: RunningMaxima<(u32, u32)>,
     /// By group: the highest generation that any member has received.
-    heard: Floors<u32>,
+    heard: RunningMaxima<u32>,
     /// By group, partition and member: the generation in which the member held the partition.
-    held: Floors<(u32, Key, u32)>,
+    held: RunningMaxima<(u32, Key, u32)>,
     /// By group and member: 1 once the member has left.
-    left: Floors<(u32, u32)>,
+    left: RunningMaxima<(u32, u32)>,
     members: Vec<u32>,
 }
 
@@ -35,12 +35,12 @@ pub(super) fn check(index: &Index) -> Found {
     found
 }
 
-fn known(index: &Index) -> Known {
-    let mut known = Known {
-        acknowledged: Floors::new(),
-        heard: Floors::new(),
-        held: Floors::new(),
-        left: Floors::new(),
+fn known(index: &Index) -> ObservedGenerations {
+    let mut known = ObservedGenerations {
+        acknowledged: RunningMaxima::new(),
+        heard: RunningMaxima::new(),
+        held: RunningMaxima::new(),
+        left: RunningMaxima::new(),
         members: Vec::new(),
     };
     for act in index.groups.iter().filter(|act| index.op(act.op).outcome == Outcome::Ok) {
@@ -69,7 +69,7 @@ fn known(index: &Index) -> Known {
     }
     known.members.sort_unstable();
     known.members.dedup();
-    Known {
+    ObservedGenerations {
         acknowledged: known.acknowledged.settle(),
         heard: known.heard.settle(),
         held: known.held.settle(),
@@ -79,7 +79,7 @@ fn known(index: &Index) -> Known {
 }
 
 /// If `act` should have been rejected, returns the operation that proves it and a description.
-fn fenced(index: &Index, known: &Known, act: &GroupAct) -> Option<(OpId, String)> {
+fn fenced(index: &Index, known: &ObservedGenerations, act: &GroupAct) -> Option<(OpId, String)> {
     let member = act.member?;
     let began = index.op(act.op).invoked;
     let name = |number| index.names.name(number);

@@ -8,12 +8,12 @@
 use std::collections::HashMap;
 
 use super::anomaly::{Found, Name, Proof};
-use super::floors::Floors;
+use super::floors::RunningMaxima;
 use crate::history::{Key, Outcome};
 use crate::index::{Index, OpId};
 
 /// The position of a record that a producer's operation wrote.
-struct Written {
+struct WrittenPosition {
     key: Key,
     offset: u64,
     producer: u64,
@@ -32,12 +32,12 @@ pub(super) fn check(index: &Index) -> Found {
             let seen = || index.log(sent.key)?.note(sent.value)?.at;
             if let Some(offset) = told.or_else(seen) {
                 let (producer, epoch) = (stamp.id, stamp.epoch);
-                written.push(Written { key: sent.key, offset, producer, epoch, op: *id });
+                written.push(WrittenPosition { key: sent.key, offset, producer, epoch, op: *id });
             }
         }
     }
     written.sort_unstable_by_key(|one| (one.key, one.offset, one.op));
-    let mut newest: HashMap<(Key, u64), &Written> = HashMap::new();
+    let mut newest: HashMap<(Key, u64), &WrittenPosition> = HashMap::new();
     let mut last = None;
     for one in &written {
         let newest = newest.entry((one.key, one.producer)).or_insert(one);
@@ -47,7 +47,7 @@ pub(super) fn check(index: &Index) -> Found {
             // Report a batch once, however many records it has.
             let ops = [newest.op, one.op];
             found.add(index, Name::ZombieWrite, Some(one.key), &Proof::ops(&ops), || {
-                let Written { offset, producer, epoch, .. } = one;
+                let WrittenPosition { offset, producer, epoch, .. } = one;
                 format!(
                     "epoch {epoch} of producer {producer} wrote at offset {offset}, after epoch {} at {}",
                     newest.epoch, newest.offset
@@ -60,7 +60,7 @@ pub(super) fn check(index: &Index) -> Found {
 
 /// Counts the fenced writes: failed writes with an older epoch that began after a newer epoch had been acknowledged.
 pub(super) fn fenced(index: &Index) -> u64 {
-    let mut acknowledged: Floors<(Key, u64)> = Floors::new();
+    let mut acknowledged: RunningMaxima<(Key, u64)> = RunningMaxima::new();
     let mut failed = Vec::new();
     for (id, note) in index.send_notes() {
         let (op, Some(stamp)) = (index.op(*id), note.stamp) else { continue };

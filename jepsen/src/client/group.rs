@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::http::Asking;
+use super::http::PendingRequest;
 use super::{Client, Failure, as_read, refused, unsent};
 use crate::cluster::words;
 use crate::history::{GroupView, Key};
@@ -23,7 +23,7 @@ pub struct Share {
 }
 
 #[derive(Deserialize)]
-struct Place {
+struct TopicPartitionBody {
     topic: String,
     partition: u32,
 }
@@ -31,7 +31,7 @@ struct Place {
 #[derive(Deserialize)]
 struct ShareBody {
     generation: u64,
-    assigned: Vec<Place>,
+    assigned: Vec<TopicPartitionBody>,
 }
 
 #[derive(Deserialize)]
@@ -56,11 +56,11 @@ struct GroupBody {
 #[derive(Deserialize)]
 struct MemberBody {
     member_id: String,
-    target: Vec<Place>,
+    target: Vec<TopicPartitionBody>,
 }
 
 impl Client {
-    fn keys_of(&self, places: Vec<Place>) -> Vec<Key> {
+    fn keys_of(&self, places: Vec<TopicPartitionBody>) -> Vec<Key> {
         let ours = places.into_iter().filter(|place| place.topic == self.topic);
         ours.map(|place| Key(place.partition)).collect()
     }
@@ -206,7 +206,7 @@ impl Client {
 }
 
 /// Sends a request that changes the group, and fails unless the response status is `good`.
-async fn said(request: Asking, good: StatusCode) -> Result<Response, Failure> {
+async fn said(request: PendingRequest, good: StatusCode) -> Result<Response, Failure> {
     let answer = request.send().await.map_err(|error| unsent(&error))?;
     if answer.status() == good { Ok(answer) } else { Err(refused(answer).await) }
 }

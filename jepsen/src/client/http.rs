@@ -25,12 +25,12 @@ use crate::cluster::words;
 #[derive(Clone, Debug)]
 pub(super) enum Http {
     Tcp(reqwest::Client),
-    Simulated(Arc<Simulated>),
+    Simulated(Arc<SimulatedConnections>),
 }
 
 /// Connections through a simulated network.
 #[derive(Debug)]
-pub(super) struct Simulated {
+pub(super) struct SimulatedConnections {
     /// A client that is used only to build requests, never to send them.
     builder: reqwest::Client,
     network: Arc<dyn Network>,
@@ -41,26 +41,26 @@ pub(super) struct Simulated {
 }
 
 /// A request that is being built.
-pub(super) struct Asking {
+pub(super) struct PendingRequest {
     http: Http,
     request: reqwest::RequestBuilder,
 }
 
 /// The error for a request that received no response.
 #[derive(Debug)]
-pub(super) struct Unanswered {
+pub(super) struct NoResponseError {
     /// Whether the request may have arrived.
     pub(super) may_have_left: bool,
     why: String,
 }
 
-impl fmt::Display for Unanswered {
+impl fmt::Display for NoResponseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.why)
     }
 }
 
-impl Error for Unanswered {}
+impl Error for NoResponseError {}
 
 impl Http {
     /// Creates a transport with its own connections through a simulated network.
@@ -70,7 +70,7 @@ impl Http {
         patience: Duration,
     ) -> Self {
         let open = Mutex::default();
-        Self::Simulated(Arc::new(Simulated { builder, network, patience, open }))
+        Self::Simulated(Arc::new(SimulatedConnections { builder, network, patience, open }))
     }
 
     /// Returns the simulated network, or `None` for TCP.
@@ -84,21 +84,21 @@ impl Http {
     /// Returns a copy of a simulated transport with its own connections, or `None` for TCP.
     pub(super) fn fresh(&self) -> Option<Self> {
         let Self::Simulated(simulated) = self else { return None };
-        let Simulated { builder, network, patience, .. } = &**simulated;
+        let SimulatedConnections { builder, network, patience, .. } = &**simulated;
         Some(Self::simulated(builder.clone(), Arc::clone(network), *patience))
     }
 
     /// Starts building a request.
-    pub(super) fn request(&self, method: Method, url: String) -> Asking {
+    pub(super) fn request(&self, method: Method, url: String) -> PendingRequest {
         let builder = match self {
             Self::Tcp(client) => client,
             Self::Simulated(simulated) => &simulated.builder,
         };
-        Asking { request: builder.request(method, url), http: self.clone() }
+        PendingRequest { request: builder.request(method, url), http: self.clone() }
     }
 }
 
-impl Asking {
+impl PendingRequest {
     pub(super) fn json(self, body: &(impl Serialize + ?Sized)) -> Self {
         Self { request: self.request.json(body), ..self }
     }
@@ -111,9 +111,9 @@ impl Asking {
         Self { request: self.request.header(HeaderName::from_static(name), value), ..self }
     }
 
-    pub(super) async fn send(self) -> Result<Response, Unanswered> {
+    pub(super) async fn send(self) -> Result<Response, NoResponseError> {
         match self.http {
-            Http::Tcp(_) => self.request.send().await.map_err(|error| Unanswered {
+            Http::Tcp(_) => self.request.send().await.map_err(|error| NoResponseError {
                 may_have_left: !error.is_connect(),
                 why: words(&error),
             }),
@@ -122,10 +122,13 @@ impl Asking {
     }
 }
 
-impl Simulated {
+impl SimulatedConnections {
     /// Sends a request on an idle or new connection, and reads the whole response.
-    async fn exchange(&self, request: reqwest::RequestBuilder) -> Result<Response, Unanswered> {
-        let unsent = |why: String| Unanswered { may_have_left: false, why };
+    async fn exchange(
+        &self,
+        request: reqwest::RequestBuilder,
+    ) -> Result<Response, NoResponseError> {
+        let unsent = |why: String| NoResponseError { may_have_left: false, why };
         let mut request = request.build().map_err(|error| unsent(words(&error)))?;
         let authority = request.url().authority().to_owned();
         let host = HeaderValue::from_str(&authority).map_err(|error| unsent(words(&error)))?;
@@ -152,7 +155,7 @@ impl Simulated {
             let body = Response::from(hyper::Response::new(Body::wrap(body))).bytes().await?;
             Ok(Response::from(hyper::Response::from_parts(head, body)))
         };
-        let unanswered = |why: String| Unanswered { may_have_left: true, why };
+        let unanswered = |why: String| NoResponseError { may_have_left: true, why };
         let answer: Result<Response, Box<dyn Error + Send + Sync>> =
             timeout(self.patience, answered).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let answer = answer.map_err(|error| unanswered(words(&*error)))?;

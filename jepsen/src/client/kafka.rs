@@ -48,7 +48,7 @@ pub(super) struct KafkaClient {
 }
 
 /// The result of sending one batch to one node.
-enum Tried {
+enum ProduceAttemptResult {
     /// The batch was appended at this base offset.
     At(u64),
     /// The node is not the leader and appended nothing. The value is the leader that it named, if any.
@@ -122,9 +122,10 @@ impl KafkaClient {
         let mut node = first;
         for _ in 0..NODES_MAX {
             let responses = self.connections.ask_in_a_row(node, PRODUCE, &requests, Duration::ZERO);
-            let tried: Vec<Tried> = responses.await?.into_iter().map(Tried::of).collect();
-            if let Some(Tried::Elsewhere(leader)) = tried.first()
-                && tried.iter().all(|tried| matches!(tried, Tried::Elsewhere(_)))
+            let tried: Vec<ProduceAttemptResult> =
+                responses.await?.into_iter().map(ProduceAttemptResult::of).collect();
+            if let Some(ProduceAttemptResult::Elsewhere(leader)) = tried.first()
+                && tried.iter().all(|tried| matches!(tried, ProduceAttemptResult::Elsewhere(_)))
             {
                 match leader {
                     Some(leader) => node = *leader,
@@ -274,7 +275,7 @@ impl KafkaClient {
     }
 }
 
-impl Tried {
+impl ProduceAttemptResult {
     fn of(mut response: produce::Response) -> Self {
         let topic = response.responses.pop();
         let partition = topic.and_then(|mut topic| topic.partition_responses.pop());
@@ -299,16 +300,16 @@ impl Tried {
 }
 
 /// Returns the base offsets of several batches. If only some were appended, the combined outcome is unknown.
-fn all_of(tried: Vec<Tried>) -> Result<Vec<u64>, Failure> {
+fn all_of(tried: Vec<ProduceAttemptResult>) -> Result<Vec<u64>, Failure> {
     let mut bases = Vec::with_capacity(tried.len());
     let mut failures = Vec::new();
     for tried in tried {
         match tried {
-            Tried::At(base) => bases.push(base),
-            Tried::Elsewhere(_) => {
+            ProduceAttemptResult::At(base) => bases.push(base),
+            ProduceAttemptResult::Elsewhere(_) => {
                 failures.push(Failure::Fail(words(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
             }
-            Tried::Failed(failure) => failures.push(failure),
+            ProduceAttemptResult::Failed(failure) => failures.push(failure),
         }
     }
     let is_known = bases.is_empty() && !failures.iter().any(|it| matches!(it, Failure::Info(_)));

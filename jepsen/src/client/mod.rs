@@ -34,7 +34,7 @@ use crate::patience::stretched;
 
 use ::client::Security;
 pub use group::Share;
-use http::{Asking, Http, Unanswered};
+use http::{Http, NoResponseError, PendingRequest};
 use kafka::{Connections, KafkaClient};
 pub use topic::Done;
 
@@ -259,14 +259,14 @@ impl Client {
         self.addresses.iter().map(|(id, _)| *id).collect()
     }
 
-    fn at(&self, method: Method, node: u8, path: &str) -> Asking {
+    fn at(&self, method: Method, node: u8, path: &str) -> PendingRequest {
         let address = self.addresses.iter().find(|(id, _)| *id == node);
         let address = address.map_or_else(String::new, |(_, address)| address.to_string());
         let scheme = scheme(&self.security);
         self.http.request(method, format!("{scheme}://{address}/v1/{path}"))
     }
 
-    fn request(&self, method: Method, node: u8, key: Key, rest: &str) -> Asking {
+    fn request(&self, method: Method, node: u8, key: Key, rest: &str) -> PendingRequest {
         let (topic, partition) = (&self.topic, key.0);
         self.at(method, node, &format!("topics/{topic}/partitions/{partition}{rest}"))
     }
@@ -393,7 +393,7 @@ impl Told {
 }
 
 /// Classifies a write that received no response.
-fn unsent(error: &Unanswered) -> Failure {
+fn unsent(error: &NoResponseError) -> Failure {
     if error.may_have_left { Failure::Info(words(error)) } else { Failure::Fail(words(error)) }
 }
 

@@ -3,7 +3,7 @@
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::http::Asking;
+use super::http::PendingRequest;
 use super::{Client, Failure, refused, unsent};
 use crate::history::Key;
 
@@ -61,7 +61,7 @@ impl Client {
 }
 
 async fn ordered(
-    request: Asking,
+    request: PendingRequest,
     good: StatusCode,
     before: &[StatusCode],
 ) -> Result<Done, Failure> {

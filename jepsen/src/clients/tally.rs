@@ -49,9 +49,9 @@ struct Consumer {
 }
 
 /// The number of records that each producer had sent at some moment.
-pub(super) struct Mark(BTreeMap<String, u64>);
+pub(super) struct SentCountsSnapshot(BTreeMap<String, u64>);
 
-impl Mark {
+impl SentCountsSnapshot {
     fn sent_by(&self, producer: &str) -> u64 {
         self.0.get(producer).copied().unwrap_or(0)
     }
@@ -164,13 +164,15 @@ impl Tally {
     }
 
     /// Returns how many records each producer has sent.
-    pub(super) fn mark(&self) -> Mark {
-        Mark(self.producers.iter().map(|(name, it)| (name.clone(), it.sent)).collect())
+    pub(super) fn mark(&self) -> SentCountsSnapshot {
+        SentCountsSnapshot(
+            self.producers.iter().map(|(name, it)| (name.clone(), it.sent)).collect(),
+        )
     }
 
     /// Checks that all records before `mark` and a later one of each producer are acknowledged, and that every consumer has
     /// read a record from after `mark`.
-    pub(super) fn check_caught_up(&self, mark: &Mark) -> Result<(), String> {
+    pub(super) fn check_caught_up(&self, mark: &SentCountsSnapshot) -> Result<(), String> {
         if self.starting > 0 {
             return Err(format!("{} programs have not started their clients", self.starting));
         }

@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
 
 /// The arguments of `jepsen imagine`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Imagine {
+pub(crate) struct ImagineArguments {
     /// The file to write the history to
     history: PathBuf,
     /// The seed for all random choices
@@ -82,7 +82,7 @@ fn workload(word: &str) -> Result<Workload, String> {
 }
 
 /// The result of checking a history.
-pub(crate) struct Judged {
+pub(crate) struct CheckOutcome {
     /// The verdict and its reasons.
     pub(crate) summary: Summary,
     /// How long each partition affected by a fault took to acknowledge writes again.
@@ -124,7 +124,7 @@ impl Arguments {
     }
 }
 
-pub(crate) fn judge(arguments: &Arguments) -> Result<Judged, Box<dyn Error>> {
+pub(crate) fn judge(arguments: &Arguments) -> Result<CheckOutcome, Box<dyn Error>> {
     let began = Instant::now();
     let index = Index::read(open(&arguments.history)?)
         .map_err(|error| format!("{}: {error}", arguments.history.display()))?;
@@ -155,7 +155,7 @@ pub(crate) fn judge(arguments: &Arguments) -> Result<Judged, Box<dyn Error>> {
     if let Some(to) = &arguments.junit {
         std::fs::write(to, report.junit())?;
     }
-    Ok(Judged { failovers: failovers(&index), summary })
+    Ok(CheckOutcome { failovers: failovers(&index), summary })
 }
 
 fn tell(index: &Index, summary: &Summary) {
@@ -197,14 +197,14 @@ fn peak_bytes() -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
-pub(crate) fn imagine(arguments: &Imagine) -> ExitCode {
+pub(crate) fn imagine(arguments: &ImagineArguments) -> ExitCode {
     match write(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => failed(error),
     }
 }
 
-fn write(arguments: &Imagine) -> Result<(), Box<dyn Error>> {
+fn write(arguments: &ImagineArguments) -> Result<(), Box<dyn Error>> {
     let shape = Shape {
         seed: arguments.seed,
         operations: arguments.operations,

@@ -9,7 +9,7 @@ use jepsen::clients::{self, ClientProgram, Report};
 use jepsen::environment::Kind as EnvironmentKind;
 use jepsen::run::Profile;
 
-use super::run::{Common, ground};
+use super::run::{CommonArguments, ground};
 use super::{UNKNOWN, failed, say};
 
 /// The arguments of `jepsen clients`.
@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: Arguments) -> ExitCode {
 
 fn run_clients(arguments: Arguments) -> io::Result<Report> {
     let Arguments { programs, profile, seed, environment, binary, dir } = arguments;
-    let common = Common::of_clients(environment, binary, dir);
+    let common = CommonArguments::of_clients(environment, binary, dir);
     let possible = common.possible()?;
     let schedule = clients::schedule(profile, seed, &possible.kinds);
     say(format_args!("seed {seed}, {} faults on {}", schedule.strikes.len(), possible.ground));

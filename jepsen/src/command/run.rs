@@ -20,7 +20,7 @@ use super::{UNKNOWN, build_server, check, failed, say};
 
 /// The arguments shared by `run`, `replay` and `scenario`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Common {
+pub(crate) struct CommonArguments {
     /// The seed for all random choices; random by default
     #[arg(long)]
     seed: Option<u64>,
@@ -63,7 +63,7 @@ pub(crate) struct Common {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     /// A predefined set of faults and a run time
     #[arg(long, value_enum, conflicts_with = "faults")]
     profile: Option<Profile>,
@@ -80,7 +80,7 @@ pub(crate) struct RunArguments {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplayArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     /// The `schedule.json` of an earlier run
     #[arg(long, value_name = "FILE")]
     schedule: PathBuf,
@@ -90,7 +90,7 @@ pub(crate) struct ReplayArguments {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ScenarioArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     /// The scenario to run; omit it to list all scenarios
     name: Option<String>,
 }
@@ -110,12 +110,12 @@ pub(super) fn ground(text: &str) -> Result<Ground, String> {
 }
 
 /// The environment and the faults that this machine and these settings support.
-pub(super) struct Possible {
+pub(super) struct SupportedFaults {
     pub(super) ground: Ground,
     pub(super) kinds: Vec<Kind>,
 }
 
-impl Common {
+impl CommonArguments {
     /// Returns the settings that all runs of a soak test share.
     pub(super) fn of_soak(environment: Option<Ground>) -> Self {
         Self {
@@ -158,7 +158,7 @@ impl Common {
         }
     }
 
-    pub(super) fn possible(&self) -> io::Result<Possible> {
+    pub(super) fn possible(&self) -> io::Result<SupportedFaults> {
         let dir = std::env::temp_dir().join(format!("jepsen-doctor-{}", std::process::id()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let findings = runtime.block_on(Findings::gather(&std::env::current_exe()?, &dir));
@@ -183,7 +183,7 @@ impl Common {
             let needs: Vec<&str> = kind.needs().iter().map(|need| need.name()).collect();
             say(format_args!("not possible here: {kind} (needs {})", needs.join(" and ")));
         }
-        Ok(Possible { ground, kinds })
+        Ok(SupportedFaults { ground, kinds })
     }
 
     pub(super) fn settings(

@@ -13,8 +13,8 @@ use jepsen::report::{Waits, failover_picture};
 use jepsen::run::{Ended, run as run_one};
 use jepsen::soak::{Entry, Goals, Ledger, Plan, Totals};
 
-use super::check::{self, Format, Judged};
-use super::run::{Common, build, ground, seconds};
+use super::check::{self, CheckOutcome, Format};
+use super::run::{CommonArguments, build, ground, seconds};
 use super::{UNKNOWN, failed, say};
 
 /// The results file, with one line per run.
@@ -90,7 +90,7 @@ impl<'a> Slice<'a> {
             Some(binary) => binary.clone(),
             None => build()?,
         };
-        let possible = Common::of_soak(arguments.environment).possible()?;
+        let possible = CommonArguments::of_soak(arguments.environment).possible()?;
         if let Some(kind) = arguments.goals.kinds().find(|kind| !possible.kinds.contains(kind)) {
             let message = format!("{kind} is not possible here: leave it out of --goals");
             return Err(io::Error::other(message));
@@ -127,7 +127,7 @@ impl<'a> Slice<'a> {
     /// Executes and checks one run. Its files are kept only if it was not valid.
     fn play(&self, plan: &Plan) -> io::Result<Entry> {
         let dir = std::path::absolute(self.arguments.dir.join(plan.seed.to_string()))?;
-        let common = Common::of_plan(plan, self.binary.clone(), dir.clone());
+        let common = CommonArguments::of_plan(plan, self.binary.clone(), dir.clone());
         let schedule = plan.schedule.clone();
         let settings = common.settings(self.ground, plan.seed, Duration::ZERO, schedule)?;
         let ended = run_one(&settings)?;
@@ -151,8 +151,8 @@ impl<'a> Slice<'a> {
         Ok(entry)
     }
 
-    fn entry(&self, plan: &Plan, ended: &Ended, judged: Judged) -> Entry {
-        let Judged { summary, failovers } = judged;
+    fn entry(&self, plan: &Plan, ended: &Ended, judged: CheckOutcome) -> Entry {
+        let CheckOutcome { summary, failovers } = judged;
         let found = summary.anomalies.keys().map(|name| name.word().to_owned());
         let mut entry = Entry {
             seconds: summary.seconds,

@@ -44,7 +44,7 @@ pub enum Made {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Line {
+enum CleanupEntry {
     Made(Made),
     Gone(Made),
 }
@@ -72,15 +72,15 @@ impl Janitor {
 
     /// Registers a resource that is about to be created, or has just been created.
     pub fn made(&self, made: Made) -> io::Result<()> {
-        self.tell(&Line::Made(made))
+        self.tell(&CleanupEntry::Made(made))
     }
 
     /// Unregisters a resource that has already been released.
     pub fn gone(&self, made: Made) -> io::Result<()> {
-        self.tell(&Line::Gone(made))
+        self.tell(&CleanupEntry::Gone(made))
     }
 
-    fn tell(&self, line: &Line) -> io::Result<()> {
+    fn tell(&self, line: &CleanupEntry) -> io::Result<()> {
         let mut inner = self.inner.lock();
         let Some((_, input)) = inner.as_mut() else { return Ok(()) };
         let mut text = serde_json::to_vec(line)?;
@@ -131,8 +131,8 @@ pub fn work(input: impl BufRead) -> Vec<String> {
         // A partial line means that the run was killed while writing it.
         let Some(line) = line.ok().and_then(|line| serde_json::from_str(&line).ok()) else { break };
         match line {
-            Line::Made(thing) => made.push(thing),
-            Line::Gone(thing) => made.retain(|other| *other != thing),
+            CleanupEntry::Made(thing) => made.push(thing),
+            CleanupEntry::Gone(thing) => made.retain(|other| *other != thing),
         }
     }
     let mut seen = BTreeSet::new();
@@ -229,7 +229,7 @@ fn until(otherwise: &str, mut condition: impl FnMut() -> bool) -> io::Result<()>
 mod tests {
     use super::*;
 
-    fn told(lines: &[Line]) -> Vec<u8> {
+    fn told(lines: &[CleanupEntry]) -> Vec<u8> {
         let texts = lines.iter().map(|line| serde_json::to_string(line).unwrap() + "\n");
         texts.collect::<String>().into_bytes()
     }
@@ -242,10 +242,10 @@ mod tests {
             fs::create_dir_all(path.join("inside")).unwrap();
         }
         let input = told(&[
-            Line::Made(Made::Directory(made.clone())),
-            Line::Made(Made::Directory(kept.clone())),
-            Line::Made(Made::Directory(dir.path().join("never was"))),
-            Line::Gone(Made::Directory(kept.clone())),
+            CleanupEntry::Made(Made::Directory(made.clone())),
+            CleanupEntry::Made(Made::Directory(kept.clone())),
+            CleanupEntry::Made(Made::Directory(dir.path().join("never was"))),
+            CleanupEntry::Gone(Made::Directory(kept.clone())),
         ]);
         assert_eq!(work(&*input), Vec::<String>::new());
         assert!(!made.exists() && kept.exists());
@@ -255,10 +255,10 @@ mod tests {
     fn a_process_is_killed_only_if_it_is_still_the_same_one() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let start = began(child.id()).unwrap();
-        let other = told(&[Line::Made(Made::Process(child.id(), start + 1))]);
+        let other = told(&[CleanupEntry::Made(Made::Process(child.id(), start + 1))]);
         assert_eq!(work(&*other), Vec::<String>::new());
         assert_eq!(child.try_wait().unwrap(), None);
-        let same = told(&[Line::Made(Made::Process(child.id(), start))]);
+        let same = told(&[CleanupEntry::Made(Made::Process(child.id(), start))]);
         std::thread::scope(|scope| {
             let waiter = scope.spawn(|| child.wait().unwrap());
             assert_eq!(work(&*same), Vec::<String>::new());

@@ -41,7 +41,7 @@ pub use server::{Launch, Life, Server};
 pub use switch::{Switch, address_of};
 pub use volume::{Contents, Volume};
 
-use proxy::{Dialers, Dialler, Proxy};
+use proxy::{NodeProcessIds, Proxy, SourceIdentification};
 
 /// The HTTP port of every node in the namespaces environment.
 const HTTP_PORT: u16 = 8080;
@@ -128,10 +128,10 @@ pub struct Environment {
     pub guest: Option<Site>,
     /// Releases all resources when the run ends.
     pub janitor: Arc<Janitor>,
-    dialers: Dialers,
+    dialers: NodeProcessIds,
     clients: Option<Namespace>,
     /// The proxy listeners of the loopback environment, held until `open_listeners` starts them.
-    listeners: Mutex<Vec<(TcpListener, Dialler, Host, SocketAddr)>>,
+    listeners: Mutex<Vec<(TcpListener, SourceIdentification, Host, SocketAddr)>>,
     seed: u64,
     switch: Option<Switch>,
 }
@@ -218,7 +218,7 @@ impl Environment {
                 listener.local_addr()
             };
             let (http_bind, peer_bind, kafka_bind) = (next()?, next()?, next()?);
-            let mut listener_for = |dialler: Dialler, target: SocketAddr| {
+            let mut listener_for = |dialler: SourceIdentification, target: SocketAddr| {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 let address = listener.local_addr()?;
                 listeners.push((listener, dialler, host, target));
@@ -229,9 +229,12 @@ impl Environment {
                 http_bind,
                 peer_bind,
                 kafka_bind,
-                http: listener_for(Dialler::Is(Host::Clients), http_bind)?,
-                kafka: listener_for(Dialler::Is(Host::Clients), kafka_bind)?,
-                peer: listener_for(Dialler::Node(Arc::clone(&self.dialers)), peer_bind)?,
+                http: listener_for(SourceIdentification::Is(Host::Clients), http_bind)?,
+                kafka: listener_for(SourceIdentification::Is(Host::Clients), kafka_bind)?,
+                peer: listener_for(
+                    SourceIdentification::Node(Arc::clone(&self.dialers)),
+                    peer_bind,
+                )?,
                 admin: http_bind,
                 data: plan.dir.join(host.to_string()).join("data"),
                 log: plan.logs.join(format!("{host}.log")),

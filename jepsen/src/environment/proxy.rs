@@ -28,18 +28,18 @@ const PIECE_BYTES: usize = 16 * 1024;
 const PIECES_MAX: usize = 64;
 
 /// The process id of each node, used to identify the node that opened a connection.
-pub(crate) type Dialers = Arc<Mutex<BTreeMap<Host, u32>>>;
+pub(crate) type NodeProcessIds = Arc<Mutex<BTreeMap<Host, u32>>>;
 
 /// How a proxy identifies the host that connects to it.
 #[derive(Clone, Debug)]
-pub(crate) enum Dialler {
+pub(crate) enum SourceIdentification {
     /// All connections come from this host.
     Is(Host),
     /// Connections come from nodes, identified by the process that owns the connecting socket.
-    Node(Dialers),
+    Node(NodeProcessIds),
 }
 
-impl Dialler {
+impl SourceIdentification {
     fn host(&self, local: SocketAddr, remote: SocketAddr) -> Option<Host> {
         match self {
             Self::Is(host) => Some(*host),
@@ -56,7 +56,7 @@ impl Dialler {
 /// A proxy in front of one listener of one node.
 pub(crate) struct Proxy {
     pub(crate) listener: TcpListener,
-    pub(crate) dialler: Dialler,
+    pub(crate) dialler: SourceIdentification,
     pub(crate) to: Host,
     /// The address that the node itself listens on.
     pub(crate) target: SocketAddr,
@@ -97,20 +97,24 @@ async fn join(
     dialled.set_nodelay(true)?;
     reached.set_nodelay(true)?;
     let ((there_in, there_out), (back_in, back_out)) = (dialled.into_split(), reached.into_split());
-    let there = pump(there_in, back_out, Way { links, ends: (from, to), seed });
-    let back = pump(back_in, there_out, Way { links, ends: (to, from), seed: seed ^ 1 });
+    let there = pump(there_in, back_out, ProxyDirection { links, ends: (from, to), seed });
+    let back = pump(back_in, there_out, ProxyDirection { links, ends: (to, from), seed: seed ^ 1 });
     // An error in one direction ends both; after a half-close, the other direction continues.
     tokio::try_join!(there, back).map(drop)
 }
 
-struct Way<'a> {
+struct ProxyDirection<'a> {
     links: &'a Links,
     ends: (Host, Host),
     seed: u64,
 }
 
 /// Forwards one direction of a connection.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way<'_>) -> io::Result<()> {
+async fn pump(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    way: ProxyDirection<'_>,
+) -> io::Result<()> {
     let (held, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
     let read = async move {
         let mut dice = ChaCha8Rng::seed_from_u64(way.seed);
@@ -184,7 +188,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let proxy = Proxy {
             listener,
-            dialler: Dialler::Is(Host::Clients),
+            dialler: SourceIdentification::Is(Host::Clients),
             to: Host::Node(1),
             target: node.local_addr().unwrap(),
             links: Arc::clone(links),

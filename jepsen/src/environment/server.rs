@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::janitor::{Janitor, Made, began};
 use super::links::Host;
 use super::namespace::Namespace;
-use super::proxy::Dialers;
+use super::proxy::NodeProcessIds;
 use crate::patience::Patience;
 
 /// The polling interval while waiting for a process to exit.
@@ -42,13 +42,13 @@ pub struct Launch {
 pub struct Server {
     /// The node's identity on the test network.
     pub host: Host,
-    running: Option<Running>,
+    running: Option<ServerProcess>,
     janitor: Arc<Janitor>,
-    dialers: Dialers,
+    dialers: NodeProcessIds,
 }
 
 #[derive(Debug)]
-struct Running {
+struct ServerProcess {
     child: Child,
     made: Made,
     paused: bool,
@@ -71,7 +71,7 @@ pub enum Life {
 }
 
 impl Server {
-    pub(crate) fn new(host: Host, janitor: Arc<Janitor>, dialers: Dialers) -> Self {
+    pub(crate) fn new(host: Host, janitor: Arc<Janitor>, dialers: NodeProcessIds) -> Self {
         Self { host, running: None, janitor, dialers }
     }
 
@@ -104,7 +104,7 @@ impl Server {
         self.janitor.made(made.clone())?;
         let pipe = child.stdin.take();
         self.dialers.lock().insert(self.host, child.id());
-        self.running = Some(Running { child, made, paused: false, pipe });
+        self.running = Some(ServerProcess { child, made, paused: false, pipe });
         Ok(())
     }
 

@@ -70,7 +70,7 @@ fn way_of(packet: &[u8]) -> Option<(Host, Host)> {
 
 /// A delayed packet that awaits delivery.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Late {
+struct DelayedPacket {
     at: Instant,
     /// A sequence number that preserves the order of packets with the same delivery time.
     number: u64,
@@ -80,7 +80,7 @@ struct Late {
 
 #[derive(Default)]
 struct Queue {
-    late: BinaryHeap<Reverse<Late>>,
+    late: BinaryHeap<Reverse<DelayedPacket>>,
     numbered: u64,
 }
 
@@ -197,7 +197,7 @@ impl Shared {
         }
         queue.numbered += 1;
         let number = queue.numbered;
-        queue.late.push(Reverse(Late { at, number, to, packet: packet.to_vec() }));
+        queue.late.push(Reverse(DelayedPacket { at, number, to, packet: packet.to_vec() }));
         drop(queue);
         self.more.notify_one();
     }

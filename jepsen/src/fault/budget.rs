@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use crate::patience::Patience;
 
 #[derive(Debug, Default)]
-struct Faulty {
+struct FaultyNodes {
     nodes: BTreeSet<u8>,
     /// Whether an exclusive claim is held or pending, which blocks new non-exclusive claims.
     alone: bool,
@@ -21,7 +21,7 @@ struct Faulty {
 #[derive(Debug)]
 pub struct Budget {
     most: usize,
-    faulty: Mutex<Faulty>,
+    faulty: Mutex<FaultyNodes>,
     freed: Notify,
 }
 
@@ -38,7 +38,7 @@ impl Budget {
         Arc::new(Self { most, faulty: Mutex::default(), freed: Notify::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Faulty> {
+    fn lock(&self) -> MutexGuard<'_, FaultyNodes> {
         self.faulty.lock()
     }
 

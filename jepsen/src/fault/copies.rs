@@ -24,7 +24,7 @@ const PIECES_MAX: u32 = 400;
 const INFLATED_BYTES_MAX: usize = 16 << 20;
 
 /// The records of a log, by offset.
-type Content = BTreeMap<u64, Record>;
+type RecordsByOffset = BTreeMap<u64, Record>;
 
 pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let (key, _, _) = stage.a_led_partition().await?;
@@ -42,7 +42,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
     let named = |name: &str| TopicName::new(name).map_err(|error| lasting(error.message));
     let from = (named(&cluster.product.topic)?, PartitionId(key.0));
     let to = (named(&copy)?, PartitionId(0));
-    let (mut original, mut next) = (Content::new(), 0);
+    let (mut original, mut next) = (RecordsByOffset::new(), 0);
     let end = client.ends(&from.0, from.1).await.map_err(|error| lasting(error.to_string()))?;
     for piece in 0..PIECES_MAX {
         if next >= end.high_watermark {
@@ -70,7 +70,7 @@ pub(super) async fn strike(stage: &mut Strike) -> Result<Effect, Trouble> {
         stage.broke(Promise::CopiesAreTheSame, one.to_string());
         break;
     }
-    let (mut copied, mut at) = (Content::new(), 0);
+    let (mut copied, mut at) = (RecordsByOffset::new(), 0);
     while at < next {
         let (bytes, begin) = read(&client, &to, at).await.map_err(lasting)?;
         copied.append(&mut content(&bytes).map_err(|error| lasting(error.to_string()))?);
@@ -152,8 +152,8 @@ async fn read(
     Ok((read.batches, read.next))
 }
 
-fn content(bytes: &bytes::Bytes) -> Result<Content, BatchError> {
-    let mut found = Content::new();
+fn content(bytes: &bytes::Bytes) -> Result<RecordsByOffset, BatchError> {
+    let mut found = RecordsByOffset::new();
     for batch in RecordBatch::split_stored(bytes.clone())? {
         for record in &batch.decode(INFLATED_BYTES_MAX)? {
             let record = record?;
@@ -164,7 +164,7 @@ fn content(bytes: &bytes::Bytes) -> Result<Content, BatchError> {
 }
 
 /// Returns the first offset at which two logs differ, including an offset that only one of them has.
-fn first_difference(one: &Content, other: &Content) -> Option<u64> {
+fn first_difference(one: &RecordsByOffset, other: &RecordsByOffset) -> Option<u64> {
     let mut offsets: Vec<u64> = one.keys().chain(other.keys()).copied().collect();
     offsets.sort_unstable();
     offsets.into_iter().find(|offset| one.get(offset) != other.get(offset))
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_record_that_only_one_log_has_is_a_difference() {
         let content = |offsets: &[u64]| {
-            offsets.iter().map(|offset| (*offset, Record::default())).collect::<Content>()
+            offsets.iter().map(|offset| (*offset, Record::default())).collect::<RecordsByOffset>()
         };
         assert_eq!(first_difference(&content(&[1, 2, 5]), &content(&[1, 2, 5])), None);
         assert_eq!(first_difference(&content(&[1, 2]), &content(&[1, 2, 5])), Some(5));

@@ -34,7 +34,7 @@ const SUCCESSOR: (&str, &str) = ("replaced", "the password of the successor");
 const END_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A user, its ACLs, and the request that it attempts.
-struct Attempt {
+struct AccessAttempt {
     user: &'static str,
     /// For each ACL: whether it allows, the operation, a suffix for the topic name, and whether it is a prefix ACL.
     rules: &'static [(bool, &'static str, &'static str, bool)],
@@ -42,15 +42,20 @@ struct Attempt {
     what: &'static str,
 }
 
-const ATTEMPTS: [Attempt; 3] = [
-    Attempt { user: "no-rights", rules: &[], method: Method::GET, what: "read without an ACL" },
-    Attempt {
+const ATTEMPTS: [AccessAttempt; 3] = [
+    AccessAttempt {
+        user: "no-rights",
+        rules: &[],
+        method: Method::GET,
+        what: "read without an ACL",
+    },
+    AccessAttempt {
         user: "denied",
         rules: &[(true, "all", "", false), (false, "write", "", false)],
         method: Method::POST,
         what: "wrote despite a deny ACL",
     },
-    Attempt {
+    AccessAttempt {
         user: "neighbour",
         rules: &[(true, "all", "-", true)],
         method: Method::GET,
@@ -82,7 +87,7 @@ pub async fn trespass(
         let status = cluster.status(None, *node, (Method::GET, &records), &Value::Null).await?;
         judge(broke, &mut effect, &status, &format!("{} allowed anonymous reads", name_of(*node)));
     }
-    for Attempt { user, rules, method, what } in &ATTEMPTS {
+    for AccessAttempt { user, rules, method, what } in &ATTEMPTS {
         let rules: Vec<Value> = rules
             .iter()
             .map(|(allows, operation, end, is_prefix)| {
@@ -221,19 +226,19 @@ async fn follows_without_right(
 /// Returns whether `node` accepts a handshake that uses the certificate of node `of` but claims another node id.
 async fn greets_as_another(cluster: &impl Attacked, node: u8, of: u8) -> Result<bool, Trouble> {
     let to = NodeId(u64::from(node));
-    let tls: Arc<dyn PeerTls> = Arc::new(Forged::read(cluster, of, to)?);
+    let tls: Arc<dyn PeerTls> = Arc::new(ImpersonatingClient::read(cluster, of, to)?);
     let greeted = cluster.greet(node, Lane::Control, &hello_to(node), Some(&tls)).await;
     Ok(matches!(greeted, Ok(Ok(_))))
 }
 
 /// A TLS client that presents one node's certificate and does not check the node id in the peer's certificate.
 #[derive(Debug)]
-struct Forged {
+struct ImpersonatingClient {
     config: Arc<ClientConfig>,
     to: NodeId,
 }
 
-impl Forged {
+impl ImpersonatingClient {
     fn read(cluster: &impl Attacked, of: u8, to: NodeId) -> io::Result<Self> {
         let folder = cluster.certificates_of(of);
         let read = |name: &str| fs::read(folder.join(name));
@@ -245,7 +250,7 @@ impl Forged {
     }
 }
 
-impl PeerTls for Forged {
+impl PeerTls for ImpersonatingClient {
     fn acceptor(&self) -> TlsAcceptor {
         unreachable!("this peer only opens connections")
     }

@@ -62,7 +62,7 @@ struct Exporter<W> {
 }
 
 /// The fields at the start of every exported line.
-struct Head<'a> {
+struct EdnLineHeader<'a> {
     time: u64,
     process: &'a str,
     kind: Kind,
@@ -120,7 +120,7 @@ impl<W: Write> Exporter<W> {
                 Process::Client(number) => number.to_string(),
                 Process::Nemesis | Process::Observer => ":nemesis".to_owned(),
             };
-            let head = Head { time: event.time, process: &process, kind: event.kind, f };
+            let head = EdnLineHeader { time: event.time, process: &process, kind: event.kind, f };
             self.line(&head, &value)?;
         }
         self.text = value;
@@ -137,7 +137,7 @@ impl<W: Write> Exporter<W> {
         let known = self.finals.contains_key(&copy);
         let process = *self.finals.entry(copy).or_insert(FINAL_PROCESS_FIRST.saturating_add(count));
         let process = process.to_string();
-        let line = |kind, f| Head { time: event.time, process: &process, kind, f };
+        let line = |kind, f| EdnLineHeader { time: event.time, process: &process, kind, f };
         if !known {
             let assigned = format!("[{}] :seek-to-beginning? true", replica.key);
             self.line(&line(Kind::Invoke, "assign"), &assigned)?;
@@ -150,8 +150,8 @@ impl<W: Write> Exporter<W> {
         self.line(&line(Kind::Ok, "poll"), &value)
     }
 
-    fn line(&mut self, head: &Head<'_>, value: &str) -> io::Result<()> {
-        let Head { time, process, kind, f } = head;
+    fn line(&mut self, head: &EdnLineHeader<'_>, value: &str) -> io::Result<()> {
+        let EdnLineHeader { time, process, kind, f } = head;
         let (index, kind) = (self.next, kind.name());
         self.next += 1;
         writeln!(

@@ -17,7 +17,7 @@ use crate::history::{
 pub const FINAL_PROCESS_FIRST: u32 = 1_000_000_000;
 
 /// An operation that has been invoked but has not completed.
-struct Open {
+struct PendingOperation {
     event: u32,
     time: u64,
     operation: Operation,
@@ -25,8 +25,8 @@ struct Open {
 }
 
 /// The invocation and completion of an operation that is not in the index yet.
-struct Ends<'a> {
-    begin: Option<&'a Open>,
+struct OperationEvents<'a> {
+    begin: Option<&'a PendingOperation>,
     outcome: Outcome,
     completed: Option<u32>,
     time: u64,
@@ -39,7 +39,7 @@ struct Ends<'a> {
 #[derive(Default)]
 pub struct Builder {
     index: Index,
-    open: HashMap<u32, Open>,
+    open: HashMap<u32, PendingOperation>,
     /// The position in `Index::copies` of each copy, by node, key, round and source.
     copies: BTreeMap<(u32, Key, u32, Source), usize>,
 }
@@ -70,7 +70,7 @@ impl Builder {
 
     fn client(&mut self, process: u32, event: &Event) {
         let Some(outcome) = event.kind.outcome() else {
-            let open = Open {
+            let open = PendingOperation {
                 event: position(event.index),
                 time: event.time,
                 operation: event.operation.clone(),
@@ -83,7 +83,7 @@ impl Builder {
             return;
         };
         let begin = self.open.remove(&process);
-        self.close(&Ends {
+        self.close(&OperationEvents {
             begin: begin.as_ref(),
             outcome,
             completed: Some(position(event.index)),
@@ -95,8 +95,8 @@ impl Builder {
     }
 
     /// Records an operation that never completed as `info`, because it may have taken effect.
-    fn abandon(&mut self, process: u32, open: &Open) {
-        self.close(&Ends {
+    fn abandon(&mut self, process: u32, open: &PendingOperation) {
+        self.close(&OperationEvents {
             begin: Some(open),
             outcome: Outcome::Info,
             completed: None,
@@ -108,7 +108,7 @@ impl Builder {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "`said` handles the remaining operations")]
-    fn close(&mut self, ends: &Ends<'_>) {
+    fn close(&mut self, ends: &OperationEvents<'_>) {
         let id = OpId::at(self.index.ops.len());
         let end = ends.completed.unwrap_or_default();
         let mut op = Op {
@@ -154,7 +154,7 @@ impl Builder {
         self.index.ops.push(op);
     }
 
-    fn micros(&mut self, op: &Op, ends: &Ends<'_>, micros: &[Micro]) {
+    fn micros(&mut self, op: &Op, ends: &OperationEvents<'_>, micros: &[Micro]) {
         let floor = op.readings.start;
         for micro in micros {
             match micro {
@@ -195,7 +195,7 @@ impl Builder {
 
     /// Records the details of a send or poll. For an `info` send, the producer stamp and batch flag may be only in the
     /// invocation.
-    fn notes(&mut self, id: OpId, ends: &Ends<'_>) {
+    fn notes(&mut self, id: OpId, ends: &OperationEvents<'_>) {
         let detail = ends.detail;
         let begun = ends.begin.map(|open| &open.detail);
         let stamp = detail.producer.or_else(|| begun.and_then(|begun| begun.producer));
@@ -281,7 +281,7 @@ impl Builder {
         clippy::wildcard_enum_match_arm,
         reason = "`metadata` handles the remaining operations"
     )]
-    fn said(&mut self, op: OpId, ends: &Ends<'_>, operation: &Operation) {
+    fn said(&mut self, op: OpId, ends: &OperationEvents<'_>, operation: &Operation) {
         let begun = ends.begin.map(|open| &open.operation);
         match operation {
             Operation::Join(granted) | Operation::Heartbeat(granted) => {
@@ -376,7 +376,7 @@ impl Builder {
 
     /// Completes the index: records unfinished operations as `info` and computes the order of every log.
     pub fn finish(mut self, tail: Tail) -> Index {
-        let mut open: Vec<(u32, Open)> = self.open.drain().collect();
+        let mut open: Vec<(u32, PendingOperation)> = self.open.drain().collect();
         open.sort_by_key(|(_, open)| open.event);
         for (process, open) in open {
             self.abandon(process, &open);

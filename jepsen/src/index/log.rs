@@ -54,17 +54,17 @@ struct Page {
 
 /// A value that conflicts with the first value of its slot.
 #[derive(Clone, Copy)]
-struct Other {
+struct ConflictingValue {
     value: u64,
     /// The strongest evidence for the value, or `None` if it was found only on a disk.
-    why: Option<Why>,
+    why: Option<ConflictEvidence>,
     /// The completion event of the first `ok` poll that returned the value.
     read: Option<u32>,
 }
 
 /// The evidence for a conflicting value. A poll (`Shown`) outranks a send's response (`Told`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Why {
+enum ConflictEvidence {
     Told,
     Shown,
 }
@@ -105,7 +105,7 @@ pub struct Slot {
 
 /// The result of comparing a new observation with the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sighting {
+pub(super) enum ObservationResult {
     /// The observation matches the slot's first value.
     AsTheLog,
     /// The observation matches the slot's first value, but has a different CRC.
@@ -114,13 +114,13 @@ pub(super) enum Sighting {
     Odd,
 }
 
-impl Sighting {
+impl ObservationResult {
     pub(super) fn is_as_the_log(self) -> bool {
-        self != Sighting::Odd
+        self != ObservationResult::Odd
     }
 
     pub(super) fn is_other_bytes(self) -> bool {
-        self == Sighting::OtherBytes
+        self == ObservationResult::OtherBytes
     }
 }
 
@@ -130,7 +130,7 @@ pub struct Log {
     pages: Vec<Page>,
     places: BTreeMap<u64, usize>,
     hint: usize,
-    others: BTreeMap<u64, Vec<Other>>,
+    others: BTreeMap<u64, Vec<ConflictingValue>>,
     notes: HashMap<u64, Note>,
     duplicates: BTreeMap<u64, Duplicate>,
     suspects: Vec<u64>,
@@ -207,7 +207,7 @@ impl Log {
         value: u64,
         crc: Option<u32>,
         evidence: Evidence,
-    ) -> Sighting {
+    ) -> ObservationResult {
         let (slot, bit) = slot_of(offset);
         let page = self.page_mut(offset);
         if page.filled & bit == 0 {
@@ -215,7 +215,7 @@ impl Log {
             *page.values.get_mut(slot).expect("below 64") = value;
         } else if page.values.get(slot) != Some(&value) {
             self.sight_other(offset, value, evidence);
-            return Sighting::Odd;
+            return ObservationResult::Odd;
         }
         match evidence {
             Evidence::Polled => page.polled |= bit,
@@ -229,28 +229,28 @@ impl Log {
             Evidence::Acked | Evidence::Proved => page.sent |= bit,
             Evidence::OnDisk => {}
         }
-        let Some(crc) = crc else { return Sighting::AsTheLog };
+        let Some(crc) = crc else { return ObservationResult::AsTheLog };
         let known = page.crcs.get_mut(slot).expect("below 64");
         if page.crc_known & bit == 0 {
             page.crc_known |= bit;
             *known = crc;
         }
-        if *known == crc { Sighting::AsTheLog } else { Sighting::OtherBytes }
+        if *known == crc { ObservationResult::AsTheLog } else { ObservationResult::OtherBytes }
     }
 
     fn sight_other(&mut self, offset: u64, value: u64, evidence: Evidence) {
         let others = self.others.entry(offset).or_default();
         let place = others.iter().position(|other| other.value == value).unwrap_or(others.len());
         if place == others.len() {
-            others.push(Other { value, why: None, read: None });
+            others.push(ConflictingValue { value, why: None, read: None });
         }
         let other = others.get_mut(place).expect("pushed if it was missing");
         if let Evidence::Read(event) = evidence {
             other.read.get_or_insert(event);
         }
         let why = match evidence {
-            Evidence::Read(_) | Evidence::Polled => Some(Why::Shown),
-            Evidence::Acked | Evidence::Proved => Some(Why::Told),
+            Evidence::Read(_) | Evidence::Polled => Some(ConflictEvidence::Shown),
+            Evidence::Acked | Evidence::Proved => Some(ConflictEvidence::Told),
             Evidence::OnDisk => None,
         };
         other.why = other.why.max(why);
@@ -384,7 +384,7 @@ impl Log {
     /// Returns the offset and value of each polled record that differs from its slot's first value.
     pub fn odd_reads(&self) -> impl Iterator<Item = (u64, u64)> {
         self.others.iter().flat_map(|(offset, others)| {
-            let polled = others.iter().filter(|other| other.why == Some(Why::Shown));
+            let polled = others.iter().filter(|other| other.why == Some(ConflictEvidence::Shown));
             polled.map(|other| (*offset, other.value))
         })
     }

@@ -37,7 +37,7 @@ pub(super) enum Effect {
 }
 
 /// An operation in flight.
-pub(super) struct Busy {
+pub(super) struct InFlightOperation {
     pub(super) intent: Operation,
     pub(super) detail: Detail,
     pub(super) fate: PlannedOutcome,
@@ -49,7 +49,7 @@ pub(super) struct Busy {
 pub(super) struct Client {
     pub(super) process: u32,
     pub(super) positions: BTreeMap<Key, u64>,
-    pub(super) busy: Option<Busy>,
+    pub(super) busy: Option<InFlightOperation>,
     /// The producer ID and epoch, which the idempotent workload uses.
     pub(super) producer: (u64, u32),
     pub(super) seqs: BTreeMap<Key, u64>,

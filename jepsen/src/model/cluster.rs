@@ -20,7 +20,7 @@ pub(super) struct Log {
 }
 
 /// The producer, its epoch, the key and the sequence number.
-type Stamped = (u64, u32, Key, u64);
+type ProducerSequenceKey = (u64, u32, Key, u64);
 
 /// The state of the model cluster.
 pub(super) struct Cluster {
@@ -30,7 +30,7 @@ pub(super) struct Cluster {
     pub(super) settings: BTreeMap<String, u64>,
     /// The high watermark that each node knows for each partition.
     local: BTreeMap<(usize, Key), u64>,
-    taken: HashMap<Stamped, u64>,
+    taken: HashMap<ProducerSequenceKey, u64>,
     /// The newest epoch of each producer that wrote to a key.
     epochs: HashMap<(u64, Key), u32>,
 }

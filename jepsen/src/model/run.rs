@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use super::client::{Busy, Client, Effect, PlannedOutcome};
+use super::client::{Client, Effect, InFlightOperation, PlannedOutcome};
 use super::cluster::Cluster;
 use super::shape::{Shape, Workload};
 use crate::history::{
@@ -30,7 +30,7 @@ struct Run<'a> {
     cluster: Cluster,
     clients: Vec<Client>,
     /// The operations that timed out but may still take effect.
-    late: Vec<(Client, Busy)>,
+    late: Vec<(Client, InFlightOperation)>,
     /// The group members whose client has been replaced.
     zombies: Vec<String>,
     value: u64,
@@ -147,7 +147,8 @@ impl Run<'_> {
         let node = self.rng.random_range(0..NODES);
         detail.node = Some(node_name(node));
         self.emit(Process::Client(client.process), Kind::Invoke, intent.clone(), detail.clone());
-        client.busy = Some(Busy { intent, detail, fate, node, effect: Effect::Pending });
+        client.busy =
+            Some(InFlightOperation { intent, detail, fate, node, effect: Effect::Pending });
     }
 
     /// Advances a client's operation by one step: applies its effect or completes it. Returns whether it completed.
@@ -277,7 +278,11 @@ impl Run<'_> {
     }
 
     /// Applies an operation to the cluster atomically. Returns the response, or `None` if the operation is rejected.
-    fn effect(&mut self, client: &mut Client, busy: &Busy) -> Option<(Operation, Detail)> {
+    fn effect(
+        &mut self,
+        client: &mut Client,
+        busy: &InFlightOperation,
+    ) -> Option<(Operation, Detail)> {
         match &busy.intent {
             Operation::Send(micros) => self.send(micros, &busy.detail),
             Operation::Poll(_) => self.poll(client, busy),
@@ -325,7 +330,7 @@ impl Run<'_> {
         }
     }
 
-    fn group(&mut self, busy: &Busy) -> Option<(Operation, Detail)> {
+    fn group(&mut self, busy: &InFlightOperation) -> Option<(Operation, Detail)> {
         let logs = &self.cluster.logs;
         let start = |key: Key| logs.get(&key).map_or(0, |log| log.start);
         let group = &mut self.cluster.group;
@@ -381,7 +386,11 @@ impl Run<'_> {
         Some((Operation::Send(told), detail))
     }
 
-    fn poll(&mut self, client: &mut Client, busy: &Busy) -> Option<(Operation, Detail)> {
+    fn poll(
+        &mut self,
+        client: &mut Client,
+        busy: &InFlightOperation,
+    ) -> Option<(Operation, Detail)> {
         let group = busy.detail.group.is_some();
         let positions = if group {
             if !self.cluster.group.members.contains_key(&client.member) {

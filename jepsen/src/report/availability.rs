@@ -30,7 +30,7 @@ pub struct Gap {
 }
 
 /// A fault from its injection to its healing.
-pub(super) struct Span<'a> {
+pub(super) struct FaultInterval<'a> {
     pub(super) name: &'a str,
     pub(super) from: u64,
     pub(super) to: u64,
@@ -39,8 +39,8 @@ pub(super) struct Span<'a> {
 }
 
 /// Returns the time span of every fault. A fault that was never healed lasts until the end of the run.
-pub(super) fn spans(index: &Index) -> Vec<Span<'_>> {
-    let mut spans: Vec<Span<'_>> = Vec::new();
+pub(super) fn spans(index: &Index) -> Vec<FaultInterval<'_>> {
+    let mut spans: Vec<FaultInterval<'_>> = Vec::new();
     let mut open: BTreeMap<(&str, u64), usize> = BTreeMap::new();
     for (_, time, fault) in &index.faults {
         let which = (fault.name.as_str(), fault.id);
@@ -49,7 +49,7 @@ pub(super) fn spans(index: &Index) -> Vec<Span<'_>> {
                 let to = if fault.stage == FaultStage::Once { *time } else { index.ended };
                 open.insert(which, spans.len());
                 let (name, nodes, keys) = (fault.name.as_str(), &fault.nodes, &fault.keys);
-                spans.push(Span { name, from: *time, to, nodes, keys });
+                spans.push(FaultInterval { name, from: *time, to, nodes, keys });
             }
             FaultStage::Heal => {
                 let span = open.remove(&which).and_then(|place| spans.get_mut(place));

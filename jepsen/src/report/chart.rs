@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::availability::{Span, seconds};
+use super::availability::{FaultInterval, seconds};
 use super::escaped;
 use super::failover::Failover;
 use crate::history::Outcome;
@@ -71,7 +71,7 @@ impl Axis {
     }
 
     /// Draws a background band for each fault.
-    pub(super) fn bands(self, svg: &mut String, spans: &[Span<'_>], bottom: f64) {
+    pub(super) fn bands(self, svg: &mut String, spans: &[FaultInterval<'_>], bottom: f64) {
         for span in spans {
             let (from, to) = (self.x(span.from), self.x(span.to));
             let width = (to - from).max(1.5);
@@ -100,7 +100,7 @@ fn of_clients(index: &Index) -> impl Iterator<Item = &Op> {
 }
 
 /// Draws the operations per second, by outcome.
-pub(super) fn throughput(index: &Index, spans: &[Span<'_>]) -> String {
+pub(super) fn throughput(index: &Index, spans: &[FaultInterval<'_>]) -> String {
     let axis = Axis::new(index.ended);
     let mut counts = vec![[0_u64; 3]; BUCKETS];
     let width = (index.ended / float_buckets()).max(1);
@@ -145,7 +145,7 @@ fn float_buckets() -> u64 {
 }
 
 /// Draws a scatter plot of operation latencies on a logarithmic scale.
-pub(super) fn latency(index: &Index, spans: &[Span<'_>]) -> String {
+pub(super) fn latency(index: &Index, spans: &[FaultInterval<'_>]) -> String {
     let axis = Axis::new(index.ended);
     let count = of_clients(index).count();
     let every = count.div_ceil(POINTS_MAX).max(1);

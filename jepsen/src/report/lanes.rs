@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::availability::seconds;
-use super::availability::{Gap, Span};
+use super::availability::{FaultInterval, Gap};
 use super::chart::{Axis, open, put};
 use super::escaped;
 use crate::history::{Key, NodeState};
@@ -17,7 +17,7 @@ const PARTITIONS_MAX: usize = 48;
 const COLOURS: usize = 8;
 
 /// A time interval with one state.
-struct Stretch {
+struct StateInterval {
     from: u64,
     to: u64,
     class: String,
@@ -35,14 +35,19 @@ fn state_class(state: NodeState) -> (&'static str, &'static str) {
 }
 
 /// Ends the last interval of a row and starts a new one.
-fn turn(lane: &mut Vec<Stretch>, time: u64, class: String, words: String) {
+fn turn(lane: &mut Vec<StateInterval>, time: u64, class: String, words: String) {
     if let Some(last) = lane.last_mut() {
         last.to = time;
     }
-    lane.push(Stretch { from: time, to: time, class, words });
+    lane.push(StateInterval { from: time, to: time, class, words });
 }
 
-fn draw(lanes: &[(String, Vec<Stretch>)], index: &Index, spans: &[Span<'_>], what: &str) -> String {
+fn draw(
+    lanes: &[(String, Vec<StateInterval>)],
+    index: &Index,
+    spans: &[FaultInterval<'_>],
+    what: &str,
+) -> String {
     let axis = Axis::new(index.ended);
     let count = u32::try_from(lanes.len()).unwrap_or(u32::MAX);
     let bottom = LANE_HEIGHT * f64::from(count);
@@ -72,15 +77,15 @@ fn draw(lanes: &[(String, Vec<Stretch>)], index: &Index, spans: &[Span<'_>], wha
     svg + "</svg>"
 }
 
-fn end(lanes: &mut BTreeMap<String, Vec<Stretch>>, at: u64) {
+fn end(lanes: &mut BTreeMap<String, Vec<StateInterval>>, at: u64) {
     for last in lanes.values_mut().filter_map(|lane| lane.last_mut()) {
         last.to = at;
     }
 }
 
 /// Draws one row per node that shows when it was up, down, paused, cut off or had a disk fault.
-pub(super) fn nodes(index: &Index, spans: &[Span<'_>]) -> String {
-    let mut lanes: BTreeMap<String, Vec<Stretch>> =
+pub(super) fn nodes(index: &Index, spans: &[FaultInterval<'_>]) -> String {
+    let mut lanes: BTreeMap<String, Vec<StateInterval>> =
         index.header.nodes.iter().map(|node| (node.clone(), Vec::new())).collect();
     for (time, state) in &index.states {
         for (node, state) in &state.nodes {
@@ -94,8 +99,8 @@ pub(super) fn nodes(index: &Index, spans: &[Span<'_>]) -> String {
 
 /// Draws one row per partition. The colour shows the leader and is blank while there is none. A line marks the periods
 /// without acknowledgements.
-pub(super) fn partitions(index: &Index, spans: &[Span<'_>], gaps: &[Gap]) -> String {
-    let mut lanes: BTreeMap<Key, Vec<Stretch>> = BTreeMap::new();
+pub(super) fn partitions(index: &Index, spans: &[FaultInterval<'_>], gaps: &[Gap]) -> String {
+    let mut lanes: BTreeMap<Key, Vec<StateInterval>> = BTreeMap::new();
     for (time, state) in &index.states {
         for (key, leadership) in &state.leaders {
             let lane = lanes.entry(*key).or_default();
@@ -114,12 +119,12 @@ pub(super) fn partitions(index: &Index, spans: &[Span<'_>], gaps: &[Gap]) -> Str
             }
         }
     }
-    let mut drawn: Vec<(String, Vec<Stretch>)> = Vec::new();
+    let mut drawn: Vec<(String, Vec<StateInterval>)> = Vec::new();
     for (key, mut lane) in lanes.into_iter().take(PARTITIONS_MAX) {
         if let Some(last) = lane.last_mut() {
             last.to = index.ended;
         }
-        lane.extend(gaps.iter().filter(|gap| gap.key == key).map(|gap| Stretch {
+        lane.extend(gaps.iter().filter(|gap| gap.key == key).map(|gap| StateInterval {
             from: gap.from,
             to: gap.to,
             class: "gap".to_owned(),

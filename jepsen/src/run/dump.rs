@@ -34,7 +34,7 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
     for line in lines.lines() {
         match serde_json::from_str(&line?)? {
             Line::Log { log_start, high_watermark, terms } => {
-                copies.extend(copy.take().and_then(Dumped::finish));
+                copies.extend(copy.take().and_then(DumpedLog::finish));
                 let replica = Replica {
                     node: node.to_owned(),
                     log_start,
@@ -43,7 +43,7 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
                     complete: true,
                     ..Replica::default()
                 };
-                copy = Some(Dumped { replica, records: Vec::new() });
+                copy = Some(DumpedLog { replica, records: Vec::new() });
             }
             Line::Record { offset, value } => {
                 let copy = copy.as_mut().expect("a log comes before its records");
@@ -51,7 +51,7 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
             }
         }
     }
-    copies.extend(copy.take().and_then(Dumped::finish));
+    copies.extend(copy.take().and_then(DumpedLog::finish));
     let status = dumping.wait()?;
     if !status.success() {
         return Err(io::Error::other(format!("log dump exited with {status}")));
@@ -61,12 +61,12 @@ pub(super) fn dump(binary: &Path, node: &str, data: &Path, engine: &str) -> io::
 }
 
 /// A log whose records are being read.
-struct Dumped {
+struct DumpedLog {
     replica: Replica,
     records: Vec<(u64, String)>,
 }
 
-impl Dumped {
+impl DumpedLog {
     /// Returns the replica's contents, or `None` if it has no workload record and thus belongs to another topic.
     fn finish(self) -> Option<Copy> {
         let Self { mut replica, records } = self;

@@ -19,14 +19,14 @@ pub(super) const HEAL_PATIENCE: Duration = Duration::from_mins(1);
 /// readable.
 pub(super) const BROKEN_PATIENCE: Duration = Duration::from_secs(10);
 /// The state of the final phase.
-pub(super) struct Finale {
+pub(super) struct FinalPhase {
     pub(super) cluster: Arc<Cluster>,
     pub(super) reader: FinalReader,
     /// How long the cluster may take to recover.
     pub(super) patience: Duration,
 }
 
-impl Finale {
+impl FinalPhase {
     pub(super) async fn play(mut self) -> Result<(), Trouble> {
         say(&self.reader.recorder, "finale: heal, write, read through every node");
         self.heal().await?;

@@ -50,9 +50,9 @@ use crate::index::Act;
 use crate::patience::Patience;
 use crate::recorder::{Recorder, Tally};
 use crate::workload::{Load, Rules, Workload};
-use finale::{BROKEN_PATIENCE, Finale, HEAL_PATIENCE};
+use finale::{BROKEN_PATIENCE, FinalPhase, HEAL_PATIENCE};
 use progress::{PULSE, pulse};
-use strikes::Strikes;
+use strikes::FaultExecutor;
 
 /// The topic that the workload uses.
 const TOPIC: &str = "jepsen";
@@ -186,7 +186,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
         dir: settings.dir.clone(),
     });
     let harm = Box::pin(async {
-        let lasting = Strikes::new(settings, arena).carry_out().await?;
+        let lasting = FaultExecutor::new(settings, arena).carry_out().await?;
         if lasting.is_empty() {
             goals::until_reached(settings.workload, &recorder, &client, &keys).await;
         }
@@ -200,7 +200,7 @@ async fn play(settings: &Settings, mut environment: Environment) -> io::Result<E
     let values = load.stop().await;
     let client = (client.fresh(source)?, source);
     let recording = Arc::clone(&recorder);
-    let finale = Finale {
+    let finale = FinalPhase {
         cluster: Arc::clone(&cluster),
         reader: FinalReader::new(
             settings.seed,

@@ -25,7 +25,7 @@ const EFFECT_PATIENCE: Duration = Duration::from_mins(3);
 const REPEATED_STREAM: u64 = 3_000_000;
 
 /// The executor of a run's faults.
-pub(super) struct Strikes<'a> {
+pub(super) struct FaultExecutor<'a> {
     settings: &'a Settings,
     arena: Arc<FaultContext>,
     /// The id of the most recent fault.
@@ -39,13 +39,13 @@ pub(super) struct Strikes<'a> {
 }
 
 /// The outcome of one fault injection.
-pub(crate) struct Ended {
+pub(crate) struct InjectionOutcome {
     kind: Kind,
     /// Whether the fault had a measurable effect.
     pub(crate) outcome: Result<bool, Trouble>,
 }
 
-impl<'a> Strikes<'a> {
+impl<'a> FaultExecutor<'a> {
     pub(super) fn new(settings: &'a Settings, arena: Arc<FaultContext>) -> Self {
         Self {
             settings,
@@ -133,7 +133,7 @@ impl<'a> Strikes<'a> {
         Strike::new(arena, self.number, planned.kind, hold, dice(planned.seed, 0))
     }
 
-    fn note(&mut self, ended: Ended) -> io::Result<()> {
+    fn note(&mut self, ended: InjectionOutcome) -> io::Result<()> {
         match ended.outcome {
             Ok(true) => {
                 self.effective.insert(ended.kind);
@@ -150,7 +150,7 @@ impl<'a> Strikes<'a> {
 }
 
 /// Injects one fault, records and prints its outcome, and returns whether it had a measurable effect.
-pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> Ended {
+pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> InjectionOutcome {
     let recorder = Arc::clone(stage.recorder());
     let began = Instant::now();
     let outcome = kind.strike(&mut stage).await;
@@ -167,5 +167,5 @@ pub(crate) async fn strike(kind: Kind, mut stage: Strike) -> Ended {
         }
         Err(other) => say(&recorder, format_args!("{kind} ({took:.1} s): {other}")),
     }
-    Ended { kind, outcome: outcome.map(|effect| effect.is_any()) }
+    InjectionOutcome { kind, outcome: outcome.map(|effect| effect.is_any()) }
 }

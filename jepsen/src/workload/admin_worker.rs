@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::actor::Actor;
-use super::pace::Pace;
+use super::pace::OperationSchedule;
 use super::writer::with;
 use crate::client::{Done, Failure};
 use crate::cluster::name_of;
@@ -34,7 +34,7 @@ impl AdminWorker {
         Self { actor, keys: keys.to_vec() }
     }
 
-    pub(super) async fn work(mut self, mut pace: Pace) {
+    pub(super) async fn work(mut self, mut pace: OperationSchedule) {
         while pace.next().await {
             if !self.actor.dice.random_ratio(1, IDLE_TURNS) {
                 continue;

@@ -20,7 +20,7 @@ use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};
 
 use super::actor::Actor;
-use super::pace::Pace;
+use super::pace::OperationSchedule;
 use super::writer::{polled, with};
 use super::{GROUP, KAFKA_GROUP};
 use crate::client::{Failure, Share, Wanted};
@@ -102,7 +102,7 @@ impl Consumer {
         Self { actor, keys: keys.to_vec(), group, member: None, known_as: String::new() }
     }
 
-    pub(super) async fn work(mut self, mut pace: Pace) {
+    pub(super) async fn work(mut self, mut pace: OperationSchedule) {
         while pace.next().await {
             let Some(member) = &self.member else {
                 self.join().await;

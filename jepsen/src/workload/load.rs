@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::actor::Actor;
-use super::pace::Pace;
+use super::pace::OperationSchedule;
 use super::{AdminWorker, Consumer, Rules, Workload, Writer};
 use crate::client::Client;
 use crate::history::Key;
@@ -22,7 +22,7 @@ const CLIENTS_PER_ADMIN_WORKER: u32 = 4;
 
 /// The role of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Job {
+enum ClientRole {
     Write,
     Consume,
     Administer,
@@ -50,19 +50,20 @@ impl Load {
         let values = Arc::new(AtomicU64::new(1));
         let mut tasks = JoinSet::new();
         let gap = Duration::from_secs(1) * rules.clients / rules.rate.max(1);
-        let writers =
-            |places| (0..places).filter(|at| job_of(rules.workload, *at) == Job::Write).count();
+        let writers = |places| {
+            (0..places).filter(|at| job_of(rules.workload, *at) == ClientRole::Write).count()
+        };
         for place in 0..rules.clients {
             let client = if speaks_kafka(rules.workload, place) { kafka } else { http };
             let actor = Actor::new(&rules, place, client, source, recorder)?;
             // Stagger the start times.
             let share = f64::from(place) / f64::from(rules.clients);
             let next = Instant::now() + gap.mul_f64(share);
-            let pace = Pace { gap, next, stop: stop.subscribe() };
+            let pace = OperationSchedule { gap, next, stop: stop.subscribe() };
             match job_of(rules.workload, place) {
-                Job::Consume => tasks.spawn(Consumer::new(actor, keys).work(pace)),
-                Job::Administer => tasks.spawn(AdminWorker::new(actor, keys).work(pace)),
-                Job::Write => {
+                ClientRole::Consume => tasks.spawn(Consumer::new(actor, keys).work(pace)),
+                ClientRole::Administer => tasks.spawn(AdminWorker::new(actor, keys).work(pace)),
+                ClientRole::Write => {
                     let idempotent = rules.workload == Workload::Idempotent;
                     let keys = written_by(writers(place), writers(rules.clients), keys);
                     tasks.spawn(Writer::new(actor, keys, idempotent, &values).work(pace))
@@ -80,15 +81,15 @@ impl Load {
     }
 }
 
-fn job_of(workload: Workload, place: u32) -> Job {
+fn job_of(workload: Workload, place: u32) -> ClientRole {
     match workload {
-        Workload::Group if place % 2 == 1 => Job::Consume,
-        Workload::Topics if place % CLIENTS_PER_ADMIN_WORKER == 1 => Job::Administer,
+        Workload::Group if place % 2 == 1 => ClientRole::Consume,
+        Workload::Topics if place % CLIENTS_PER_ADMIN_WORKER == 1 => ClientRole::Administer,
         Workload::Log
         | Workload::Idempotent
         | Workload::Group
         | Workload::Compacted
-        | Workload::Topics => Job::Write,
+        | Workload::Topics => ClientRole::Write,
     }
 }
 

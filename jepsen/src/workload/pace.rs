@@ -8,13 +8,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// The schedule of a client's operations, and its stop signal.
-pub(super) struct Pace {
+pub(super) struct OperationSchedule {
     pub(super) gap: Duration,
     pub(super) next: Instant,
     pub(super) stop: watch::Receiver<bool>,
 }
 
-impl Pace {
+impl OperationSchedule {
     /// Waits until the next operation is due. Returns `false` if the client must stop.
     pub(super) async fn next(&mut self) -> bool {
         sleep_until(self.next).await;

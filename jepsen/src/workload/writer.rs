@@ -13,7 +13,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::actor::Actor;
-use super::pace::Pace;
+use super::pace::OperationSchedule;
 use super::producer::Producer;
 use crate::client::{Appended, Failure, Page, Told, Wanted, payload};
 use crate::cluster::name_of;
@@ -61,7 +61,7 @@ impl Writer {
         }
     }
 
-    pub(super) async fn work(mut self, mut pace: Pace) {
+    pub(super) async fn work(mut self, mut pace: OperationSchedule) {
         while pace.next().await {
             if self.positions.is_empty() {
                 self.assign();

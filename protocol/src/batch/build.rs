@@ -66,7 +66,7 @@ impl BatchBuilder {
         let body = self.body(timestamp, key, value, headers.clone());
         self.count(timestamp);
         let offset_delta = self.header.last_offset_delta;
-        let Body { header_count, bytes: body_bytes } = body;
+        let RecordBodySize { header_count, bytes: body_bytes } = body;
 
         let to = &mut self.buffer;
         to.reserve(varint::INT_BYTES_MAX + body_bytes);
@@ -126,7 +126,7 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>,
     ) -> usize {
-        let Body { bytes, .. } = self.body(timestamp, key, value, headers);
+        let RecordBodySize { bytes, .. } = self.body(timestamp, key, value, headers);
         self.len_bytes() + varint::int_bytes(length(bytes)) + bytes
     }
 
@@ -176,7 +176,7 @@ impl BatchBuilder {
         key: Option<&[u8]>,
         value: Option<&[u8]>,
         headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>,
-    ) -> Body {
+    ) -> RecordBodySize {
         let (mut header_count, mut header_bytes) = (0, 0);
         for (name, value) in headers {
             header_count += 1;
@@ -190,7 +190,7 @@ impl BatchBuilder {
             + field_bytes(value)
             + varint::int_bytes(header_count)
             + header_bytes;
-        Body { header_count, bytes }
+        RecordBodySize { header_count, bytes }
     }
 
     /// Updates the header's timestamps, record count and last offset delta for one more record.
@@ -207,7 +207,7 @@ impl BatchBuilder {
 }
 
 /// The header count and size of a record's body, which is everything after its length prefix.
-struct Body {
+struct RecordBodySize {
     header_count: i32,
     bytes: usize,
 }

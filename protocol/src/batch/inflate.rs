@@ -24,24 +24,24 @@ const LZ4_FRAME: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
 const ZSTD_BUFFER_TOO_SMALL: usize = 0_usize.wrapping_sub(70);
 
 /// A decompression failure.
-enum Failure {
+enum DecompressionFailure {
     TooLarge,
     Corrupt(String),
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for DecompressionFailure {
     fn from(error: std::io::Error) -> Self {
         Self::Corrupt(error.to_string())
     }
 }
 
-impl From<String> for Failure {
+impl From<String> for DecompressionFailure {
     fn from(why: String) -> Self {
         Self::Corrupt(why)
     }
 }
 
-impl From<snap::Error> for Failure {
+impl From<snap::Error> for DecompressionFailure {
     fn from(error: snap::Error) -> Self {
         Self::Corrupt(error.to_string())
     }
@@ -61,25 +61,25 @@ pub(super) fn inflate(
         Compression::Zstd => zstd(&block, bytes_max),
     };
     inflated.map(Bytes::from).map_err(|failure| match failure {
-        Failure::TooLarge => BatchError::TooLarge(bytes_max),
-        Failure::Corrupt(why) => BatchError::Invalid(format!("{codec} block: {why}")),
+        DecompressionFailure::TooLarge => BatchError::TooLarge(bytes_max),
+        DecompressionFailure::Corrupt(why) => BatchError::Invalid(format!("{codec} block: {why}")),
     })
 }
 
 /// Decompresses one or more gzip members, as the Java client does.
-fn gzip(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
+fn gzip(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     read_all(flate2::bufread::MultiGzDecoder::new(block), first_guess(block), bytes_max)
 }
 
 /// Decompresses Snappy blocks. Each block declares its decompressed size, so the buffer is allocated once.
-fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
+fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     let blocks = xerial::blocks(block)?;
     let mut total = 0_usize;
     for block in blocks.clone() {
         total = total.saturating_add(snap::raw::decompress_len(block?)?);
     }
     if total > bytes_max {
-        return Err(Failure::TooLarge);
+        return Err(DecompressionFailure::TooLarge);
     }
     let mut inflated = vec![0; total];
     let mut rest = inflated.as_mut_slice();
@@ -92,27 +92,27 @@ fn snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
 }
 
 /// Decompresses one LZ4 frame.
-fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
+fn lz4(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     if !block.starts_with(&LZ4_FRAME) {
-        return Err(Failure::Corrupt("does not begin with a frame".to_owned()));
+        return Err(DecompressionFailure::Corrupt("does not begin with a frame".to_owned()));
     }
     let mut decoder = lz4_flex::frame::FrameDecoder::new(block);
     let inflated = read_all(&mut decoder, first_guess(block), bytes_max)?;
     match decoder.get_ref().len() {
         0 => Ok(inflated),
-        left => Err(Failure::Corrupt(format!("{left} bytes after its frame"))),
+        left => Err(DecompressionFailure::Corrupt(format!("{left} bytes after its frame"))),
     }
 }
 
 /// Decompresses one or more zstd frames. If the buffer is too small, for example because the first frame does not
 /// declare its size, retries with a larger buffer, up to the limit. The buffer doubles, so the failed attempts together
 /// produce fewer bytes than the last one.
-fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
+fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressionFailure> {
     let announced = zstd_safe::get_frame_content_size(block)
-        .map_err(|error| Failure::Corrupt(error.to_string()))?;
+        .map_err(|error| DecompressionFailure::Corrupt(error.to_string()))?;
     let mut room = match announced.map(usize::try_from) {
         Some(Ok(size)) if size <= bytes_max => size,
-        Some(_) => return Err(Failure::TooLarge),
+        Some(_) => return Err(DecompressionFailure::TooLarge),
         None => first_guess(block).min(bytes_max),
     };
     let mut context = zstd_safe::DCtx::create();
@@ -123,16 +123,22 @@ fn zstd(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, Failure> {
             Err(ZSTD_BUFFER_TOO_SMALL) if room < bytes_max => {
                 room = room.max(first_guess(block)).saturating_mul(GROWTH).min(bytes_max);
             }
-            Ok(_) | Err(ZSTD_BUFFER_TOO_SMALL) => return Err(Failure::TooLarge),
+            Ok(_) | Err(ZSTD_BUFFER_TOO_SMALL) => return Err(DecompressionFailure::TooLarge),
             Err(code) => {
-                return Err(Failure::Corrupt(zstd_safe::get_error_name(code).to_owned()));
+                return Err(DecompressionFailure::Corrupt(
+                    zstd_safe::get_error_name(code).to_owned(),
+                ));
             }
         }
     }
 }
 
 /// Reads `from` to the end, into a buffer that grows to at most `bytes_max` bytes.
-fn read_all(mut from: impl Read, guess: usize, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+fn read_all(
+    mut from: impl Read,
+    guess: usize,
+    bytes_max: usize,
+) -> Result<Vec<u8>, DecompressionFailure> {
     let mut inflated = Vec::new();
     let mut filled = 0;
     loop {
@@ -141,7 +147,7 @@ fn read_all(mut from: impl Read, guess: usize, bytes_max: usize) -> Result<Vec<u
                 // The buffer has reached the limit, so any further byte is an error.
                 return match from.read(&mut [0])? {
                     0 => Ok(inflated),
-                    _ => Err(Failure::TooLarge),
+                    _ => Err(DecompressionFailure::TooLarge),
                 };
             }
             let room = guess.max(filled.saturating_mul(GROWTH)).min(bytes_max);

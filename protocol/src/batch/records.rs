@@ -23,7 +23,7 @@ pub struct Records {
 }
 
 /// The records of a batch that remain after filtering.
-pub(super) struct Left {
+pub(super) struct RetainedRecords {
     /// The encoded bytes of the retained records, unchanged.
     pub(super) block: Vec<u8>,
     pub(super) count: u32,
@@ -66,8 +66,8 @@ impl Records {
     pub(super) fn retain(
         &self,
         mut keep: impl FnMut(&RecordRef<'_>) -> bool,
-    ) -> Result<Option<Left>, BatchError> {
-        let mut left = Left { block: Vec::new(), count: 0, max_timestamp: -1 };
+    ) -> Result<Option<RetainedRecords>, BatchError> {
+        let mut left = RetainedRecords { block: Vec::new(), count: 0, max_timestamp: -1 };
         let mut records = self.iter();
         loop {
             let before = records.rest;

@@ -81,7 +81,7 @@ pub(crate) fn addressee(request: &mut Bytes) -> io::Result<u32> {
 
 /// A snapshot marker for a follower that is too far behind to catch up from the log.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Marker {
+pub(crate) struct SnapshotMarker {
     pub(crate) vote: Vote,
     pub(crate) checkpoint: Checkpoint,
 }
@@ -215,7 +215,9 @@ fn kind_byte(kind: EntryKind) -> u8 {
 
 fn of_kind_byte(byte: u8) -> Option<EntryKind> {
     use EntryKind::{Blank, Command, Data, Membership, Trim};
-    [Blank, Membership, Data, Trim, Command].into_iter().find(|kind| kind_byte(*kind) == byte)
+    [Blank, Membership, ProposedData, Trim, Command]
+        .into_iter()
+        .find(|kind| kind_byte(*kind) == byte)
 }
 
 /// Encodes a response or a rejection reason. `stored_within` is the time taken to store the entries.
@@ -272,19 +274,19 @@ fn short(error: bytes::TryGetError) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::adapter::config::{Data, Membership};
+    use crate::adapter::config::{Membership, ProposedData};
     use openraft::EntryPayload;
     use openraft::impls::EmptyNode;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
-    fn entry(term: u64, index: u64, payload: EntryPayload<Data, u64, EmptyNode>) -> Entry {
+    fn entry(term: u64, index: u64, payload: EntryPayload<ProposedData, u64, EmptyNode>) -> Entry {
         Entry { log_id: LogId::new_term_index(term, index), payload }
     }
 
-    fn data(kind: EntryKind, payload: &'static [u8]) -> EntryPayload<Data, u64, EmptyNode> {
+    fn data(kind: EntryKind, payload: &'static [u8]) -> EntryPayload<ProposedData, u64, EmptyNode> {
         let payload = Bytes::from_static(payload);
-        EntryPayload::Normal(Data { kind, payload, placed: None, ticket: None })
+        EntryPayload::Normal(ProposedData { kind, payload, placed: None, ticket: None })
     }
 
     fn request() -> AppendEntriesRequest<Types> {

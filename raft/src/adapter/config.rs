@@ -3,7 +3,7 @@
 //! One leader per term (`leader_id_std`), so a log id is (term, index) and a partition's leader epoch
 //! is the term.
 
-use crate::adapter::ticket::{Completion, Ticket};
+use crate::adapter::ticket::{Completion, ProposalTracker};
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, EmptyNode, TokioRuntime, Vote as RaftVote, leader_id_std};
 use openraft::raft::responder::Responder;
@@ -23,14 +23,14 @@ pub(crate) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type Vote = RaftVote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
-pub(crate) type Payload = EntryPayload<Data, u64, EmptyNode>;
+pub(crate) type Payload = EntryPayload<ProposedData, u64, EmptyNode>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, EmptyNode>;
 
 impl openraft::RaftTypeConfig for Types {
-    type D = Data;
-    type R = Answer;
+    type D = ProposedData;
+    type R = ApplyResult;
     type NodeId = u64;
     type Node = EmptyNode;
     type Term = u64;
@@ -58,7 +58,7 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for Completion<T> {
 
 /// The offsets that the log assigned to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Placed {
+pub(crate) struct AssignedOffsets {
     /// The offset of the entry's first record, or of the next record if it has none.
     pub(crate) base_offset: Offset,
     /// The number of records; 0 for non-data entries.
@@ -67,25 +67,25 @@ pub(crate) struct Placed {
 
 /// The proposed content of a normal entry, as written to or read from the log.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Data {
-    /// `Data`, `Trim` or `Command`.
+pub(crate) struct ProposedData {
+    /// `ProposedData`, `Trim` or `Command`.
     pub(crate) kind: EntryKind,
-    /// The payload. When a `Data` entry is read to be applied, this is only the batch header.
+    /// The payload. When a `ProposedData` entry is read to be applied, this is only the batch header.
     pub(crate) payload: Bytes,
     /// The entry's offsets, once the log has assigned them.
-    pub(crate) placed: Option<Placed>,
+    pub(crate) placed: Option<AssignedOffsets>,
     /// The ticket of the originating proposal. Set only on the proposing node, until the entry is appended.
     #[serde(skip)]
-    pub(crate) ticket: Option<Arc<Ticket>>,
+    pub(crate) ticket: Option<Arc<ProposalTracker>>,
 }
 
-impl fmt::Debug for Data {
+impl fmt::Debug for ProposedData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl fmt::Display for Data {
+impl fmt::Display for ProposedData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}({} bytes)", self.kind, self.payload.len())
     }
@@ -93,7 +93,7 @@ impl fmt::Display for Data {
 
 /// The result of applying an entry, returned to its proposer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ApplyResult {
     /// The offset of the entry's first record, or of the next record if it has none.
     pub(crate) base_offset: Offset,
     /// The state machine's response to a command.

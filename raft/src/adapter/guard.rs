@@ -12,7 +12,7 @@
 //!
 //! A message with a term older than the local one passes: openraft rejects it, and the sender learns the newer term.
 
-use crate::adapter::codec::Marker;
+use crate::adapter::codec::SnapshotMarker;
 use crate::adapter::config::{Entry, LogId, Types, Vote};
 use crate::group::Inner;
 use crate::transport::Breach;
@@ -35,7 +35,7 @@ const TRIM_BYTES: usize = 8;
 
 /// The membership status of a message's sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sender {
+enum SenderMembership {
     /// A member of the group.
     Member,
     /// A former member, which may not know yet that it was removed.
@@ -45,14 +45,14 @@ enum Sender {
 }
 
 /// The replica state against which an incoming message is validated.
-pub(crate) struct Guard {
+pub(crate) struct MessageValidator {
     from: NodeId,
-    sender: Sender,
+    sender: SenderMembership,
     vote: Vote,
     committed: Option<LogId>,
 }
 
-impl Guard {
+impl MessageValidator {
     /// Captures the replica's state. `may_replicate` asks the upper layer whether a sender that this replica's log does
     /// not list may still be a member.
     pub(crate) fn new(group: &Inner, from: NodeId, may_replicate: impl Fn() -> bool) -> Self {
@@ -67,20 +67,20 @@ impl Guard {
         // A new replica knows no members before its first entry, and an old one may have missed a membership change
         // while it was out of contact. A replica in contact with its group knows the current members.
         let sender = if named {
-            Sender::Member
+            SenderMembership::Member
         } else if !may_replicate() {
-            Sender::Stranger
+            SenderMembership::Stranger
         } else if is_new || !works(group) {
-            Sender::Member
+            SenderMembership::Member
         } else {
-            Sender::Removed
+            SenderMembership::Removed
         };
         Self { from, sender, vote, committed }
     }
 
     /// Rejects a sender that is neither a current nor a former member.
     pub(crate) fn check_known(&self) -> Result<(), Breach> {
-        if self.sender == Sender::Stranger {
+        if self.sender == SenderMembership::Stranger {
             return breach(format!("node {} is not a member of the group", self.from));
         }
         Ok(())
@@ -89,7 +89,7 @@ impl Guard {
     /// Returns whether the sender was removed from the group without knowing it. Its message is rejected, and it learns
     /// of its removal from the metadata.
     pub(crate) fn is_from_removed(&self, vote: &Vote) -> bool {
-        self.sender == Sender::Removed && !self.is_followed(vote)
+        self.sender == SenderMembership::Removed && !self.is_followed(vote)
     }
 
     /// Returns whether `vote` belongs to the leader that this replica follows. A removed leader keeps leading until its
@@ -101,7 +101,10 @@ impl Guard {
     /// Validates the sender and the vote, which every message carries.
     pub(crate) fn check_vote(&self, vote: &Vote) -> Result<(), Breach> {
         let (from, leader) = (self.from, vote.leader_id());
-        if self.sender != Sender::Member && !self.is_followed(vote) && !planted!(StrangerHeard) {
+        if self.sender != SenderMembership::Member
+            && !self.is_followed(vote)
+            && !planted!(StrangerHeard)
+        {
             return breach(format!("node {from} is not a member of the group"));
         }
         let speaker = Member::of(leader.voted_for).node;
@@ -135,7 +138,7 @@ impl Guard {
         Ok(())
     }
 
-    pub(crate) fn check_marker(&self, marker: &Marker) -> Result<(), Breach> {
+    pub(crate) fn check_marker(&self, marker: &SnapshotMarker) -> Result<(), Breach> {
         self.check_leader(&marker.vote)?;
         if marker.vote.leader_id().term < self.vote.leader_id().term {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::adapter::checkpoint::Checkpoint;
-use crate::adapter::config::{Data, StoredMembership};
+use crate::adapter::config::{ProposedData, StoredMembership};
 use bytes::Bytes;
 use proptest::prelude::*;
 use protocol::batch::{Compression, Record};
@@ -13,10 +13,10 @@ fn id(term: u64, index: u64) -> LogId {
 }
 
 /// Returns a guard for a message from node 2 to a replica in term 5 that has committed entry 4.10.
-fn guard() -> Guard {
-    Guard {
+fn guard() -> MessageValidator {
+    MessageValidator {
         from: NodeId(2),
-        sender: Sender::Member,
+        sender: SenderMembership::Member,
         vote: Vote::new_committed(5, 2),
         committed: Some(id(4, 10)),
     }
@@ -33,12 +33,12 @@ fn a_message_is_its_senders_and_he_a_member() {
         why(guard().check_vote(&Vote::new(6, 3))),
         "node 2 sent a message on behalf of node 3"
     );
-    let stranger = Guard { sender: Sender::Stranger, ..guard() };
+    let stranger = MessageValidator { sender: SenderMembership::Stranger, ..guard() };
     assert_eq!(why(stranger.check_vote(&Vote::new(6, 2))), "node 2 is not a member of the group");
     // The sender was removed while it was leader, and this replica has not committed the removal yet.
     assert_eq!(stranger.check_vote(&Vote::new_committed(5, 2)), Ok(()));
     assert!(!stranger.is_from_removed(&Vote::new(6, 2)));
-    let removed = Guard { sender: Sender::Removed, ..stranger };
+    let removed = MessageValidator { sender: SenderMembership::Removed, ..stranger };
     assert!(removed.is_from_removed(&Vote::new(6, 2)));
     assert!(
         !removed.is_from_removed(&Vote::new_committed(5, 2)),
@@ -57,8 +57,13 @@ fn a_term_leaps_at_most_so_far() {
     }
 }
 
-fn data(payload: Bytes) -> EntryPayload<Data, u64, openraft::impls::EmptyNode> {
-    EntryPayload::Normal(Data { kind: EntryKind::Data, payload, placed: None, ticket: None })
+fn data(payload: Bytes) -> EntryPayload<ProposedData, u64, openraft::impls::EmptyNode> {
+    EntryPayload::Normal(ProposedData {
+        kind: EntryKind::Data,
+        payload,
+        placed: None,
+        ticket: None,
+    })
 }
 
 fn batch() -> Bytes {
@@ -114,14 +119,18 @@ fn a_payload_that_would_stop_the_group_is_refused() {
     }
     let mut append = append(5, id(4, 10), &[id(5, 11)], id(4, 10));
     let payload = Bytes::from_static(b"12345");
-    append.entries[0].payload =
-        EntryPayload::Normal(Data { kind: EntryKind::Trim, payload, placed: None, ticket: None });
+    append.entries[0].payload = EntryPayload::Normal(ProposedData {
+        kind: EntryKind::Trim,
+        payload,
+        placed: None,
+        ticket: None,
+    });
     assert!(why(guard().check_append(&append)).contains("invalid trim payload of 5 bytes"));
 }
 
 #[test]
 fn a_marker_stands_beyond_what_is_committed_in_the_order_of_terms() {
-    let marker = |term, at: Option<(u64, u64)>| Marker {
+    let marker = |term, at: Option<(u64, u64)>| SnapshotMarker {
         vote: Vote::new_committed(term, 2),
         checkpoint: Checkpoint {
             at: at.map(|(term, index)| Position::new(Term::new(term), Index::new(index))),
@@ -135,7 +144,7 @@ fn a_marker_stands_beyond_what_is_committed_in_the_order_of_terms() {
     for (term, at) in [(5, None), (5, Some((6, 20))), (6, Some((6, 9))), (6, Some((3, 20)))] {
         assert!(guard().check_marker(&marker(term, at)).is_err(), "{at:?}");
     }
-    let of_another = Marker { vote: Vote::new_committed(6, 3), ..marker(6, Some((4, 20))) };
+    let of_another = SnapshotMarker { vote: Vote::new_committed(6, 3), ..marker(6, Some((4, 20))) };
     assert!(guard().check_marker(&of_another).is_err());
 }
 

@@ -5,10 +5,10 @@
 //! payloads and are bounded in bytes. Reads for applying entries return only headers.
 
 use crate::adapter::config::{
-    Data, Entry, LogId, Membership, Placed, Types, Vote, log_id, position,
+    AssignedOffsets, Entry, LogId, Membership, ProposedData, Types, Vote, log_id, position,
 };
 use crate::adapter::replica::Replica;
-use crate::adapter::ticket::{Place, Ticket};
+use crate::adapter::ticket::{AssignedPosition, ProposalTracker};
 use bytes::Bytes;
 use futures::Stream;
 use openraft::entry::RaftEntry;
@@ -164,7 +164,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut batch = Vec::new();
-        let mut tickets: Vec<(usize, Arc<Ticket>)> = Vec::new();
+        let mut tickets: Vec<(usize, Arc<ProposalTracker>)> = Vec::new();
         for entry in entries {
             let (stored, ticket) = to_stored(entry);
             if let Some(ticket) = ticket {
@@ -193,7 +193,10 @@ impl RaftLogStorage<Types> for LogStore {
         let headers = self.replica.log.append(batch, done)?;
         for (at, ticket) in tickets {
             let header = headers.get(at).expect("the log gives one header per entry");
-            ticket.place(Place { position: header.position, base_offset: header.base_offset });
+            ticket.place(AssignedPosition {
+                position: header.position,
+                base_offset: header.base_offset,
+            });
         }
         Ok(())
     }
@@ -262,7 +265,7 @@ fn last_of_each_term(terms: &[(storage::Term, Index)], first: LogId, last: LogId
 }
 
 /// Converts an openraft entry to a storage entry and the ticket of its proposal.
-pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<Ticket>>) {
+pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<ProposalTracker>>) {
     let position = position(&entry.log_id());
     let (kind, payload, ticket) = match entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new(), None),
@@ -277,7 +280,8 @@ pub(crate) fn to_stored(entry: Entry) -> (storage::Entry, Option<Arc<Ticket>>) {
 /// Converts an entry read from the log to an openraft entry.
 fn from_stored(stored: StoredEntry) -> io::Result<Entry> {
     let StoredEntry { header, payload } = stored;
-    let placed = Placed { base_offset: header.base_offset, record_count: header.record_count };
+    let placed =
+        AssignedOffsets { base_offset: header.base_offset, record_count: header.record_count };
     from_parts(log_id(header.position), header.kind, payload, Some(placed))
 }
 
@@ -286,7 +290,7 @@ pub(crate) fn from_parts(
     log_id: LogId,
     kind: EntryKind,
     payload: Bytes,
-    placed: Option<Placed>,
+    placed: Option<AssignedOffsets>,
 ) -> io::Result<Entry> {
     let payload = match kind {
         EntryKind::Blank => EntryPayload::Blank,
@@ -294,7 +298,7 @@ pub(crate) fn from_parts(
             EntryPayload::Membership(storage::codec::decode::<Membership>(&payload)?)
         }
         EntryKind::Data | EntryKind::Trim | EntryKind::Command => {
-            EntryPayload::Normal(Data { kind, payload, placed, ticket: None })
+            EntryPayload::Normal(ProposedData { kind, payload, placed, ticket: None })
         }
     };
     Ok(Entry { log_id, payload })

@@ -11,7 +11,9 @@
 //! before `i + 1` is applied: before that the segment boundary is unknown, and afterwards the state has changed.
 
 use crate::adapter::checkpoint::Checkpoint;
-use crate::adapter::config::{Answer, Data, Entry, LogId, StoredMembership, Types, position};
+use crate::adapter::config::{
+    ApplyResult, Entry, LogId, ProposedData, StoredMembership, Types, position,
+};
 use crate::adapter::log_store::blocking;
 use crate::adapter::replica::Replica;
 use crate::{Machine, Watermark};
@@ -130,7 +132,7 @@ impl StateMachine {
     }
 
     /// Applies one entry after checking that it is the next in sequence.
-    fn apply_one(&mut self, entry: Entry) -> io::Result<Answer> {
+    fn apply_one(&mut self, entry: Entry) -> io::Result<ApplyResult> {
         let at = position(&entry.log_id());
         let due = self.applied.map_or(Index::ZERO, |applied| applied.index.next());
         if at.index != due {
@@ -147,10 +149,10 @@ impl StateMachine {
             EntryPayload::Normal(data) => self.apply_data(at, &data)?,
         };
         self.applied = Some(at);
-        Ok(Answer { base_offset, reply, committed: None })
+        Ok(ApplyResult { base_offset, reply, committed: None })
     }
 
-    fn apply_data(&mut self, at: Position, data: &Data) -> io::Result<Vec<u8>> {
+    fn apply_data(&mut self, at: Position, data: &ProposedData) -> io::Result<Vec<u8>> {
         let Some(placed) = data.placed else {
             return Err(self.breach(at, "the log assigned no offsets"));
         };
@@ -227,7 +229,7 @@ impl StateMachine {
         &mut self,
         chunk: Vec<io::Result<EntryResponder<Types>>>,
     ) -> io::Result<()> {
-        let mut answers: Vec<(ApplyResponder<Types>, Answer)> = Vec::new();
+        let mut answers: Vec<(ApplyResponder<Types>, ApplyResult)> = Vec::new();
         let mut trimmed = false;
         let mut ends = self.ends();
         let committed = Some(std::time::Instant::now());
@@ -237,7 +239,7 @@ impl StateMachine {
             trimmed |= matches!(&entry.payload, EntryPayload::Normal(data) if data.kind == EntryKind::Trim);
             let answer = self.apply_one(entry)?;
             if let Some(responder) = responder {
-                answers.push((responder, Answer { committed, ..answer }));
+                answers.push((responder, ApplyResult { committed, ..answer }));
             }
         }
         self.publish();
@@ -274,8 +276,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let wanted = self.replica.wanted_purge();
         let source = match wanted {
-            Some(index) => Source::Stored(index),
-            None if force => Source::Applied(Box::new(self.checkpoint())),
+            Some(index) => SnapshotSource::Stored(index),
+            None if force => SnapshotSource::Applied(Box::new(self.checkpoint())),
             None => return None,
         };
         Some(Builder {
@@ -326,7 +328,7 @@ impl RaftStateMachine<Types> for StateMachine {
 }
 
 /// Where a snapshot comes from.
-enum Source {
+enum SnapshotSource {
     /// The durable checkpoint at a purge point.
     Stored(Index),
     /// The applied state at the time the builder was created.
@@ -337,7 +339,7 @@ enum Source {
 pub(crate) struct Builder {
     replica: Arc<Replica>,
     current: Arc<Mutex<Option<Arc<Checkpoint>>>>,
-    source: Source,
+    source: SnapshotSource,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -345,11 +347,11 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Box<Checkpoint>>> {
         let checkpoint = match &self.source {
-            Source::Applied(checkpoint) => {
+            SnapshotSource::Applied(checkpoint) => {
                 put(Arc::clone(&self.replica), checkpoint).await?;
                 checkpoint.as_ref().clone()
             }
-            Source::Stored(index) => {
+            SnapshotSource::Stored(index) => {
                 let (replica, index) = (Arc::clone(&self.replica), *index);
                 blocking(move || stored(&replica, index)).await?
             }

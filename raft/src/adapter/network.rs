@@ -9,8 +9,8 @@ use crate::adapter::checkpoint::Checkpoint;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::{Entry, Types, Vote, position};
 use crate::adapter::replica::Replica;
-use crate::followers::{Acknowledged, Setback, StoredBy};
-use crate::throttle::CatchUpPaces;
+use crate::followers::{AcknowledgedEntries, FollowerLogChange, StoredBy};
+use crate::throttle::CatchUpRateLimiters;
 use crate::transport::{CallError, Lane, Transport};
 use crate::{Member, Timing};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ pub(crate) struct Network {
     transport: Transport,
     replica: Arc<Replica>,
     timing: Timing,
-    paces: Arc<CatchUpPaces>,
+    paces: Arc<CatchUpRateLimiters>,
 }
 
 impl Network {
@@ -65,7 +65,7 @@ impl Network {
         transport: Transport,
         replica: Arc<Replica>,
         timing: Timing,
-        paces: Arc<CatchUpPaces>,
+        paces: Arc<CatchUpRateLimiters>,
     ) -> Self {
         Self { transport, replica, timing, paces }
     }
@@ -130,18 +130,18 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
         let target = Member::of(target);
-        Peer { network: self.clone(), target, acknowledged: Acknowledged::default() }
+        Peer { network: self.clone(), target, acknowledged: AcknowledgedEntries::default() }
     }
 }
 
 /// The responses to a stream of AppendEntries requests.
-type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type AppendResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 /// The client for one peer of one group.
 pub(crate) struct Peer {
     network: Network,
     target: Member,
-    acknowledged: Acknowledged,
+    acknowledged: AcknowledgedEntries,
 }
 
 impl Peer {
@@ -218,14 +218,14 @@ impl Peer {
         };
         let (log, follower) = (self.network.replica.log.name(), self.target.node);
         match setback {
-            Some(Setback::Lost(last)) => {
+            Some(FollowerLogChange::Lost(last)) => {
                 self.network.replica.followers.note_setback(follower, last);
                 tracing::error!(
                     "{log}: node {follower} lost acknowledged entries up to {last}; resending them. \
                         Its disk was restored from an older copy, or does not persist flushed data"
                 );
             }
-            Some(Setback::Over) => {
+            Some(FollowerLogChange::Over) => {
                 tracing::info!("{log}: node {follower} has recovered its lost entries");
             }
             None => {}
@@ -301,7 +301,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<Appended<'_>, RPCError<Types>>>
+    ) -> BoxFuture<'_, Result<AppendResponseStream<'_>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -331,7 +331,7 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let marker = codec::Marker { vote, checkpoint: *snapshot.snapshot };
+        let marker = codec::SnapshotMarker { vote, checkpoint: *snapshot.snapshot };
         let body = vec![storage::codec::encode(&marker).into()];
         tokio::select! {
             answer = self.ask(Lane::Data, Kind::Marker, body, MARKER_WITHIN) => Ok(answer?),
@@ -351,7 +351,7 @@ impl RaftNetworkV2<Types> for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::adapter::config::{Data, LogId, log_id};
+    use crate::adapter::config::{LogId, ProposedData, log_id};
     use futures::channel::mpsc;
     use storage::{Index, Position, Term};
 
@@ -396,7 +396,7 @@ mod tests {
     fn batches(sizes: &[usize]) -> AppendEntriesRequest<Types> {
         let entry = |(bytes, index): (&usize, u64)| {
             let payload = vec![0; *bytes].into();
-            let data = Data { kind: EntryKind::Data, payload, placed: None, ticket: None };
+            let data = ProposedData { kind: EntryKind::Data, payload, placed: None, ticket: None };
             Entry { log_id: at(index), payload: EntryPayload::Normal(data) }
         };
         let entries = sizes.iter().zip(1..).map(entry).collect();

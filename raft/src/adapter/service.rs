@@ -3,7 +3,7 @@
 use crate::NodeId;
 use crate::adapter::codec::{self, Kind};
 use crate::adapter::config::Types;
-use crate::adapter::guard::Guard;
+use crate::adapter::guard::MessageValidator;
 use crate::adapter::log_store::blocking;
 use crate::adapter::network::{catch_up_bytes, is_records};
 use crate::group::Inner;
@@ -38,7 +38,7 @@ pub(crate) async fn serve(
 ) -> Answer {
     let raft = &group.raft;
     let addressee = understood(group, codec::addressee(&mut body))?;
-    let guard = Guard::new(group, from, may_replicate);
+    let guard = MessageValidator::new(group, from, may_replicate);
     if addressee != group.member.incarnation && !planted!(NewcomerVotes) {
         told(group, guard.check_known())?;
         return Ok(refuse(format!(
@@ -87,7 +87,7 @@ pub(crate) async fn serve(
             reply(raft.call(|raft| async move { raft.handle_transfer_leader(request).await }).await)
         }
         Kind::Marker => {
-            let marker: codec::Marker = decoded(group, &body)?;
+            let marker: codec::SnapshotMarker = decoded(group, &body)?;
             told(group, guard.check_marker(&marker))?;
             let (vote, snapshot) = (marker.vote, marker.checkpoint.snapshot());
             let installing =

@@ -1,7 +1,7 @@
 //! Runs openraft's storage test suite against Ottla's log on both engines.
 //!
 //! The suite appends and applies entries with gaps (it starts at 1 and jumps from 3 to 100). A real core never does
-//! that, and Ottla's log and state machine reject it. The suite therefore runs through [`Gapless`], which fills gaps
+//! that, and Ottla's log and state machine reject it. The suite therefore runs through [`GapFillingStore`], which fills gaps
 //! with blank entries and forwards everything else unchanged.
 
 use crate::NoCommands;
@@ -23,7 +23,7 @@ use storage::{EngineKind, GroupId, Store, StoreOptions};
 use tempfile::TempDir;
 
 /// A wrapper for the log store or state machine that fills index gaps.
-struct Gapless<T>(T);
+struct GapFillingStore<T>(T);
 
 /// Returns blank entries for the gap between `last` and `first`, in `last`'s term.
 fn fill(last: Option<LogId>, first: LogId) -> impl Iterator<Item = Entry> {
@@ -35,7 +35,7 @@ fn fill(last: Option<LogId>, first: LogId) -> impl Iterator<Item = Entry> {
     })
 }
 
-impl RaftLogStorage<Types> for Gapless<LogStore> {
+impl RaftLogStorage<Types> for GapFillingStore<LogStore> {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
@@ -74,7 +74,7 @@ impl RaftLogStorage<Types> for Gapless<LogStore> {
     }
 }
 
-impl RaftStateMachine<Types> for Gapless<StateMachine> {
+impl RaftStateMachine<Types> for GapFillingStore<StateMachine> {
     type SnapshotData = Box<Checkpoint>;
     type SnapshotBuilder = Builder;
 
@@ -112,26 +112,28 @@ impl RaftStateMachine<Types> for Gapless<StateMachine> {
 }
 
 /// Gives each case of the suite an empty log.
-struct Fresh {
+struct EmptyStoreBuilder {
     engine: EngineKind,
 }
 
 /// Keeps a case's store open until the case ends.
-struct Open {
+struct OpenStoreGuard {
     store: Store,
     _dir: TempDir,
 }
 
-impl Drop for Open {
+impl Drop for OpenStoreGuard {
     fn drop(&mut self) {
         self.store.close().unwrap();
     }
 }
 
-type Built = (Open, Gapless<LogStore>, Gapless<StateMachine>);
+type StoreFixture = (OpenStoreGuard, GapFillingStore<LogStore>, GapFillingStore<StateMachine>);
 
-impl StoreBuilder<Types, Gapless<LogStore>, Gapless<StateMachine>, Open> for Fresh {
-    async fn build(&self) -> Result<Built, openraft::StorageError<Types>> {
+impl StoreBuilder<Types, GapFillingStore<LogStore>, GapFillingStore<StateMachine>, OpenStoreGuard>
+    for EmptyStoreBuilder
+{
+    async fn build(&self) -> Result<StoreFixture, openraft::StorageError<Types>> {
         let engine = self.engine;
         let built = blocking(move || {
             let dir = tempfile::tempdir()?;
@@ -145,7 +147,11 @@ impl StoreBuilder<Types, Gapless<LogStore>, Gapless<StateMachine>, Open> for Fre
             let replica = Arc::new(Replica::new(store.log(GroupId::new(1))?));
             let machine = StateMachine::recover(&replica, Box::new(NoCommands))?;
             let log_store = LogStore::new(replica);
-            Ok((Open { store, _dir: dir }, Gapless(log_store), Gapless(machine)))
+            Ok((
+                OpenStoreGuard { store, _dir: dir },
+                GapFillingStore(log_store),
+                GapFillingStore(machine),
+            ))
         });
         Ok(built.await.unwrap())
     }
@@ -153,10 +159,10 @@ impl StoreBuilder<Types, Gapless<LogStore>, Gapless<StateMachine>, Open> for Fre
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_suite_passes_on_segments() {
-    Suite::test_all(Fresh { engine: EngineKind::Segment }).await.unwrap();
+    Suite::test_all(EmptyStoreBuilder { engine: EngineKind::Segment }).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_suite_passes_on_sled() {
-    Suite::test_all(Fresh { engine: EngineKind::Sled }).await.unwrap();
+    Suite::test_all(EmptyStoreBuilder { engine: EngineKind::Sled }).await.unwrap();
 }

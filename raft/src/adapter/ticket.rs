@@ -21,7 +21,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePer
 
 /// The stage before commit at which the proposer is notified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Early {
+pub(crate) enum EarlyAckStage {
     /// As soon as the entry is appended to the local log.
     Appended,
     /// As soon as the entry is flushed locally, according to the log's flush policy.
@@ -30,7 +30,7 @@ pub(crate) enum Early {
 
 /// The log position and base offset assigned to a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct AssignedPosition {
     pub(crate) position: Position,
     pub(crate) base_offset: Offset,
 }
@@ -59,20 +59,20 @@ pub trait ProposalObserver: Send + Sync + 'static {
 }
 
 #[derive(Debug, Default)]
-struct Progress {
-    place: Option<Place>,
+struct ProposalTrackerState {
+    place: Option<AssignedPosition>,
     flushed: Option<Instant>,
     committed: Option<Instant>,
     follower: Option<NodeId>,
-    waiter: Option<(Early, oneshot::Sender<Place>)>,
+    waiter: Option<(EarlyAckStage, oneshot::Sender<AssignedPosition>)>,
 }
 
-impl Progress {
+impl ProposalTrackerState {
     fn tell(&mut self) {
         let Some(place) = self.place else { return };
         let due = match self.waiter {
-            Some((Early::Appended, _)) => true,
-            Some((Early::Flushed, _)) => self.flushed.is_some(),
+            Some((EarlyAckStage::Appended, _)) => true,
+            Some((EarlyAckStage::Flushed, _)) => self.flushed.is_some(),
             None => false,
         };
         if due && let Some((_, waiter)) = self.waiter.take() {
@@ -84,23 +84,26 @@ impl Progress {
 
 /// Travels with a proposal from the proposer to the log store.
 #[derive(Default)]
-pub(crate) struct Ticket {
+pub(crate) struct ProposalTracker {
     handed: OnceLock<Instant>,
-    progress: Mutex<Progress>,
+    progress: Mutex<ProposalTrackerState>,
     observer: Option<Arc<dyn ProposalObserver>>,
     followers: Option<Arc<dyn FollowerObserver>>,
 }
 
-impl Ticket {
+impl ProposalTracker {
     /// Creates a ticket whose proposer waits only for the commit.
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Creates a ticket whose proposer is notified at the stage `when`, before the commit.
-    pub(crate) fn early(when: Early) -> (Self, oneshot::Receiver<Place>) {
+    pub(crate) fn early(when: EarlyAckStage) -> (Self, oneshot::Receiver<AssignedPosition>) {
         let (waiter, heard) = oneshot::channel();
-        let progress = Progress { waiter: Some((when, waiter)), ..Progress::default() };
+        let progress = ProposalTrackerState {
+            waiter: Some((when, waiter)),
+            ..ProposalTrackerState::default()
+        };
         (Self { progress: Mutex::new(progress), ..Self::default() }, heard)
     }
 
@@ -135,7 +138,7 @@ impl Ticket {
     }
 
     /// Records the position at which the entry was appended.
-    pub(crate) fn place(&self, place: Place) {
+    pub(crate) fn place(&self, place: AssignedPosition) {
         if let Some(observer) = &self.observer {
             observer.placed(place.base_offset);
         }
@@ -143,11 +146,11 @@ impl Ticket {
     }
 
     /// Returns the entry's position in the local log, if it has been appended.
-    pub(crate) fn placed(&self) -> Option<Place> {
+    pub(crate) fn placed(&self) -> Option<AssignedPosition> {
         self.progress.lock().expect("nothing panics under this lock").place
     }
 
-    /// Records that the entry was flushed locally. The commit thread may call this before [`Ticket::place`] is called.
+    /// Records that the entry was flushed locally. The commit thread may call this before [`ProposalTracker::place`] is called.
     pub(crate) fn flush(&self) {
         self.with(|progress| progress.flushed = Some(Instant::now()));
     }
@@ -168,7 +171,7 @@ impl Ticket {
         }
     }
 
-    fn with(&self, change: impl FnOnce(&mut Progress)) {
+    fn with(&self, change: impl FnOnce(&mut ProposalTrackerState)) {
         let mut progress = self.progress.lock().expect("nothing panics under this lock");
         change(&mut progress);
         progress.tell();
@@ -178,7 +181,7 @@ impl Ticket {
 /// A shared or exclusive lock for appending data to a group.
 #[derive(Debug)]
 #[expect(dead_code, reason = "the guards are only held until dropped")]
-pub(crate) enum Turn {
+pub(crate) enum AppendLockGuard {
     /// Shared: other proposals may append concurrently.
     Shared(OwnedRwLockReadGuard<()>),
     /// Exclusive: no other data is in flight, so the log end offset does not change.
@@ -190,20 +193,22 @@ pub(crate) enum Turn {
 /// The resources that a proposal holds until openraft is done with it, even if the proposer stopped waiting. An
 /// abandoned proposal may still advance the log end offset, and its payload is still in memory.
 #[expect(dead_code, reason = "the fields are only held until dropped")]
-pub(crate) struct Held {
+pub(crate) struct ProposalResources {
     pub(crate) bytes: OwnedSemaphorePermit,
-    pub(crate) turn: Option<Turn>,
+    pub(crate) turn: Option<AppendLockGuard>,
     pub(crate) observer: Option<Arc<dyn ProposalObserver>>,
 }
 
 /// Delivers openraft's result to the proposer and returns the resources that the proposal held.
 pub(crate) struct Completion<T> {
-    ended: oneshot::Sender<(T, Held)>,
-    held: Held,
+    ended: oneshot::Sender<(T, ProposalResources)>,
+    held: ProposalResources,
 }
 
 impl<T> Completion<T> {
-    pub(crate) fn new(held: Held) -> (Self, oneshot::Receiver<(T, Held)>) {
+    pub(crate) fn new(
+        held: ProposalResources,
+    ) -> (Self, oneshot::Receiver<(T, ProposalResources)>) {
         let (ended, hears) = oneshot::channel();
         (Self { ended, held }, hears)
     }
@@ -220,14 +225,14 @@ mod tests {
     use super::*;
     use storage::{Index, Term};
 
-    const PLACE: Place = Place {
+    const PLACE: AssignedPosition = AssignedPosition {
         position: Position::new(Term::new(3), Index::new(7)),
         base_offset: Offset::new(40),
     };
 
     #[test]
     fn a_new_ticket_is_not_handed() {
-        let ticket = Ticket::new();
+        let ticket = ProposalTracker::new();
         assert!(!ticket.submitted());
         ticket.hand();
         assert!(ticket.submitted());
@@ -235,7 +240,7 @@ mod tests {
 
     #[test]
     fn an_early_proposer_hears_when_the_log_has_it() {
-        let (ticket, mut heard) = Ticket::early(Early::Appended);
+        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Appended);
         ticket.hand();
         assert!(heard.try_recv().is_err());
         ticket.place(PLACE);
@@ -244,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_flush_before_the_place_is_not_lost() {
-        let (ticket, mut heard) = Ticket::early(Early::Flushed);
+        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
         ticket.flush();
         assert!(heard.try_recv().is_err());
         ticket.place(PLACE);
@@ -253,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_place_without_a_flush_is_not_enough_for_a_flushed_answer() {
-        let (ticket, mut heard) = Ticket::early(Early::Flushed);
+        let (ticket, mut heard) = ProposalTracker::early(EarlyAckStage::Flushed);
         ticket.place(PLACE);
         assert!(heard.try_recv().is_err());
         ticket.flush();

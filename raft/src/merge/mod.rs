@@ -70,7 +70,7 @@ struct Waiter {
 }
 
 /// A proposal whose batch may be merged with others.
-pub(crate) struct Small<'a> {
+pub(crate) struct MergeableProposal<'a> {
     proposal: &'a Proposal,
     batch: &'a RecordBatch,
     merged_bytes_max: usize,
@@ -78,7 +78,7 @@ pub(crate) struct Small<'a> {
 }
 
 /// Whether a small batch is proposed on its own or as part of a merge.
-enum Way<'a> {
+enum MergeDecision<'a> {
     Alone(SemaphorePermit<'a>),
     Merged(oneshot::Receiver<Option<Outcome>>),
 }
@@ -137,7 +137,7 @@ impl Waiter {
     }
 }
 
-impl<'a> Small<'a> {
+impl<'a> MergeableProposal<'a> {
     /// Wraps `proposal` if it is small, unconditional, acknowledged by quorum, and has enough time left to wait for
     /// other batches.
     pub(crate) fn of(proposal: &'a Proposal, deadline: Instant) -> Option<Self> {
@@ -154,8 +154,8 @@ impl<'a> Small<'a> {
     /// Proposes the batch and returns its outcome by the deadline.
     pub(crate) async fn propose(self, group: &Arc<Inner>, progress: &ProposalProgress) -> Outcome {
         let _under_way = match self.join(group, progress) {
-            Way::Alone(permit) => Some(permit),
-            Way::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
+            MergeDecision::Alone(permit) => Some(permit),
+            MergeDecision::Merged(outcome) => match timeout_at(self.deadline, outcome).await {
                 Ok(Ok(Some(outcome))) => return outcome,
                 Ok(Ok(None)) => None,
                 Ok(Err(_dropped)) => {
@@ -168,12 +168,12 @@ impl<'a> Small<'a> {
     }
 
     /// Adds the batch to the open merge, unless nothing is in flight.
-    fn join<'g>(&self, group: &'g Arc<Inner>, progress: &ProposalProgress) -> Way<'g> {
+    fn join<'g>(&self, group: &'g Arc<Inner>, progress: &ProposalProgress) -> MergeDecision<'g> {
         let State { open, awaited, .. } = &mut *group.merger.state();
         if open.is_none()
             && let Ok(permit) = group.merger.under_way.try_acquire()
         {
-            return Way::Alone(permit);
+            return MergeDecision::Alone(permit);
         }
         awaited.take_if(|(count, _)| {
             *count -= 1;
@@ -189,7 +189,7 @@ impl<'a> Small<'a> {
         merge.records.merge(self.batch);
         merge.waiters.push(Waiter { delta, deadline: self.deadline, outcome });
         progress.follow(&merge.progress);
-        Way::Merged(heard)
+        MergeDecision::Merged(heard)
     }
 }
 

@@ -13,7 +13,9 @@
 //! the lane's limit, or only one call is waiting.
 
 use super::call_error::CallError;
-use super::frame::{Class, MESSAGE_BYTES_MAX, MESSAGE_HEADER_BYTES, Message, Packer, body_bytes};
+use super::frame::{
+    MESSAGE_BYTES_MAX, MESSAGE_HEADER_BYTES, Message, MessageRole, Packer, body_bytes,
+};
 use super::node_id::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -23,7 +25,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 /// The result of a call.
-pub(super) type Answer = Result<Bytes, CallError>;
+pub(super) type CallResult = Result<Bytes, CallError>;
 
 /// A request that is to be sent.
 #[derive(Debug)]
@@ -47,11 +49,11 @@ pub(super) struct Calls {
 
 #[derive(Debug)]
 struct State {
-    prospect: Prospect,
+    prospect: ConnectionOutlook,
     next: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, QueuedCall>,
     waiting_bytes: usize,
-    written: HashMap<u64, oneshot::Sender<Answer>>,
+    written: HashMap<u64, oneshot::Sender<CallResult>>,
     /// Cancelled calls that the peer may still be serving. The next frame notifies the peer.
     given_up: Vec<u64>,
     /// The time since which the peer has sent nothing although a reply is outstanding.
@@ -60,7 +62,7 @@ struct State {
 
 /// Whether queued calls can expect a connection.
 #[derive(Debug)]
-enum Prospect {
+enum ConnectionOutlook {
     /// A connection is established or being established.
     Open,
     /// The last connection attempt failed and the next is not due yet, so calls fail immediately.
@@ -70,13 +72,13 @@ enum Prospect {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedCall {
     ask: OutboundRequest,
     deadline: Instant,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<CallResult>,
 }
 
-impl Waiting {
+impl QueuedCall {
     fn bytes(&self) -> usize {
         MESSAGE_HEADER_BYTES + body_bytes(&self.ask.body)
     }
@@ -84,7 +86,7 @@ impl Waiting {
 
 /// The state of a call when it was withdrawn.
 #[derive(Debug, PartialEq, Eq)]
-enum Withdrawn {
+enum WithdrawnCallState {
     Waiting,
     Written,
     Settled,
@@ -94,7 +96,7 @@ impl Calls {
     /// Creates an empty queue for a lane that is about to connect.
     pub(super) fn new(to: NodeId, queue_bytes_max: usize, written_max: Option<usize>) -> Self {
         let state = State {
-            prospect: Prospect::Open,
+            prospect: ConnectionOutlook::Open,
             next: 0,
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
@@ -110,19 +112,21 @@ impl Calls {
         self: &Arc<Self>,
         ask: OutboundRequest,
         deadline: Instant,
-    ) -> Result<Ticket, CallError> {
+    ) -> Result<InFlightCall, CallError> {
         let body_bytes = body_bytes(&ask.body);
         if body_bytes > MESSAGE_BYTES_MAX {
             let why = format!("body is {body_bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
             return Err(self.not_sent(why));
         }
         let (answer, receiver) = oneshot::channel();
-        let waiting = Waiting { ask, deadline, answer };
+        let waiting = QueuedCall { ask, deadline, answer };
         let mut state = self.lock();
         match &state.prospect {
-            Prospect::Open => {}
-            Prospect::Away(why) => return Err(self.not_sent(why.clone())),
-            Prospect::Closed => return Err(self.not_sent("this node is shutting down".into())),
+            ConnectionOutlook::Open => {}
+            ConnectionOutlook::Away(why) => return Err(self.not_sent(why.clone())),
+            ConnectionOutlook::Closed => {
+                return Err(self.not_sent("this node is shutting down".into()));
+            }
         }
         let queued = state.waiting_bytes + waiting.bytes();
         if queued > self.queue_bytes_max && !state.waiting.is_empty() {
@@ -137,7 +141,7 @@ impl Calls {
         state.waiting.insert(correlation, waiting);
         drop(state);
         self.filled.notify_one();
-        Ok(Ticket { calls: Arc::clone(self), correlation, answer: receiver })
+        Ok(InFlightCall { calls: Arc::clone(self), correlation, answer: receiver })
     }
 
     /// Waits for queued calls and packs them into the next frame, after which they count as written. Expired calls fail
@@ -159,7 +163,7 @@ impl Calls {
         let mut state = self.lock();
         for correlation in std::mem::take(&mut state.given_up) {
             let (kind, group, body) = (0, GroupId::ZERO, Vec::new());
-            frame.push(&Message { class: Class::GivenUp, kind, group, correlation, body });
+            frame.push(&Message { class: MessageRole::GivenUp, kind, group, correlation, body });
         }
         while self.written_max.is_none_or(|most| state.written.len() < most) {
             let Some(first) = state.waiting.first_entry() else { break };
@@ -174,7 +178,7 @@ impl Calls {
             }
             let Some((correlation, waiting)) = state.pop() else { break };
             let OutboundRequest { kind, group, body } = waiting.ask;
-            frame.push(&Message { class: Class::Request, kind, group, correlation, body });
+            frame.push(&Message { class: MessageRole::Request, kind, group, correlation, body });
             state.written.insert(correlation, waiting.answer);
             state.owed_since.get_or_insert(now);
         }
@@ -220,8 +224,8 @@ impl Calls {
     /// Lets new calls queue, because a connection attempt is about to start.
     pub(super) fn open(&self) {
         let mut state = self.lock();
-        if !matches!(state.prospect, Prospect::Closed) {
-            state.prospect = Prospect::Open;
+        if !matches!(state.prospect, ConnectionOutlook::Closed) {
+            state.prospect = ConnectionOutlook::Open;
         }
     }
 
@@ -237,17 +241,17 @@ impl Calls {
 
     /// Fails queued and future calls, because there is no connection and no attempt is due.
     pub(super) fn away(&self, why: &str) {
-        self.give_up(why, Prospect::Away(why.to_owned()));
+        self.give_up(why, ConnectionOutlook::Away(why.to_owned()));
     }
 
     /// Fails all current and future calls, because the node is shutting down.
     pub(super) fn close(&self) {
         let why = "this node is shutting down";
         self.lost(why);
-        self.give_up(why, Prospect::Closed);
+        self.give_up(why, ConnectionOutlook::Closed);
     }
 
-    fn give_up(&self, why: &str, prospect: Prospect) {
+    fn give_up(&self, why: &str, prospect: ConnectionOutlook) {
         let mut state = self.lock();
         while let Some((_, waiting)) = state.pop() {
             self.settle(waiting.answer, Err(self.not_sent(why.to_owned())));
@@ -256,11 +260,11 @@ impl Calls {
     }
 
     /// Removes a call from whichever map contains it.
-    fn withdraw(&self, correlation: u64) -> Withdrawn {
+    fn withdraw(&self, correlation: u64) -> WithdrawnCallState {
         let mut state = self.lock();
         if let Some(waiting) = state.waiting.remove(&correlation) {
             state.waiting_bytes -= waiting.bytes();
-            Withdrawn::Waiting
+            WithdrawnCallState::Waiting
         } else if state.written.remove(&correlation).is_some() {
             if self.written_max.is_some() {
                 state.given_up.push(correlation);
@@ -269,15 +273,15 @@ impl Calls {
                 }
                 self.filled.notify_one();
             }
-            Withdrawn::Written
+            WithdrawnCallState::Written
         } else {
-            Withdrawn::Settled
+            WithdrawnCallState::Settled
         }
     }
 
     /// Delivers a call's result. It runs under the lock, so a call that is in neither map always has its result.
     #[expect(clippy::unused_self, reason = "it is called with the lock of self held")]
-    fn settle(&self, sender: oneshot::Sender<Answer>, answer: Answer) {
+    fn settle(&self, sender: oneshot::Sender<CallResult>, answer: CallResult) {
         // The caller may have stopped waiting.
         drop(sender.send(answer));
     }
@@ -298,7 +302,7 @@ impl Calls {
 const EXPIRED: &str = "its deadline passed before it was written";
 
 impl State {
-    fn pop(&mut self) -> Option<(u64, Waiting)> {
+    fn pop(&mut self) -> Option<(u64, QueuedCall)> {
         let (correlation, waiting) = self.waiting.pop_first()?;
         self.waiting_bytes -= waiting.bytes();
         Some((correlation, waiting))
@@ -307,29 +311,31 @@ impl State {
 
 /// An in-flight call. Dropping it withdraws the call.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct InFlightCall {
     calls: Arc<Calls>,
     correlation: u64,
-    answer: oneshot::Receiver<Answer>,
+    answer: oneshot::Receiver<CallResult>,
 }
 
-impl Ticket {
+impl InFlightCall {
     /// Waits for the reply until `deadline`.
-    pub(super) async fn wait(mut self, deadline: Instant) -> Answer {
+    pub(super) async fn wait(mut self, deadline: Instant) -> CallResult {
         if let Ok(Ok(answer)) = timeout_at(deadline, &mut self.answer).await {
             return answer;
         }
         match self.calls.withdraw(self.correlation) {
-            Withdrawn::Waiting => Err(self.calls.not_sent(EXPIRED.into())),
-            Withdrawn::Written => Err(self.calls.unanswered("no reply by its deadline".into())),
-            Withdrawn::Settled => {
+            WithdrawnCallState::Waiting => Err(self.calls.not_sent(EXPIRED.into())),
+            WithdrawnCallState::Written => {
+                Err(self.calls.unanswered("no reply by its deadline".into()))
+            }
+            WithdrawnCallState::Settled => {
                 self.answer.try_recv().expect("a call that is in neither map has its result")
             }
         }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for InFlightCall {
     fn drop(&mut self) {
         self.calls.withdraw(self.correlation);
     }
@@ -343,7 +349,7 @@ mod tests {
 
     const TWO: NodeId = NodeId(2);
 
-    fn asked(calls: &Arc<Calls>) -> Ticket {
+    fn asked(calls: &Arc<Calls>) -> InFlightCall {
         let ask = OutboundRequest { kind: 1, group: GroupId::ZERO, body: Vec::new() };
         calls.enqueue(ask, Instant::now() + Duration::from_mins(1)).unwrap()
     }

@@ -11,28 +11,28 @@ use tokio_util::sync::CancellationToken;
 /// is evicted, or the oldest from the same address if that address is at its limit. A real node completes the handshake
 /// in milliseconds.
 #[derive(Debug)]
-pub(super) struct Greetings {
+pub(super) struct PendingHandshakes {
     all_max: usize,
     per_address_max: usize,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<HandshakeQueue>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct HandshakeQueue {
     next: u64,
     oldest_first: VecDeque<(u64, IpAddr, CancellationToken)>,
 }
 
 /// A handshake slot, released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
-    of: Arc<Greetings>,
+pub(super) struct HandshakeSlot {
+    of: Arc<PendingHandshakes>,
     number: u64,
     /// Cancelled when the connection is evicted.
     pub(super) taken: CancellationToken,
 }
 
-impl Greetings {
+impl PendingHandshakes {
     pub(super) fn new(limits: &Limits) -> Arc<Self> {
         Arc::new(Self {
             all_max: limits.greetings_max,
@@ -41,7 +41,7 @@ impl Greetings {
         })
     }
 
-    pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Place {
+    pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> HandshakeSlot {
         let taken = CancellationToken::new();
         let mut waiting = self.lock();
         let number = waiting.next;
@@ -57,15 +57,15 @@ impl Greetings {
             taken.cancel();
         }
         all.push_back((number, from, taken.clone()));
-        Place { of: Arc::clone(self), number, taken }
+        HandshakeSlot { of: Arc::clone(self), number, taken }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, HandshakeQueue> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         self.of.lock().oldest_first.retain(|(number, ..)| *number != self.number);
     }
@@ -74,13 +74,13 @@ impl Drop for Place {
 /// The established connections, keyed by purpose. A new connection closes the previous one with the same key, which the
 /// peer has abandoned.
 #[derive(Debug)]
-pub(super) struct Current<K> {
+pub(super) struct EstablishedConnections<K> {
     all_max: usize,
     per_address_max: usize,
     by_use: Mutex<HashMap<K, (IpAddr, CancellationToken)>>,
 }
 
-impl<K: Copy + Eq + Hash> Current<K> {
+impl<K: Copy + Eq + Hash> EstablishedConnections<K> {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             all_max: limits.connections_max,
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn who_greets_for_longest_makes_room() {
-        let greetings = Greetings::new(&limits());
+        let greetings = PendingHandshakes::new(&limits());
         let one = greetings.enter(address(1));
         let two = greetings.enter(address(2));
         let three = greetings.enter(address(2));
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn connections_are_counted_over_all_and_by_address() {
-        let current = Current::new(&limits());
+        let current = EstablishedConnections::new(&limits());
         let first = current.replace("a", address(1));
         current.replace("b", address(1));
         assert!(current.room("c", address(1)).unwrap_err().contains("2 of them from 10.0.0.1"));
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_was_replaced_leaves_the_newer_ones_place() {
-        let current = Current::new(&limits());
+        let current = EstablishedConnections::new(&limits());
         let older = current.replace("a", address(1));
         let newer = current.replace("a", address(1));
         assert!(older.is_cancelled());

@@ -6,11 +6,11 @@
 
 use super::backoff::{Backoff, GOOD_AFTER};
 use super::calls::Calls;
-use super::frame::Class;
-use super::handshake::{self, Verdict};
+use super::frame::MessageRole;
+use super::handshake::{self, HandshakeResponse};
 use super::lane::Lane;
-use super::local::Local;
-use super::network::{Dialling, Socket};
+use super::local::LocalNodeContext;
+use super::network::{OutboundNetwork, Socket};
 use super::node_id::NodeId;
 use super::peer::{Peer, Target};
 use super::tls::{self, PeerTls, Secured};
@@ -54,7 +54,7 @@ impl From<io::Error> for DialError {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(local: Arc<Local>, peer: Arc<Peer>, lane: Lane) {
+pub(super) async fn run(local: Arc<LocalNodeContext>, peer: Arc<Peer>, lane: Lane) {
     let calls = peer.calls.of(lane);
     let mut target = peer.target();
     let mut backoff = Backoff::new(local.limits.redial_wait_min, local.limits.redial_wait_max);
@@ -119,7 +119,7 @@ pub(super) async fn run(local: Arc<Local>, peer: Arc<Peer>, lane: Lane) {
 }
 
 async fn dial(
-    local: &Local,
+    local: &LocalNodeContext,
     peer: &Peer,
     lane: Lane,
     address: &str,
@@ -130,17 +130,20 @@ async fn dial(
         let mut socket = connect(local, peer.node, address).await?;
         let secret = tls::to_prove(&socket, &local.secret);
         let mut verdict = handshake::greet(&mut socket, lane, &hello, &secret).await?;
-        if verdict == Verdict::Accepted {
+        if verdict == HandshakeResponse::Accepted {
             peer.has_proved();
         }
-        if verdict == Verdict::Older && local.takes_unproven() && lane.stand_in().is_none() {
+        if verdict == HandshakeResponse::Older
+            && local.takes_unproven()
+            && lane.stand_in().is_none()
+        {
             socket = connect_by(&local.dialling, None, peer.node, address).await?;
             verdict = handshake::greet_unproven(&mut socket, lane, &hello).await?;
         }
         match verdict {
-            Verdict::Accepted => Ok(socket),
-            Verdict::Refused(why) => Err(DialError::Refused(why)),
-            Verdict::Older => {
+            HandshakeResponse::Accepted => Ok(socket),
+            HandshakeResponse::Refused(why) => Err(DialError::Refused(why)),
+            HandshakeResponse::Older => {
                 let why = "the peer runs an older version that cannot authenticate with the cluster secret";
                 Err(DialError::Failed(why.to_owned()))
             }
@@ -154,7 +157,7 @@ async fn dial(
 
 /// Connects using this node's network and TLS configuration.
 pub(super) async fn connect(
-    local: &Local,
+    local: &LocalNodeContext,
     node: NodeId,
     address: &str,
 ) -> io::Result<Secured<Socket>> {
@@ -164,7 +167,7 @@ pub(super) async fn connect(
 /// Connects, using TLS if it is configured. While a cluster migrates to TLS, falls back to plaintext for peers that do
 /// not support it yet.
 pub(super) async fn connect_by(
-    dialling: &Dialling,
+    dialling: &OutboundNetwork,
     tls: Option<&Arc<dyn PeerTls>>,
     node: NodeId,
     address: &str,
@@ -180,7 +183,12 @@ pub(super) async fn connect_by(
 }
 
 /// Sends requests and reads replies until the connection fails, and returns the error.
-async fn converse(local: &Local, calls: &Calls, lane: Lane, socket: Secured<Socket>) -> io::Error {
+async fn converse(
+    local: &LocalNodeContext,
+    calls: &Calls,
+    lane: Lane,
+    socket: Secured<Socket>,
+) -> io::Error {
     let idle = local.limits.idle_timeout;
     let pulse = local.limits.silence_max / PULSES_PER_SILENCE;
     let pulse = if lane == Lane::Control { pulse.min(local.limits.sign_of_life) } else { pulse };
@@ -212,7 +220,7 @@ async fn write_requests(
 }
 
 async fn read_replies(
-    local: &Local,
+    local: &LocalNodeContext,
     calls: &Calls,
     mut reader: FrameReader,
 ) -> io::Result<Infallible> {
@@ -224,16 +232,16 @@ async fn read_replies(
                 let message = message.map_err(wire::invalid)?;
                 local.traffic.received_message();
                 match message.class {
-                    Class::Reply => calls.answer(message.correlation, Ok(message.body)),
-                    Class::Failure => {
+                    MessageRole::Reply => calls.answer(message.correlation, Ok(message.body)),
+                    MessageRole::Failure => {
                         let why = String::from_utf8_lossy(&message.body).into_owned();
                         calls.answer(message.correlation, Err(why));
                     }
-                    Class::Leaving => {
+                    MessageRole::Leaving => {
                         leaving = true;
                         calls.away("the peer is shutting down");
                     }
-                    Class::Request | Class::GivenUp => {
+                    MessageRole::Request | MessageRole::GivenUp => {
                         return Err(wire::invalid("expected a reply, got a request"));
                     }
                 }

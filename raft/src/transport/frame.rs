@@ -32,7 +32,7 @@ const CLAIM_BYTES_MAX: usize = 1 << 20;
 
 /// The role of a message within its call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum MessageRole {
     /// A request that expects a reply.
     Request,
     /// The reply to the request with the same correlation id.
@@ -46,7 +46,7 @@ pub(super) enum Class {
     Leaving,
 }
 
-impl Class {
+impl MessageRole {
     fn code(self) -> u8 {
         match self {
             Self::Request => 1,
@@ -67,7 +67,7 @@ impl Class {
 /// A message. Its body is a list of buffers when sending, and a single buffer when receiving.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Message<B> {
-    pub(super) class: Class,
+    pub(super) class: MessageRole,
     pub(super) kind: u8,
     pub(super) group: GroupId,
     pub(super) correlation: u64,
@@ -242,7 +242,7 @@ impl Messages {
             return Err(FrameError::Header(self.rest.len()));
         }
         let class = self.rest.get_u8();
-        let class = Class::from_code(class).ok_or(FrameError::Class(class))?;
+        let class = MessageRole::from_code(class).ok_or(FrameError::Class(class))?;
         let kind = self.rest.get_u8();
         let group = GroupId::new(self.rest.get_u64_le());
         let correlation = self.rest.get_u64_le();
@@ -261,7 +261,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn request(correlation: u64, body: Vec<Bytes>) -> Message<Vec<Bytes>> {
-        Message { class: Class::Request, kind: 9, group: GroupId::new(3), correlation, body }
+        Message { class: MessageRole::Request, kind: 9, group: GroupId::new(3), correlation, body }
     }
 
     fn joined(pieces: &[Bytes]) -> Vec<u8> {

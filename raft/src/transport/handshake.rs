@@ -65,7 +65,7 @@ pub struct Hello {
 
 /// The coarse rejection reason that is sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum RejectionCode {
     /// The reason is recorded only in the acceptor's log.
     Unwanted,
     /// The acceptor is not the node that the dialler wants to reach.
@@ -78,7 +78,7 @@ pub(super) enum Refusal {
     RunsTwice,
 }
 
-impl Refusal {
+impl RejectionCode {
     const ALL: [Self; 5] =
         [Self::Unwanted, Self::OtherNode, Self::OtherCluster, Self::Itself, Self::RunsTwice];
 
@@ -112,8 +112,8 @@ impl Refusal {
 
 /// A rejection: the coarse reason for the peer, and the detailed reason for the local log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refused {
-    pub(super) told: Refusal,
+pub(super) struct HandshakeRejection {
+    pub(super) told: RejectionCode,
     pub(super) why: String,
 }
 
@@ -127,31 +127,36 @@ impl Hello {
     /// | expects another disk |           | rejected: the acceptor's disk was wiped              |
     /// | has the same node id |           | rejected: a duplicate id, or a connection to itself  |
     /// | cluster A or nil     | A or nil  | the upper layer decides                              |
-    pub(super) fn fits(&self, node: NodeId, disk: Uuid, cluster: Uuid) -> Result<(), Refused> {
+    pub(super) fn fits(
+        &self,
+        node: NodeId,
+        disk: Uuid,
+        cluster: Uuid,
+    ) -> Result<(), HandshakeRejection> {
         let Self { from, to, to_disk, .. } = self;
-        let refuse = |told, why| Err(Refused { told, why });
+        let refuse = |told, why| Err(HandshakeRejection { told, why });
         if *to != node && *to != NodeId::WHOEVER {
             let why = format!("node {from} expected node {to}, but this is node {node}");
-            return refuse(Refusal::OtherNode, why);
+            return refuse(RejectionCode::OtherNode, why);
         }
         if !self.cluster.is_nil() && !cluster.is_nil() && self.cluster != cluster {
             let other = self.cluster;
             let why =
                 format!("node {from} belongs to cluster {other}, node {node} to cluster {cluster}");
-            return refuse(Refusal::OtherCluster, why);
+            return refuse(RejectionCode::OtherCluster, why);
         }
         if self.means_another_disk(disk) {
             let why = format!(
                 "node {from} knows node {node} with disk {to_disk}, but its disk is now {disk}"
             );
-            return refuse(Refusal::Unwanted, why);
+            return refuse(RejectionCode::Unwanted, why);
         }
         if *from == node && self.disk == disk {
-            return refuse(Refusal::Itself, "this node connected to itself".to_owned());
+            return refuse(RejectionCode::Itself, "this node connected to itself".to_owned());
         }
         if *from == node {
             let why = format!("the peer claims to be node {from}, which is this node's id");
-            return refuse(Refusal::Unwanted, why);
+            return refuse(RejectionCode::Unwanted, why);
         }
         Ok(())
     }
@@ -169,14 +174,14 @@ impl Hello {
 
 /// The handshake transcript that both proofs cover.
 #[derive(Debug)]
-struct Exchange {
+struct HandshakeTranscript {
     asked: Proof,
     answered: Proof,
     lane: u8,
     hello: Vec<u8>,
 }
 
-impl Exchange {
+impl HandshakeTranscript {
     fn parts<'a>(&'a self, side: &'a [u8], verdict: &'a [u8]) -> [&'a [u8]; 6] {
         [side, verdict, &self.asked, &self.answered, std::slice::from_ref(&self.lane), &self.hello]
     }
@@ -184,15 +189,15 @@ impl Exchange {
 
 /// A completely received handshake. The peer is authenticated unless it uses version 1.
 #[derive(Debug)]
-pub(super) struct Greeting {
+pub(super) struct ReceivedHandshake {
     pub(super) lane: Lane,
     pub(super) hello: Hello,
-    exchange: Option<Exchange>,
+    exchange: Option<HandshakeTranscript>,
 }
 
 /// The acceptor's response to a handshake.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HandshakeResponse {
     /// The connection is established.
     Accepted,
     /// The peer rejected the connection for the given coarse reason.
@@ -207,13 +212,13 @@ pub(super) async fn greet(
     lane: Lane,
     hello: &Hello,
     secret: &ClusterSecret,
-) -> io::Result<Verdict> {
+) -> io::Result<HandshakeResponse> {
     say(socket, &[MAGIC.as_slice(), &VERSION.to_le_bytes()].concat()).await?;
     match socket.read_u8().await? {
         CHALLENGE => {}
         0 | 1 => {
             read_sized(socket, REFUSAL_BYTES_MAX).await?;
-            return Ok(Verdict::Older);
+            return Ok(HandshakeResponse::Older);
         }
         _ => {
             let why = "the address is not a peer port: unexpected handshake response";
@@ -230,7 +235,8 @@ pub(super) async fn greet(
     socket.read_exact(&mut asked).await?;
 
     let said = storage::codec::encode(hello);
-    let exchange = Exchange { asked, answered: rand::random(), lane: lane.code(), hello: said };
+    let exchange =
+        HandshakeTranscript { asked, answered: rand::random(), lane: lane.code(), hello: said };
     let mut bytes = vec![exchange.lane];
     bytes.extend(len_u16(&exchange.hello));
     bytes.extend(&exchange.hello);
@@ -245,16 +251,16 @@ pub(super) async fn greet(
         return Err(invalid("the peer does not have this cluster's secret".to_owned()));
     }
     if verdict == 1 {
-        return Ok(Verdict::Accepted);
+        return Ok(HandshakeResponse::Accepted);
     }
-    let refusal = Refusal::ALL.into_iter().find(|refusal| refusal.code() == verdict);
-    let refusal = refusal.unwrap_or(Refusal::Unwanted);
+    let refusal = RejectionCode::ALL.into_iter().find(|refusal| refusal.code() == verdict);
+    let refusal = refusal.unwrap_or(RejectionCode::Unwanted);
     let sentence = refusal.sentence(hello);
     // A list of nodes may include this node itself, so this is not treated as a rejection.
-    if refusal == Refusal::Itself {
+    if refusal == RejectionCode::Itself {
         Err(io::Error::other(sentence))
     } else {
-        Ok(Verdict::Refused(sentence))
+        Ok(HandshakeResponse::Refused(sentence))
     }
 }
 
@@ -273,7 +279,7 @@ pub(super) async fn greet_unproven(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     lane: Lane,
     hello: &Hello,
-) -> io::Result<Verdict> {
+) -> io::Result<HandshakeResponse> {
     let hello = storage::codec::encode(&hello.unproven());
     let mut bytes = MAGIC.to_vec();
     bytes.extend(UNPROVEN_VERSION.to_le_bytes());
@@ -284,8 +290,8 @@ pub(super) async fn greet_unproven(
     let accepted = socket.read_u8().await?;
     let why = read_sized(socket, REFUSAL_BYTES_MAX).await?;
     match accepted {
-        1 => Ok(Verdict::Accepted),
-        _ => Ok(Verdict::Refused(String::from_utf8_lossy(&why).into_owned())),
+        1 => Ok(HandshakeResponse::Accepted),
+        _ => Ok(HandshakeResponse::Refused(String::from_utf8_lossy(&why).into_owned())),
     }
 }
 
@@ -295,7 +301,7 @@ pub(super) async fn receive(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
     secret: &ClusterSecret,
     takes_unproven: bool,
-) -> io::Result<Greeting> {
+) -> io::Result<ReceivedHandshake> {
     let mut magic = [0; MAGIC.len()];
     socket.read_exact(&mut magic).await?;
     if magic != MAGIC {
@@ -314,7 +320,7 @@ pub(super) async fn receive(
         let address = String::new();
         let run = Uuid::nil();
         let hello = Hello { from, to, to_disk, cluster, disk, address, run, proved: false };
-        return Ok(Greeting { lane, hello, exchange: None });
+        return Ok(ReceivedHandshake { lane, hello, exchange: None });
     }
 
     let asked: Proof = rand::random();
@@ -327,7 +333,7 @@ pub(super) async fn receive(
     let (mut answered, mut proof) = ([0; PROOF_BYTES], [0; PROOF_BYTES]);
     socket.read_exact(&mut answered).await?;
     socket.read_exact(&mut proof).await?;
-    let exchange = Exchange { asked, answered, lane, hello };
+    let exchange = HandshakeTranscript { asked, answered, lane, hello };
     if !secret.proves(&exchange.parts(DIALLER, &[]), &proof) {
         let why = "the peer does not have the cluster's secret";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
@@ -337,17 +343,17 @@ pub(super) async fn receive(
         return Err(invalid(format!("peer address is too long: {} bytes", hello.address.len())));
     }
     let hello = Hello { proved: true, ..hello };
-    Ok(Greeting { lane: lane_of(lane)?, hello, exchange: Some(exchange) })
+    Ok(ReceivedHandshake { lane: lane_of(lane)?, hello, exchange: Some(exchange) })
 }
 
 /// Sends the acceptor's verdict.
 pub(super) async fn answer(
     socket: &mut (impl AsyncWrite + Unpin),
-    greeting: &Greeting,
+    greeting: &ReceivedHandshake,
     secret: &ClusterSecret,
-    refusal: Option<Refusal>,
+    refusal: Option<RejectionCode>,
 ) -> io::Result<()> {
-    let verdict = refusal.map_or(1, Refusal::code);
+    let verdict = refusal.map_or(1, RejectionCode::code);
     if let Some(exchange) = &greeting.exchange {
         let proof = secret.prove(&exchange.parts(ACCEPTOR, &[verdict]));
         return say(socket, &[&[verdict][..], &proof].concat()).await;

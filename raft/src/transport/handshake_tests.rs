@@ -56,8 +56,8 @@ fn each_greeting_is_judged() {
 /// Runs both sides of one handshake.
 async fn exchanged(
     dialler: &ClusterSecret,
-    refusal: Option<Refusal>,
-) -> (io::Result<Verdict>, io::Result<Greeting>) {
+    refusal: Option<RejectionCode>,
+) -> (io::Result<HandshakeResponse>, io::Result<ReceivedHandshake>) {
     let (mut near, mut far) = tokio::io::duplex(64);
     let said = hello(1, 2, A);
     tokio::join!(greet(&mut near, Lane::Data, &said, dialler), async move {
@@ -71,7 +71,7 @@ async fn exchanged(
 async fn a_port_for_something_else_is_told_from_an_older_peer() {
     for (answer, expected) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], Err("the address is not a peer port")),
-        (b"\x00\x02\x00no", Ok(Verdict::Older)),
+        (b"\x00\x02\x00no", Ok(HandshakeResponse::Older)),
     ] {
         let (mut near, mut far) = tokio::io::duplex(64);
         far.write_all(answer).await.unwrap();
@@ -87,17 +87,17 @@ async fn a_port_for_something_else_is_told_from_an_older_peer() {
 #[tokio::test]
 async fn a_greeting_and_its_verdict_arrive() {
     let (verdict, greeting) = exchanged(&secret(), None).await;
-    assert_eq!(verdict.unwrap(), Verdict::Accepted);
+    assert_eq!(verdict.unwrap(), HandshakeResponse::Accepted);
     let greeting = greeting.unwrap();
     assert_eq!(greeting.lane, Lane::Data);
     assert_eq!(greeting.hello, Hello { proved: true, ..hello(1, 2, A) });
     for (refusal, part) in [
-        (Refusal::Unwanted, "see its log for the reason"),
-        (Refusal::OtherNode, "is not node 2"),
-        (Refusal::OtherCluster, "another cluster"),
+        (RejectionCode::Unwanted, "see its log for the reason"),
+        (RejectionCode::OtherNode, "is not node 2"),
+        (RejectionCode::OtherCluster, "another cluster"),
     ] {
         let (verdict, _) = exchanged(&secret(), Some(refusal)).await;
-        let Verdict::Refused(why) = verdict.unwrap() else { panic!("{refusal:?}") };
+        let HandshakeResponse::Refused(why) = verdict.unwrap() else { panic!("{refusal:?}") };
         assert!(why.contains(part), "{why}");
     }
 }
@@ -128,7 +128,8 @@ async fn an_acceptor_without_the_secret_is_not_believed() {
 
 #[tokio::test]
 async fn a_greeting_without_proof_is_taken_only_while_a_cluster_is_upgraded() {
-    for (takes_unproven, refusal) in [(true, None), (true, Some(Refusal::Unwanted)), (false, None)]
+    for (takes_unproven, refusal) in
+        [(true, None), (true, Some(RejectionCode::Unwanted)), (false, None)]
     {
         let (mut near, mut far) = tokio::io::duplex(4096);
         let said = hello(1, 2, A);
@@ -143,8 +144,11 @@ async fn a_greeting_without_proof_is_taken_only_while_a_cluster_is_upgraded() {
             continue;
         }
         assert_eq!(greeting.unwrap().hello, Hello { address: String::new(), ..said.clone() });
-        let refused = Verdict::Refused("refused".to_owned());
-        assert_eq!(verdict.unwrap(), if refusal.is_some() { refused } else { Verdict::Accepted });
+        let refused = HandshakeResponse::Refused("refused".to_owned());
+        assert_eq!(
+            verdict.unwrap(),
+            if refusal.is_some() { refused } else { HandshakeResponse::Accepted }
+        );
     }
 }
 
@@ -154,13 +158,13 @@ async fn a_peer_of_the_version_without_proofs_is_known_by_its_answer() {
     let why = b"it speaks protocol version 2, this node 1";
     far.write_all(&[&[0, 41, 0][..], why].concat()).await.unwrap();
     let verdict = greet(&mut near, Lane::Call, &hello(1, 2, A), &secret()).await;
-    assert_eq!(verdict.unwrap(), Verdict::Older);
+    assert_eq!(verdict.unwrap(), HandshakeResponse::Older);
 }
 
 /// A dialler that sends these bytes and then closes the connection.
-struct Saying<'a>(&'a [u8]);
+struct ScriptedDialler<'a>(&'a [u8]);
 
-impl AsyncRead for Saying<'_> {
+impl AsyncRead for ScriptedDialler<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -170,7 +174,7 @@ impl AsyncRead for Saying<'_> {
     }
 }
 
-impl AsyncWrite for Saying<'_> {
+impl AsyncWrite for ScriptedDialler<'_> {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, b: &[u8]) -> Poll<io::Result<usize>> {
         Poll::Ready(Ok(b.len()))
     }
@@ -182,8 +186,8 @@ impl AsyncWrite for Saying<'_> {
     }
 }
 
-fn received(bytes: &[u8], takes_unproven: bool) -> io::Result<Greeting> {
-    let (mut dialler, secret) = (Saying(bytes), secret());
+fn received(bytes: &[u8], takes_unproven: bool) -> io::Result<ReceivedHandshake> {
+    let (mut dialler, secret) = (ScriptedDialler(bytes), secret());
     let received = receive(&mut dialler, &secret, takes_unproven);
     futures::FutureExt::now_or_never(received).expect("the mock never blocks")
 }

@@ -1,10 +1,10 @@
 //! Accepts peer connections, performs the handshake, and starts serving them.
 
-use super::connection_limits::{Current, Greetings, Place};
+use super::connection_limits::{EstablishedConnections, HandshakeSlot, PendingHandshakes};
 use super::handler::Handler;
-use super::handshake::{self, Greeting, Hello, Refusal, Refused};
+use super::handshake::{self, HandshakeRejection, Hello, ReceivedHandshake, RejectionCode};
 use super::lane::Lane;
-use super::local::Local;
+use super::local::LocalNodeContext;
 use super::network::{Endpoint, Socket};
 use super::node_id::NodeId;
 use super::peer::Peers;
@@ -27,28 +27,33 @@ const TOLD_MAX: usize = 16;
 
 /// The key of a connection: source node, target node and lane. A joining node connects to the same peer both by id and
 /// with the wildcard id, and those connections must not replace each other.
-type Use = (NodeId, NodeId, Lane);
+type ConnectionKey = (NodeId, NodeId, Lane);
 
 /// The accepting side of a transport.
 pub(super) struct Listener {
-    local: Arc<Local>,
+    local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,
     handler: Arc<dyn Handler>,
-    greetings: Arc<Greetings>,
-    current: Current<Use>,
-    told: Mutex<Told>,
+    greetings: Arc<PendingHandshakes>,
+    current: EstablishedConnections<ConnectionKey>,
+    told: Mutex<LoggedRejections>,
 }
 
 /// The rejections that were logged recently.
-struct Told {
+struct LoggedRejections {
     since: Instant,
     whys: BTreeSet<String>,
 }
 
 impl Listener {
-    pub(super) fn new(local: Arc<Local>, peers: Arc<Peers>, handler: Arc<dyn Handler>) -> Self {
-        let (greetings, current) = (Greetings::new(&local.limits), Current::new(&local.limits));
-        let told = Mutex::new(Told { since: Instant::now(), whys: BTreeSet::new() });
+    pub(super) fn new(
+        local: Arc<LocalNodeContext>,
+        peers: Arc<Peers>,
+        handler: Arc<dyn Handler>,
+    ) -> Self {
+        let (greetings, current) =
+            (PendingHandshakes::new(&local.limits), EstablishedConnections::new(&local.limits));
+        let told = Mutex::new(LoggedRejections { since: Instant::now(), whys: BTreeSet::new() });
         Self { local, peers, handler, greetings, current, told }
     }
 
@@ -84,8 +89,8 @@ impl Listener {
         &self,
         socket: Socket,
         from: SocketAddr,
-        place: Place,
-    ) -> Option<(Secured<Socket>, Greeting)> {
+        place: HandshakeSlot,
+    ) -> Option<(Secured<Socket>, ReceivedHandshake)> {
         let greeting = timeout(self.local.limits.handshake_timeout, self.greet(socket, from));
         match place.taken.run_until_cancelled(greeting).await {
             Some(Ok(Ok(Ok(greeted)))) => return Some(greeted),
@@ -104,7 +109,7 @@ impl Listener {
         &self,
         socket: Socket,
         from: SocketAddr,
-    ) -> io::Result<Result<(Secured<Socket>, Greeting), String>> {
+    ) -> io::Result<Result<(Secured<Socket>, ReceivedHandshake), String>> {
         socket.tune()?;
         let (mut socket, certified) = tls::accept(socket, self.local.tls.as_ref()).await?;
         let secret = &tls::to_prove(&socket, &self.local.secret);
@@ -120,10 +125,10 @@ impl Listener {
         Ok(judged.map(|()| (socket, greeting)).map_err(|refused| refused.why))
     }
 
-    fn judge(&self, greeting: &Greeting, from: IpAddr) -> Result<(), Refused> {
+    fn judge(&self, greeting: &ReceivedHandshake, from: IpAddr) -> Result<(), HandshakeRejection> {
         let hello = &greeting.hello;
         if let Err(refused) = hello.fits(self.local.node, self.local.disk, self.local.cluster()) {
-            let is_meant = hello.proved && refused.told == Refusal::Unwanted;
+            let is_meant = hello.proved && refused.told == RejectionCode::Unwanted;
             if is_meant && hello.means_another_disk(self.local.disk) {
                 self.local
                     .known_with_another_disk
@@ -133,12 +138,12 @@ impl Listener {
         }
         let room = || self.current.room((hello.from, hello.to, greeting.lane), from);
         let admitted = self.handler.admit(hello).and_then(|()| room());
-        admitted.map_err(|why| Refused { told: Refusal::Unwanted, why })
+        admitted.map_err(|why| HandshakeRejection { told: RejectionCode::Unwanted, why })
     }
 
     /// Rejects a second live process with the same node id. One of the two runs on a copy of the other's data
     /// directory, so entries acknowledged by one would be missing from the other.
-    async fn runs_once(&self, hello: &Hello) -> Result<(), Refused> {
+    async fn runs_once(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let Some(peer) = self.peers.get(hello.from) else { return Ok(()) };
         if hello.run.is_nil() || !peer.runs_besides(hello.run, self.local.limits.sign_of_life).await
         {
@@ -149,7 +154,7 @@ impl Listener {
             "node {node} is already running, and another process at {address} claims to be node {node} with a copy of \
              its data directory. Stop that process, or give it an empty directory and its own node id"
         );
-        Err(Refused { told: Refusal::RunsTwice, why })
+        Err(HandshakeRejection { told: RejectionCode::RunsTwice, why })
     }
 
     /// Logs why a peer was rejected. Repeats are logged at debug level, because the peer keeps retrying.
@@ -157,7 +162,7 @@ impl Listener {
         let is_news = {
             let mut told = self.told.lock().expect("nothing panics under this lock");
             if told.since.elapsed() >= TELL_AGAIN_AFTER {
-                *told = Told { since: Instant::now(), whys: BTreeSet::new() };
+                *told = LoggedRejections { since: Instant::now(), whys: BTreeSet::new() };
             }
             told.whys.len() < TOLD_MAX && told.whys.insert(why.to_owned())
         };
@@ -168,8 +173,8 @@ impl Listener {
         }
     }
 
-    async fn serve(&self, socket: Secured<Socket>, address: IpAddr, greeting: &Greeting) {
-        let Greeting { lane, hello, .. } = greeting;
+    async fn serve(&self, socket: Secured<Socket>, address: IpAddr, greeting: &ReceivedHandshake) {
+        let ReceivedHandshake { lane, hello, .. } = greeting;
         let (lane, from) = (*lane, hello.from);
         let peer = self.peers.get(from);
         let _connected = peer.map(|peer| {
@@ -199,13 +204,13 @@ impl Listener {
 }
 
 /// Checks that the node id in the handshake matches the one in the peer's certificate.
-fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), Refused> {
+fn speaks_for_itself(hello: &Hello, certified: Option<NodeId>) -> Result<(), HandshakeRejection> {
     match certified {
         Some(node) if node != hello.from && !planted!(PeerUnchecked) => {
             let from = hello.from;
             let why =
                 format!("a peer with the certificate of node {node} claims to be node {from}");
-            Err(Refused { told: Refusal::Unwanted, why })
+            Err(HandshakeRejection { told: RejectionCode::Unwanted, why })
         }
         Some(_) | None => Ok(()),
     }

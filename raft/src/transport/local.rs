@@ -5,7 +5,7 @@ use super::counters::Traffic;
 use super::handshake::Hello;
 use super::lane::{Lane, PerLane};
 use super::limits::Limits;
-use super::network::Dialling;
+use super::network::OutboundNetwork;
 use super::node_id::NodeId;
 use super::secret::ClusterSecret;
 use super::tasks::Tasks;
@@ -31,7 +31,7 @@ pub enum PeerEvent {
 const EVENTS_MAX: usize = 256;
 
 /// This node's identity, limits, counters and event channel.
-pub(super) struct Local {
+pub(super) struct LocalNodeContext {
     pub(super) node: NodeId,
     pub(super) disk: Uuid,
     /// The first peer that expected this node to have a different disk id, with a description of the mismatch.
@@ -44,7 +44,7 @@ pub(super) struct Local {
     takes_unproven: AtomicBool,
     pub(super) tls: Option<Arc<dyn PeerTls>>,
     pub(super) limits: Limits,
-    pub(super) dialling: Dialling,
+    pub(super) dialling: OutboundNetwork,
     pub(super) traffic: Arc<Traffic>,
     pub(super) events: broadcast::Sender<PeerEvent>,
     pub(super) tasks: Tasks,
@@ -60,8 +60,12 @@ pub(super) struct Local {
     reply_bytes: Mutex<Vec<Weak<Semaphore>>>,
 }
 
-impl Local {
-    pub(super) fn new(options: TransportOptions, limits: Limits, dialling: Dialling) -> Self {
+impl LocalNodeContext {
+    pub(super) fn new(
+        options: TransportOptions,
+        limits: Limits,
+        dialling: OutboundNetwork,
+    ) -> Self {
         let TransportOptions { node, disk, cluster, address, secret, takes_unproven, tls } =
             options;
         let bytes = |lane: Lane| Arc::new(Semaphore::new(*limits.request_bytes_max.of(lane)));

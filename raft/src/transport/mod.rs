@@ -72,7 +72,7 @@ pub use tls::{NODE_NAME, PeerTls, Secured, begins_with_tls};
 use bytes::Bytes;
 use calls::OutboundRequest;
 use listener::Listener;
-use local::Local;
+use local::LocalNodeContext;
 use peer::Peers;
 use std::io;
 use std::net::SocketAddr;
@@ -105,7 +105,7 @@ pub struct TransportOptions {
 /// All peer connections of a node. Clones refer to the same transport.
 #[derive(Clone)]
 pub struct Transport {
-    local: Arc<Local>,
+    local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,
     address: SocketAddr,
 }
@@ -120,7 +120,7 @@ impl Transport {
     ) -> io::Result<Self> {
         let endpoint = listener.into();
         let address = endpoint.local_addr()?;
-        let local = Arc::new(Local::new(options, limits, endpoint.dialling()));
+        let local = Arc::new(LocalNodeContext::new(options, limits, endpoint.dialling()));
         let peers = Arc::new(Peers::default());
         let accepting = Listener::new(Arc::clone(&local), Arc::clone(&peers), handler);
         local.tasks.spawn("listener", Arc::new(accepting).run(endpoint));

@@ -56,10 +56,10 @@ impl Endpoint {
     }
 
     /// Returns the connector for this endpoint's network.
-    pub(super) fn dialling(&self) -> Dialling {
+    pub(super) fn dialling(&self) -> OutboundNetwork {
         match self {
-            Self::Tcp(_) => Dialling::Tcp,
-            Self::Simulated(network) => Dialling::Simulated(Arc::clone(network)),
+            Self::Tcp(_) => OutboundNetwork::Tcp,
+            Self::Simulated(network) => OutboundNetwork::Simulated(Arc::clone(network)),
         }
     }
 
@@ -77,12 +77,12 @@ impl Endpoint {
 }
 
 /// The network used for outbound connections.
-pub(super) enum Dialling {
+pub(super) enum OutboundNetwork {
     Tcp,
     Simulated(Arc<dyn Network>),
 }
 
-impl Dialling {
+impl OutboundNetwork {
     pub(super) async fn dial(&self, address: &str) -> io::Result<Socket> {
         let socket = match self {
             Self::Tcp => Socket::Tcp(TcpStream::connect(address).await?),

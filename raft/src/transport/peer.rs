@@ -3,9 +3,9 @@
 use super::calls::Calls;
 use super::handshake::Hello;
 use super::lane::{Lane, PerLane};
-use super::local::{Local, PeerEvent};
+use super::local::{LocalNodeContext, PeerEvent};
 use super::node_id::NodeId;
-use super::presence::{Arrival, Presence};
+use super::presence::{ConnectionEffect, PeerLiveness};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +34,7 @@ impl Peers {
     /// Sets the primary address of a peer. Returns the peer if it is new.
     pub(super) fn set(
         &self,
-        local: &Arc<Local>,
+        local: &Arc<LocalNodeContext>,
         node: NodeId,
         address: &str,
         disk: Option<Uuid>,
@@ -120,7 +120,7 @@ pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) calls: PerLane<Arc<Calls>>,
     target: watch::Sender<Target>,
-    presence: Mutex<Presence>,
+    presence: Mutex<PeerLiveness>,
     /// Whether the peer has authenticated with the cluster secret.
     proved: AtomicBool,
     heard: Mutex<Option<Instant>>,
@@ -136,12 +136,12 @@ struct Process {
 }
 
 /// A guard that counts an inbound connection from a peer process until it is dropped.
-pub(super) struct Connected {
+pub(super) struct InboundConnectionGuard {
     peer: Arc<Peer>,
     run: Uuid,
 }
 
-impl Drop for Connected {
+impl Drop for InboundConnectionGuard {
     fn drop(&mut self) {
         self.peer.process.send_if_modified(|process| {
             let is_its = process.run == self.run;
@@ -152,7 +152,7 @@ impl Drop for Connected {
 }
 
 impl Peer {
-    fn new(local: &Local, node: NodeId, address: &str, disk: Option<Uuid>) -> Self {
+    fn new(local: &LocalNodeContext, node: NodeId, address: &str, disk: Option<Uuid>) -> Self {
         let disk = disk.unwrap_or_default();
         let queue = &local.limits.queue_bytes_max;
         Self {
@@ -213,12 +213,12 @@ impl Peer {
     }
 
     /// Registers an inbound connection from the peer process `run`.
-    pub(super) fn connected_by(self: &Arc<Self>, run: Uuid) -> Connected {
+    pub(super) fn connected_by(self: &Arc<Self>, run: Uuid) -> InboundConnectionGuard {
         self.process.send_modify(|process| {
             let before = if process.run == run { process.connections } else { 0 };
             *process = Process { run, connections: before + 1 };
         });
-        Connected { peer: Arc::clone(self), run }
+        InboundConnectionGuard { peer: Arc::clone(self), run }
     }
 
     /// Returns whether a live process other than `run` is connected as this peer. A process counts as live if it sends
@@ -266,16 +266,18 @@ impl Peer {
         }
     }
 
-    pub(super) fn connected(&self, local: &Local, lane: Lane) {
+    pub(super) fn connected(&self, local: &LocalNodeContext, lane: Lane) {
         let node = self.node;
         match self.presence().connected(lane) {
-            Arrival::Peer => {
+            ConnectionEffect::Peer => {
                 tracing::info!(peer = %node, "connected to {}", self.name());
                 // There may be no subscribers.
                 drop(local.events.send(PeerEvent::Up(node)));
             }
-            Arrival::Contact => tracing::info!(peer = %node, "connected to {} again", self.name()),
-            Arrival::Lane => tracing::debug!(peer = %node, ?lane, "lane connected"),
+            ConnectionEffect::Contact => {
+                tracing::info!(peer = %node, "connected to {} again", self.name())
+            }
+            ConnectionEffect::Lane => tracing::debug!(peer = %node, ?lane, "lane connected"),
         }
     }
 
@@ -302,7 +304,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn gone(&self, local: &Local) {
+    pub(super) fn gone(&self, local: &LocalNodeContext) {
         if self.presence().gone() {
             tracing::debug!(peer = %self.node, "the peer's process has exited");
             // There may be no subscribers.
@@ -310,7 +312,7 @@ impl Peer {
         }
     }
 
-    fn presence(&self) -> MutexGuard<'_, Presence> {
+    fn presence(&self) -> MutexGuard<'_, PeerLiveness> {
         self.presence.lock().expect("nothing panics under this lock")
     }
 }

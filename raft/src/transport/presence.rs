@@ -12,8 +12,8 @@ use super::lane::{Lane, PerLane};
 /// The liveness state of a peer, derived from connection events. It has no side effects; the caller logs and publishes
 /// changes.
 #[derive(Debug, Default)]
-pub(super) struct Presence {
-    standing: Standing,
+pub(super) struct PeerLiveness {
+    standing: LivenessState,
     links: PerLane<Link>,
     warned: Option<String>,
 }
@@ -31,7 +31,7 @@ enum Link {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum LivenessState {
     #[default]
     Unseen,
     Here,
@@ -40,7 +40,7 @@ enum Standing {
 
 /// The significance of a new connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Arrival {
+pub(super) enum ConnectionEffect {
     /// The peer was unseen or gone. The caller publishes an event and logs it.
     Peer,
     /// All lanes to the peer had been disconnected. The caller logs it.
@@ -49,16 +49,16 @@ pub(super) enum Arrival {
     Lane,
 }
 
-impl Presence {
+impl PeerLiveness {
     /// Records that a lane connected.
-    pub(super) fn connected(&mut self, lane: Lane) -> Arrival {
+    pub(super) fn connected(&mut self, lane: Lane) -> ConnectionEffect {
         let cut_off = !self.any_connected();
         *self.links.of_mut(lane) = Link::Connected;
         self.warned = None;
-        match std::mem::replace(&mut self.standing, Standing::Here) {
-            Standing::Unseen | Standing::Gone => Arrival::Peer,
-            Standing::Here if cut_off => Arrival::Contact,
-            Standing::Here => Arrival::Lane,
+        match std::mem::replace(&mut self.standing, LivenessState::Here) {
+            LivenessState::Unseen | LivenessState::Gone => ConnectionEffect::Peer,
+            LivenessState::Here if cut_off => ConnectionEffect::Contact,
+            LivenessState::Here => ConnectionEffect::Lane,
         }
     }
 
@@ -79,9 +79,9 @@ impl Presence {
     /// Records that a reconnection attempt was refused by the peer's host. Returns whether the peer was `Here` until
     /// now.
     pub(super) fn gone(&mut self) -> bool {
-        let news = self.standing == Standing::Here;
+        let news = self.standing == LivenessState::Here;
         if news {
-            self.standing = Standing::Gone;
+            self.standing = LivenessState::Gone;
         }
         news
     }
@@ -118,14 +118,14 @@ mod tests {
 
     #[test]
     fn only_the_first_lane_is_an_arrival() {
-        let mut presence = Presence::default();
-        assert_eq!(presence.connected(Control), Arrival::Peer);
-        assert_eq!(presence.connected(Data), Arrival::Lane);
+        let mut presence = PeerLiveness::default();
+        assert_eq!(presence.connected(Control), ConnectionEffect::Peer);
+        assert_eq!(presence.connected(Data), ConnectionEffect::Lane);
     }
 
     #[test]
     fn only_the_last_lane_is_a_loss() {
-        let mut presence = Presence::default();
+        let mut presence = PeerLiveness::default();
         presence.connected(Control);
         presence.connected(Data);
         assert!(!presence.broken(Control, "reset"));
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_peer_is_as_reachable_as_its_control_lane() {
-        let mut presence = Presence::default();
+        let mut presence = PeerLiveness::default();
         assert_eq!(presence.reachable(), Err("not connected yet".into()));
         presence.connected(Control);
         assert_eq!(presence.reachable(), Ok(()));
@@ -146,26 +146,26 @@ mod tests {
 
     #[test]
     fn a_broken_connection_alone_is_not_gone() {
-        let mut presence = Presence::default();
+        let mut presence = PeerLiveness::default();
         presence.connected(Control);
         presence.broken(Control, "reset");
-        assert_eq!(presence.connected(Control), Arrival::Contact);
+        assert_eq!(presence.connected(Control), ConnectionEffect::Contact);
     }
 
     #[test]
     fn a_peer_goes_once_and_returns_once() {
-        let mut presence = Presence::default();
+        let mut presence = PeerLiveness::default();
         assert!(!presence.gone(), "a peer that was never seen cannot be gone");
         presence.connected(Control);
         presence.broken(Control, "reset");
         assert!(presence.gone());
         assert!(!presence.gone());
-        assert_eq!(presence.connected(Control), Arrival::Peer);
+        assert_eq!(presence.connected(Control), ConnectionEffect::Peer);
     }
 
     #[test]
     fn an_equal_refusal_is_no_news() {
-        let mut presence = Presence::default();
+        let mut presence = PeerLiveness::default();
         assert!(presence.refused(Control, "other cluster"));
         assert!(!presence.refused(Data, "other cluster"));
         assert!(presence.refused(Control, "other disk"));

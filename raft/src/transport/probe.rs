@@ -2,11 +2,11 @@
 //! messages a transport would never send.
 
 use super::dialler::connect_by;
-use super::frame::{Class, Decoder, Message, Packer};
-use super::handshake::{self, Hello, Verdict};
+use super::frame::{Decoder, Message, MessageRole, Packer};
+use super::handshake::{self, HandshakeResponse, Hello};
 use super::lane::Lane;
 use super::limits::HANDSHAKE_TIMEOUT;
-use super::network::{Dialling, Network, Socket};
+use super::network::{Network, OutboundNetwork, Socket};
 use super::secret::ClusterSecret;
 use super::tls::{PeerTls, Secured, to_prove};
 use super::wire::invalid;
@@ -45,7 +45,7 @@ impl Probe {
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        let connecting = connect_by(&Dialling::Tcp, tls, hello.to, address);
+        let connecting = connect_by(&OutboundNetwork::Tcp, tls, hello.to, address);
         Self::greet_over(connecting, lane, hello, secret).await
     }
 
@@ -57,7 +57,7 @@ impl Probe {
         hello: &Hello,
         secret: &ClusterSecret,
     ) -> io::Result<Result<Self, String>> {
-        let dialling = Dialling::Simulated(network);
+        let dialling = OutboundNetwork::Simulated(network);
         Self::greet_over(connect_by(&dialling, tls, hello.to, address), lane, hello, secret).await
     }
 
@@ -72,9 +72,11 @@ impl Probe {
             let mut socket = connecting.await?;
             let secret = to_prove(&socket, secret);
             Ok(match handshake::greet(&mut socket, lane, hello, &secret).await? {
-                Verdict::Accepted => Ok(Self { socket, decoder: Decoder::default(), next: 0 }),
-                Verdict::Refused(why) => Err(why),
-                Verdict::Older => Err("the peer runs an older version".to_owned()),
+                HandshakeResponse::Accepted => {
+                    Ok(Self { socket, decoder: Decoder::default(), next: 0 })
+                }
+                HandshakeResponse::Refused(why) => Err(why),
+                HandshakeResponse::Older => Err("the peer runs an older version".to_owned()),
             })
         };
         let silent = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
@@ -86,7 +88,13 @@ impl Probe {
         let correlation = self.next;
         self.next += 1;
         let mut frame = Packer::default();
-        frame.push(&Message { class: Class::Request, kind, group, correlation, body: vec![body] });
+        frame.push(&Message {
+            class: MessageRole::Request,
+            kind,
+            group,
+            correlation,
+            body: vec![body],
+        });
         for piece in frame.finish() {
             self.socket.write_all(&piece).await?;
         }

@@ -14,11 +14,11 @@
 //! While requests are pending, the writer sends an empty frame whenever it has been idle for a quarter of the idle
 //! timeout, so that the dialler can distinguish a slow handler from a hung process.
 
-use super::frame::{Class, MESSAGE_BYTES_MAX, Message, Packer, body_bytes};
+use super::frame::{MESSAGE_BYTES_MAX, Message, MessageRole, Packer, body_bytes};
 use super::handler::{Handler, Request};
-use super::handshake::Greeting;
+use super::handshake::ReceivedHandshake;
 use super::lane::Lane;
-use super::local::Local;
+use super::local::LocalNodeContext;
 use super::network::Socket;
 use super::node_id::NodeId;
 use super::peer::Peers;
@@ -43,13 +43,13 @@ const PULSES_PER_IDLE_TIMEOUT: u32 = 4;
 
 /// Serves requests until the connection ends, and returns the cause.
 pub(super) async fn run(
-    local: &Arc<Local>,
+    local: &Arc<LocalNodeContext>,
     peers: &Arc<Peers>,
     handler: &Arc<dyn Handler>,
-    greeting: &Greeting,
+    greeting: &ReceivedHandshake,
     socket: Secured<Socket>,
 ) -> io::Error {
-    let Greeting { hello, lane, .. } = greeting;
+    let ReceivedHandshake { hello, lane, .. } = greeting;
     let (lane, limits) = (*lane, &local.limits);
     let (read, write) = wire::split(socket);
     let reader = FrameReader::new(read, Arc::clone(&local.traffic));
@@ -59,14 +59,14 @@ pub(super) async fn run(
     let (replies, queue) = mpsc::channel(limits.requests_in_flight_max);
     let unanswered = Arc::new(AtomicUsize::new(0));
     let (breaches, mut first_breach) = mpsc::channel(1);
-    let intake = Intake {
+    let intake = RequestReceiver {
         local: Arc::clone(local),
         peers: Arc::clone(peers),
         handler: Arc::clone(handler),
         from: hello.from,
         disk: hello.disk,
         lane,
-        waited_for: WaitedFor::default(),
+        waited_for: CancellableRequests::default(),
         breaches,
         in_flight: Arc::new(Semaphore::new(limits.requests_in_flight_max)),
         reply_bytes: local.reply_room(),
@@ -89,27 +89,27 @@ pub(super) async fn run(
 /// A reply waiting to be written.
 struct Reply {
     message: Message<Vec<Bytes>>,
-    _place: Place,
+    _place: RequestSlot,
     _bytes: OwnedSemaphorePermit,
 }
 
 /// The slot of an in-flight request.
-struct Place {
+struct RequestSlot {
     _permit: OwnedSemaphorePermit,
-    _unanswered: Unanswered,
+    _unanswered: PendingReplyGuard,
 }
 
 /// A guard that counts a request as pending until its reply is written or abandoned.
-struct Unanswered(Arc<AtomicUsize>);
+struct PendingReplyGuard(Arc<AtomicUsize>);
 
-impl Unanswered {
+impl PendingReplyGuard {
     fn new(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for Unanswered {
+impl Drop for PendingReplyGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -117,20 +117,20 @@ impl Drop for Unanswered {
 
 /// The cancellation tokens of the in-flight read lane requests.
 #[derive(Debug, Clone, Default)]
-struct WaitedFor(Arc<Mutex<HashMap<u64, CancellationToken>>>);
+struct CancellableRequests(Arc<Mutex<HashMap<u64, CancellationToken>>>);
 
 /// The registration of one cancellable request, removed on drop.
-struct Wanted {
-    all: WaitedFor,
+struct CancellationGuard {
+    all: CancellableRequests,
     correlation: u64,
     given_up: CancellationToken,
 }
 
-impl WaitedFor {
-    fn begin(&self, correlation: u64) -> Wanted {
+impl CancellableRequests {
+    fn begin(&self, correlation: u64) -> CancellationGuard {
         let given_up = CancellationToken::new();
         self.lock().insert(correlation, given_up.clone());
-        Wanted { all: self.clone(), correlation, given_up }
+        CancellationGuard { all: self.clone(), correlation, given_up }
     }
 
     fn give_up(&self, correlation: u64) {
@@ -144,21 +144,21 @@ impl WaitedFor {
     }
 }
 
-impl Drop for Wanted {
+impl Drop for CancellationGuard {
     fn drop(&mut self) {
         self.all.lock().remove(&self.correlation);
     }
 }
 
 /// The receiving half.
-struct Intake {
-    local: Arc<Local>,
+struct RequestReceiver {
+    local: Arc<LocalNodeContext>,
     peers: Arc<Peers>,
     handler: Arc<dyn Handler>,
     from: NodeId,
     disk: Uuid,
     lane: Lane,
-    waited_for: WaitedFor,
+    waited_for: CancellableRequests,
     /// Reports a protocol violation, which closes the connection.
     breaches: mpsc::Sender<String>,
     in_flight: Arc<Semaphore>,
@@ -167,7 +167,7 @@ struct Intake {
     replies: mpsc::Sender<Reply>,
 }
 
-impl Intake {
+impl RequestReceiver {
     async fn read_requests(&self, mut reader: FrameReader) -> io::Result<Infallible> {
         loop {
             while let Some(messages) = reader.next_frame()? {
@@ -175,11 +175,14 @@ impl Intake {
                     let message = message.map_err(wire::invalid)?;
                     self.local.traffic.received_message();
                     match message.class {
-                        Class::Request => self.start(message).await,
-                        Class::GivenUp if self.lane == Lane::Read => {
+                        MessageRole::Request => self.start(message).await,
+                        MessageRole::GivenUp if self.lane == Lane::Read => {
                             self.waited_for.give_up(message.correlation);
                         }
-                        Class::GivenUp | Class::Reply | Class::Failure | Class::Leaving => {
+                        MessageRole::GivenUp
+                        | MessageRole::Reply
+                        | MessageRole::Failure
+                        | MessageRole::Leaving => {
                             return Err(wire::invalid("expected a request, got a reply"));
                         }
                     }
@@ -196,8 +199,9 @@ impl Intake {
 
     /// Spawns a request's task once a slot and the byte budget for its body are available.
     async fn start(&self, message: Message<Bytes>) {
-        let unanswered = Unanswered::new(&self.unanswered);
-        let place = Place { _permit: take(&self.in_flight, 1, 1).await, _unanswered: unanswered };
+        let unanswered = PendingReplyGuard::new(&self.unanswered);
+        let place =
+            RequestSlot { _permit: take(&self.in_flight, 1, 1).await, _unanswered: unanswered };
         let room = self.local.request_bytes.of(self.lane);
         let max = *self.local.limits.request_bytes_max.of(self.lane);
         let bytes = take(room, message.body.len(), max).await;
@@ -230,7 +234,7 @@ impl Intake {
                     drop(breaches.try_send(breach.0));
                     return;
                 }
-                Err(_panic) => (Class::Failure, vec!["the request handler panicked".into()]),
+                Err(_panic) => (MessageRole::Failure, vec!["the request handler panicked".into()]),
             };
             let message = Message { class, kind, group, correlation, body };
             let bytes = take(&reply_bytes, body_bytes(&message.body), reply_bytes_max).await;
@@ -241,18 +245,18 @@ impl Intake {
 }
 
 /// Returns the reply, or a failure message if it exceeds the size limit. `name` provides the group name for the log.
-fn checked(body: Vec<Bytes>, name: impl FnOnce() -> String) -> (Class, Vec<Bytes>) {
+fn checked(body: Vec<Bytes>, name: impl FnOnce() -> String) -> (MessageRole, Vec<Bytes>) {
     let bytes = body_bytes(&body);
     if bytes <= MESSAGE_BYTES_MAX {
-        return (Class::Reply, body);
+        return (MessageRole::Reply, body);
     }
     let why = format!("reply is {bytes} bytes, the limit is {MESSAGE_BYTES_MAX}");
     tracing::warn!("cannot send a response for {}: {why}", name());
-    (Class::Failure, vec![why.into()])
+    (MessageRole::Failure, vec![why.into()])
 }
 
 async fn write_replies(
-    local: &Local,
+    local: &LocalNodeContext,
     mut queue: mpsc::Receiver<Reply>,
     unanswered: &AtomicUsize,
     mut writer: FrameWriter,
@@ -276,7 +280,7 @@ async fn write_replies(
                     says_leaving = false;
                     let (kind, group, body) = (0, GroupId::ZERO, Vec::new());
                     let mut frame = Packer::default();
-                    frame.push(&Message { class: Class::Leaving, kind, group, correlation: 0, body });
+                    frame.push(&Message { class: MessageRole::Leaving, kind, group, correlation: 0, body });
                     writer.write(frame).await?;
                     continue;
                 }

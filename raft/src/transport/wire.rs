@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 const FOREVER: Duration = Duration::from_hours(24);
 
 /// The two halves of a connection.
-type Halves = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
+type ConnectionHalves = (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>);
 
 /// Splits a connection into its read and write halves.
-pub(super) fn split(socket: Secured<Socket>) -> Halves {
+pub(super) fn split(socket: Secured<Socket>) -> ConnectionHalves {
     match socket {
         Secured::Plain(Socket::Tcp(socket)) => {
             let (read, write) = socket.into_split();
@@ -37,11 +37,11 @@ pub(super) struct FrameReader {
     socket: Box<dyn AsyncRead + Send + Unpin>,
     decoder: Decoder,
     traffic: Arc<Traffic>,
-    bounds: Option<Bounds>,
+    bounds: Option<InboundLimits>,
 }
 
 /// The limits of an inbound connection: the shared memory budget for partial frames, and read timeouts.
-struct Bounds {
+struct InboundLimits {
     room: Arc<Semaphore>,
     room_max: usize,
     held: Option<OwnedSemaphorePermit>,
@@ -59,7 +59,7 @@ impl FrameReader {
     /// Applies the limits for inbound connections. A large frame waits for the memory budget before it is read, and a
     /// slow frame or a long silence closes the connection.
     pub(super) fn bounded(self, room: &Arc<Semaphore>, limits: &Limits, is_silent: bool) -> Self {
-        let bounds = Bounds {
+        let bounds = InboundLimits {
             room: Arc::clone(room),
             room_max: limits.frame_bytes_max,
             held: None,
@@ -109,7 +109,7 @@ impl FrameReader {
     }
 }
 
-impl Bounds {
+impl InboundLimits {
     /// Returns the deadline for the next read and the error message for missing it.
     fn patience(&mut self, claimed: Option<usize>) -> (Instant, &'static str) {
         let now = Instant::now();

@@ -1,15 +1,17 @@
 //! The broker's entry points for the fuzzer: the codecs of the inter-broker calls.
 
-use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
-use super::copies::{CheckClaim, CopyBeat, GetMirrors};
+use super::cluster::{
+    AwaitReconciliation, Change, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+};
+use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
-    Beat, BeginPoll, Commit, CommitForward, CommitReceived, DeleteGroup, DeleteOffsets,
-    DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, HasArrived, Join, Leave,
-    ListGroups, Seek, Subscribe,
+    BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, Join, Leave,
+    ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, NoteDisk, TrimLog,
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, ReportDiskUsage, TrimLog,
 };
 use super::routing::{Call, GetLeaders, reread_reply, reread_request};
 use bytes::Bytes;
@@ -36,7 +38,7 @@ const fn row<C: Call>() -> Row {
 /// All calls that a broker serves.
 pub const CALLS: &[Row] = &[
     row::<AppendBatch>(),
-    row::<Beat>(),
+    row::<MemberHeartbeat>(),
     row::<BeginPoll>(),
     row::<Change>(),
     row::<Commit>(),
@@ -49,7 +51,7 @@ pub const CALLS: &[Row] = &[
     row::<FetchBatches>(),
     row::<GetActivity>(),
     row::<GetCommitted>(),
-    row::<GetEnds>(),
+    row::<GetReplicaEnds>(),
     row::<GetEvents>(),
     row::<GetInSync>(),
     row::<GetLagHistory>(),
@@ -57,20 +59,20 @@ pub const CALLS: &[Row] = &[
     row::<GetPositions>(),
     row::<GetStatus>(),
     row::<GetTail>(),
-    row::<HasArrived>(),
+    row::<CheckPollDelivery>(),
     row::<Join>(),
     row::<Leave>(),
     row::<ListGroups>(),
-    row::<NoteDisk>(),
+    row::<ReportDiskUsage>(),
     row::<Register>(),
     row::<Seek>(),
-    row::<Settle>(),
+    row::<AwaitReconciliation>(),
     row::<Subscribe>(),
     row::<TrimLog>(),
     row::<Probe>(),
     row::<CheckClaim>(),
     row::<CommitForward>(),
-    row::<CopyBeat>(),
+    row::<MirrorSessionHeartbeat>(),
     row::<ExportOffsets>(),
     row::<GetHistory>(),
     row::<GetMirrors>(),

@@ -2,7 +2,7 @@
 //!
 //! The operations manual describes each part and the setting that changes its limit.
 
-use super::{Broker, Parts, Replicas};
+use super::{Broker, BrokerComponents, Replicas};
 use crate::producers::Remembered;
 use storage::MemoryPart;
 
@@ -14,7 +14,8 @@ impl Broker {
     /// Returns the memory use of each cache and queue of this node. It is cheap enough to call on every scrape, because
     /// it visits each replica once and reads no log entries.
     pub fn memory(&self) -> Vec<MemoryPart> {
-        let Parts { router, replicas, groups, compaction, replicas_max, .. } = &*self.parts;
+        let BrokerComponents { router, replicas, groups, compaction, replicas_max, .. } =
+            &*self.parts;
         let (taken, most) = (router.node().groups().len(), *replicas_max);
         let mut memory = replicas.store().memory();
         memory.extend(router.node().memory());

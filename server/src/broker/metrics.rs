@@ -1,6 +1,6 @@
 //! The counters and gauges of this node, its logs, its peer connections and its Raft groups, collected for `/metrics`.
 
-use super::{Broker, Parts};
+use super::{Broker, BrokerComponents};
 use raft::{GroupHealth, Role};
 
 /// A snapshot of this node's metrics. Collecting it contacts no other node.
@@ -41,7 +41,7 @@ pub struct Metrics {
 impl Broker {
     /// Returns a snapshot of this node's metrics.
     pub fn metrics(&self) -> Metrics {
-        let Parts { router, replicas, cluster, .. } = &*self.parts;
+        let BrokerComponents { router, replicas, cluster, .. } = &*self.parts;
         let (node, store, image) = (router.node(), replicas.store(), router.image());
         let mut metrics = Metrics {
             leading: 0,

@@ -68,11 +68,11 @@ use upkeep::MemoryGauge;
 /// A handle to a broker. Clones refer to the same broker.
 #[derive(Clone)]
 pub struct Broker {
-    parts: Arc<Parts>,
+    parts: Arc<BrokerComponents>,
 }
 
 /// The components of a broker.
-struct Parts {
+struct BrokerComponents {
     router: Arc<Router>,
     replicas: Arc<Replicas>,
     cluster: Arc<Cluster>,
@@ -124,7 +124,7 @@ impl fmt::Debug for Broker {
     }
 }
 
-impl fmt::Debug for Parts {
+impl fmt::Debug for BrokerComponents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Parts").field("id", &self.router.id()).finish_non_exhaustive()
     }

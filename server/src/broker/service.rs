@@ -1,17 +1,19 @@
 //! Serves calls from other brokers: admits the peer, decodes the call, and dispatches it to the component that handles
 //! it.
 
-use super::Parts;
-use super::cluster::{Change, GetEnds, GetInSync, GetStatus, Probe, Register, Settle};
-use super::copies::{CheckClaim, CopyBeat, GetMirrors};
+use super::BrokerComponents;
+use super::cluster::{
+    AwaitReconciliation, Change, GetInSync, GetReplicaEnds, GetStatus, Probe, Register,
+};
+use super::copies::{CheckClaim, GetMirrors, MirrorSessionHeartbeat};
 use super::groups::{
-    Beat, BeginPoll, Commit, CommitForward, CommitReceived, DeleteGroup, DeleteOffsets,
-    DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, HasArrived, Join, Leave,
-    ListGroups, Seek, Subscribe,
+    BeginPoll, CheckPollDelivery, Commit, CommitForward, CommitReceived, DeleteGroup,
+    DeleteOffsets, DescribeGroup, EndPoll, ExportOffsets, GetCommitted, GetPositions, Join, Leave,
+    ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
 use super::monitor::{GetActivity, GetEvents, GetLagHistory, Monitor};
 use super::replicas::{
-    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, NoteDisk, TrimLog,
+    AppendBatch, CopyBatches, FetchBatches, GetHistory, GetTail, ReportDiskUsage, TrimLog,
 };
 use super::routing::{
     Call, GetLeaders, NotServed, Peers, Serve, Target, decode_request, encode_not_served,
@@ -34,7 +36,7 @@ use uuid::Uuid;
 pub(super) struct PeerService {
     peers: Arc<Peers>,
     /// A weak reference, because the transport must not keep the broker alive.
-    parts: OnceLock<Weak<Parts>>,
+    parts: OnceLock<Weak<BrokerComponents>>,
 }
 
 impl PeerService {
@@ -43,11 +45,11 @@ impl PeerService {
     }
 
     /// Starts serving calls.
-    pub(super) fn open(&self, parts: &Arc<Parts>) {
+    pub(super) fn open(&self, parts: &Arc<BrokerComponents>) {
         self.parts.get_or_init(|| Arc::downgrade(parts));
     }
 
-    fn parts(&self) -> Option<Arc<Parts>> {
+    fn parts(&self) -> Option<Arc<BrokerComponents>> {
         self.parts.get().and_then(Weak::upgrade)
     }
 
@@ -68,7 +70,7 @@ impl PeerService {
         }
         let name = parts.router.name_of(group);
         let target = Target { group, name, candidates: Vec::new() };
-        let asked = Asked { from, target, body, monitor: &parts.monitor };
+        let asked = RawPeerCall { from, target, body, monitor: &parts.monitor };
         match kind {
             AppendBatch::KIND => {
                 let (call, deadline) = asked.decode::<AppendBatch>()?;
@@ -87,7 +89,7 @@ impl PeerService {
             }
             GetTail::KIND => asked.by::<GetTail>(replicas).await,
             TrimLog::KIND => asked.by::<TrimLog>(replicas).await,
-            NoteDisk::KIND => {
+            ReportDiskUsage::KIND => {
                 replicas.note_disk(from, asked.decode()?.0);
                 Ok(encode_reply(()))
             }
@@ -100,14 +102,14 @@ impl PeerService {
             Change::KIND => asked.by::<Change>(cluster).await,
             GetStatus::KIND => asked.by::<GetStatus>(cluster).await,
             GetInSync::KIND => asked.by::<GetInSync>(cluster).await,
-            GetEnds::KIND => asked.by::<GetEnds>(cluster).await,
+            GetReplicaEnds::KIND => asked.by::<GetReplicaEnds>(cluster).await,
             Probe::KIND => asked.by::<Probe>(cluster).await,
             GetActivity::KIND => asked.by::<GetActivity>(&*parts.monitor).await,
             GetLagHistory::KIND => asked.by::<GetLagHistory>(&*parts.monitor).await,
             GetEvents::KIND => asked.by::<GetEvents>(&*parts.monitor).await,
-            Settle::KIND => asked.by::<Settle>(cluster).await,
+            AwaitReconciliation::KIND => asked.by::<AwaitReconciliation>(cluster).await,
             Join::KIND => asked.by::<Join>(groups).await,
-            Beat::KIND => asked.by::<Beat>(groups).await,
+            MemberHeartbeat::KIND => asked.by::<MemberHeartbeat>(groups).await,
             Subscribe::KIND => asked.by::<Subscribe>(groups).await,
             Leave::KIND => asked.by::<Leave>(groups).await,
             Commit::KIND => asked.by::<Commit>(groups).await,
@@ -124,10 +126,12 @@ impl PeerService {
             ExportOffsets::KIND => asked.by::<ExportOffsets>(groups).await,
             CommitForward::KIND => asked.by::<CommitForward>(groups).await,
             GetHistory::KIND => asked.by::<GetHistory>(replicas).await,
-            CopyBeat::KIND => asked.by::<CopyBeat>(replicas.copies()).await,
+            MirrorSessionHeartbeat::KIND => {
+                asked.by::<MirrorSessionHeartbeat>(replicas.copies()).await
+            }
             GetMirrors::KIND => asked.by::<GetMirrors>(replicas.copies()).await,
             CheckClaim::KIND => asked.by::<CheckClaim>(replicas.copies()).await,
-            HasArrived::KIND => asked.by::<HasArrived>(groups).await,
+            CheckPollDelivery::KIND => asked.by::<CheckPollDelivery>(groups).await,
             _ => {
                 // The call comes from a newer version during a rolling upgrade, so the error is retriable.
                 let message = format!("call of kind {kind} is not known to this version of Ottla");
@@ -138,14 +142,14 @@ impl PeerService {
 }
 
 /// A call of another broker, before it is decoded.
-struct Asked<'a> {
+struct RawPeerCall<'a> {
     from: NodeId,
     target: Target,
     body: Bytes,
     monitor: &'a Monitor,
 }
 
-impl Asked<'_> {
+impl RawPeerCall<'_> {
     fn decode<C: Call>(&self) -> Result<(C, Instant), NotServed> {
         let decoded = decode_request(self.body.clone());
         let (call, terms) = decoded.map_err(|error| unreadable(self.from, &error))?;

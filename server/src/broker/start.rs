@@ -1,15 +1,17 @@
 //! Ordered startup and shutdown of a broker.
 
 use super::access::{Access, AccessOptions};
-use super::cluster::{Cluster, Founding, Origin, Plans, VOTERS_MAX};
+use super::cluster::{Cluster, ControllerPlanning, Founding, NodeStartupOptions, VOTERS_MAX};
 use super::copies::Copies;
 use super::groups::ConsumerGroups;
 use super::monitor::Monitor;
 use super::replicas::{Admission, Replicas};
 use super::routing::{Peers, Router};
 use super::service::PeerService;
-use super::upkeep::{Balancer, Compactor, MemoryGauge, Mover, Reconciler, Retainer, Scrubber};
-use super::{Broker, Parts};
+use super::upkeep::{
+    Balancer, Compactor, MemoryGauge, Mover, Reconciler, RetentionEnforcer, Scrubber,
+};
+use super::{Broker, BrokerComponents};
 use crate::config::{Bootstrap, Founder, LiveConfig};
 use crate::metadata::settings::Tuning;
 use crate::metadata::{
@@ -127,8 +129,12 @@ impl Broker {
             Arc::clone(&router),
             Arc::clone(&replicas),
             metadata,
-            Origin { me, software, listeners, founders: voters, join, founding },
-            Plans::new(limits.replicas_max, options.coordinators, options.live.clone()),
+            NodeStartupOptions { me, software, listeners, founders: voters, join, founding },
+            ControllerPlanning::new(
+                limits.replicas_max,
+                options.coordinators,
+                options.live.clone(),
+            ),
         ));
         let tasks = Tasks::new();
         let above = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
@@ -138,7 +144,7 @@ impl Broker {
         let groups = ConsumerGroups::new(below, Arc::clone(&access), delay, live, tasks.clone());
         let below = (Arc::clone(&router), Arc::clone(&replicas), Arc::clone(&cluster));
         let groups = Arc::new(groups);
-        let parts = Arc::new(Parts {
+        let parts = Arc::new(BrokerComponents {
             monitor: Arc::new(Monitor::new(below, Arc::clone(&groups), options.live.clone())),
             access,
             router,
@@ -177,7 +183,7 @@ impl Broker {
     }
 }
 
-impl Parts {
+impl BrokerComponents {
     /// Starts the background tasks, which run until the broker shuts down.
     fn begin(&self, live: &LiveConfig) {
         let Self { router, replicas, cluster, groups, tasks, .. } = self;
@@ -200,7 +206,7 @@ impl Parts {
         tasks.spawn("moves", Mover { router: router(), cluster: cluster() }.run());
         tasks.spawn(
             "retention",
-            Retainer { router: router(), cluster: cluster(), live: live.clone() }.run(),
+            RetentionEnforcer { router: router(), cluster: cluster(), live: live.clone() }.run(),
         );
         let scrubber = Scrubber { router: router(), replicas: replicas(), live: live.clone() };
         tasks.spawn("scrub", scrubber.run());

@@ -3,7 +3,7 @@
 //! A share is reserved before the memory is allocated, and released when it is dropped. Bytes that are announced but
 //! have not arrived are not counted.
 
-use super::inflations::Inflations;
+use super::inflations::DecompressionLimiter;
 use crate::error::{Error, ErrorKind};
 use bytes::{Bytes, BytesMut};
 use std::ops::{Deref, DerefMut};
@@ -16,7 +16,7 @@ const UNIT_BYTES: usize = 1024;
 
 /// A limit on the number of concurrent requests or streams.
 #[derive(Debug, Clone)]
-pub(crate) struct Places {
+pub(crate) struct ConcurrencyLimit {
     left: Arc<Semaphore>,
     most: usize,
     /// A description of what is limited, for error messages.
@@ -25,13 +25,13 @@ pub(crate) struct Places {
 
 /// One permit from each of several concurrency limits, released on drop.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConcurrencyPermit {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
 /// A memory pool: a limit on the number of bytes in use at the same time.
 #[derive(Debug, Clone)]
-pub(crate) struct Purse {
+pub(crate) struct MemoryPool {
     left: Arc<Semaphore>,
     most: usize,
     /// A description of the pool, for error messages.
@@ -41,16 +41,16 @@ pub(crate) struct Purse {
 /// The limits that apply to one client. Every reservation is charged to all of the pools.
 #[derive(Debug, Clone)]
 pub(crate) struct Budget {
-    purses: Vec<Purse>,
+    purses: Vec<MemoryPool>,
     /// The limits on the client's streams that follow a log.
-    follows: Vec<Places>,
+    follows: Vec<ConcurrencyLimit>,
     /// The permits for large decompressions.
-    pub(crate) inflations: Arc<Inflations>,
+    pub(crate) inflations: Arc<DecompressionLimiter>,
 }
 
 /// A memory reservation against a budget, released on drop.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct MemoryReservation {
     budget: Budget,
     units: u32,
     permits: Vec<OwnedSemaphorePermit>,
@@ -58,28 +58,30 @@ pub(crate) struct Share {
 
 /// A response buffer together with its memory reservation.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ResponseBuffer {
     bytes: BytesMut,
-    share: Share,
+    share: MemoryReservation,
 }
 
 /// Bytes that keep their memory reservation until the last reference to them is dropped.
-struct Counted {
+struct ReservedBytes {
     bytes: Bytes,
-    _share: Share,
+    _share: MemoryReservation,
 }
 
-impl Places {
+impl ConcurrencyLimit {
     /// Creates a limit of `most` concurrent permits.
     pub(crate) fn new(most: usize, what: &'static str) -> Self {
         Self { left: Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS))), most, what }
     }
 }
 
-impl Place {
+impl ConcurrencyPermit {
     /// Acquires one permit from each limit. Fails, holding no permit, if any limit is exhausted.
-    pub(crate) fn take<'a>(of: impl IntoIterator<Item = &'a Places>) -> Result<Self, Error> {
-        let take = |Places { left, most, what }: &Places| {
+    pub(crate) fn take<'a>(
+        of: impl IntoIterator<Item = &'a ConcurrencyLimit>,
+    ) -> Result<Self, Error> {
+        let take = |ConcurrencyLimit { left, most, what }: &ConcurrencyLimit| {
             Arc::clone(left).try_acquire_owned().map_err(|_full| {
                 let message = format!("the limit of {most} {what} has been reached");
                 Error::new(ErrorKind::Busy, message)
@@ -89,7 +91,7 @@ impl Place {
     }
 }
 
-impl Purse {
+impl MemoryPool {
     /// Creates a pool of `most` bytes.
     pub(crate) fn new(most: usize, what: &'static str) -> Self {
         let units = (most / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
@@ -99,13 +101,13 @@ impl Purse {
 
 impl Budget {
     /// Creates a budget that charges all of `purses`.
-    pub(crate) fn new(purses: Vec<Purse>, inflations: Arc<Inflations>) -> Self {
+    pub(crate) fn new(purses: Vec<MemoryPool>, inflations: Arc<DecompressionLimiter>) -> Self {
         Self { purses, follows: Vec::new(), inflations }
     }
 
     /// Returns the usage of the first pool, which is the one that all clients share.
     pub(crate) fn memory(&self, name: &'static str) -> MemoryPart {
-        let Some(Purse { left, most, .. }) = self.purses.first() else {
+        let Some(MemoryPool { left, most, .. }) = self.purses.first() else {
             return MemoryPart::without_limit(name, 0);
         };
         let left = left.available_permits() * UNIT_BYTES;
@@ -113,29 +115,29 @@ impl Budget {
     }
 
     /// Returns a copy of this budget that also charges the pools in `more`.
-    pub(crate) fn with(&self, more: [&Purse; 2]) -> Self {
+    pub(crate) fn with(&self, more: [&MemoryPool; 2]) -> Self {
         let purses = self.purses.iter().chain(more).cloned().collect();
         Self { purses, ..self.clone() }
     }
 
     /// Adds another limit on the streams that follow a log.
-    pub(crate) fn with_follows(mut self, follows: &Places) -> Self {
+    pub(crate) fn with_follows(mut self, follows: &ConcurrencyLimit) -> Self {
         self.follows.push(follows.clone());
         self
     }
 
     /// Acquires a permit for one more stream that follows a log.
-    pub(crate) fn follow(&self) -> Result<Place, Error> {
-        Place::take(&self.follows)
+    pub(crate) fn follow(&self) -> Result<ConcurrencyPermit, Error> {
+        ConcurrencyPermit::take(&self.follows)
     }
 
     /// Returns an empty reservation against this budget.
-    pub(crate) fn share(&self) -> Share {
-        Share { budget: self.clone(), units: 0, permits: Vec::new() }
+    pub(crate) fn share(&self) -> MemoryReservation {
+        MemoryReservation { budget: self.clone(), units: 0, permits: Vec::new() }
     }
 }
 
-impl Share {
+impl MemoryReservation {
     /// Grows the reservation to `bytes` in total. A reservation never shrinks.
     pub(crate) fn cover(&mut self, bytes: usize) -> Result<(), Error> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
@@ -143,7 +145,7 @@ impl Share {
             return Ok(());
         };
         let mut taken = Vec::with_capacity(self.budget.purses.len());
-        for Purse { left, most, what } in &self.budget.purses {
+        for MemoryPool { left, most, what } in &self.budget.purses {
             let permit = Arc::clone(left).try_acquire_many_owned(more).map_err(|_full| {
                 let message =
                     format!("cannot reserve {bytes} bytes within the limit on {what}: {most}");
@@ -167,14 +169,14 @@ impl Share {
     }
 }
 
-impl Answer {
+impl ResponseBuffer {
     /// Creates an empty response buffer.
     pub(crate) fn new(budget: &Budget) -> Self {
         Self { bytes: BytesMut::new(), share: budget.share() }
     }
 
     /// Returns the reservation, which the caller must grow before it appends a large amount of data.
-    pub(crate) fn share(&mut self) -> &mut Share {
+    pub(crate) fn share(&mut self) -> &mut MemoryReservation {
         &mut self.share
     }
 
@@ -192,24 +194,24 @@ impl Answer {
 }
 
 /// Wraps `bytes` so that they hold `share` until they have been written and dropped.
-pub(crate) fn counted(bytes: Bytes, share: Share) -> Bytes {
-    Bytes::from_owner(Counted { bytes, _share: share })
+pub(crate) fn counted(bytes: Bytes, share: MemoryReservation) -> Bytes {
+    Bytes::from_owner(ReservedBytes { bytes, _share: share })
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for ReservedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Deref for Answer {
+impl Deref for ResponseBuffer {
     type Target = BytesMut;
     fn deref(&self) -> &BytesMut {
         &self.bytes
     }
 }
 
-impl DerefMut for Answer {
+impl DerefMut for ResponseBuffer {
     fn deref_mut(&mut self) -> &mut BytesMut {
         &mut self.bytes
     }
@@ -221,8 +223,8 @@ mod tests {
     use std::time::Duration;
 
     fn budget(sizes: &[usize]) -> Budget {
-        let purses = sizes.iter().map(|most| Purse::new(*most, "a purse")).collect();
-        Budget::new(purses, Arc::new(Inflations::new(1, Duration::ZERO)))
+        let purses = sizes.iter().map(|most| MemoryPool::new(*most, "a purse")).collect();
+        Budget::new(purses, Arc::new(DecompressionLimiter::new(1, Duration::ZERO)))
     }
 
     #[test]
@@ -250,7 +252,7 @@ mod tests {
     #[test]
     fn an_answer_counts_until_its_last_bytes_are_gone() {
         let budget = budget(&[4 * UNIT_BYTES]);
-        let mut answer = Answer::new(&budget);
+        let mut answer = ResponseBuffer::new(&budget);
         answer.share().cover(2 * UNIT_BYTES).unwrap();
         answer.extend_from_slice(b"abc");
         let mut bytes = answer.finish();

@@ -13,7 +13,7 @@ const WAITING_MAX: usize = 32;
 
 /// A blocking semaphore that limits concurrent large decompressions.
 #[derive(Debug)]
-pub(crate) struct Inflations {
+pub(crate) struct DecompressionLimiter {
     queue: Mutex<Queue>,
     freed: Condvar,
     wait_max: Duration,
@@ -26,9 +26,9 @@ struct Queue {
 }
 
 /// A decompression permit, released on drop.
-struct Turn<'a>(&'a Inflations);
+struct DecompressionPermit<'a>(&'a DecompressionLimiter);
 
-impl Inflations {
+impl DecompressionLimiter {
     /// Creates a semaphore with `most` permits. A request waits at most `wait_max` for a permit.
     pub(crate) fn new(most: usize, wait_max: Duration) -> Self {
         let queue = Mutex::new(Queue { free: most, waiting: 0 });
@@ -39,7 +39,7 @@ impl Inflations {
         self.queue.lock()
     }
 
-    fn turn(&self) -> Result<Turn<'_>, Error> {
+    fn turn(&self) -> Result<DecompressionPermit<'_>, Error> {
         let _in_turn = stages::begin(Stage::Turn, None);
         let mut queue = self.queue();
         if queue.free == 0 && queue.waiting < WAITING_MAX {
@@ -49,7 +49,7 @@ impl Inflations {
         }
         if let Some(left) = queue.free.checked_sub(1) {
             queue.free = left;
-            return Ok(Turn(self));
+            return Ok(DecompressionPermit(self));
         }
         let message = "too many large request bodies or batches are already being decompressed";
         Err(Error::new(ErrorKind::Busy, message))
@@ -65,7 +65,7 @@ impl Inflations {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for DecompressionPermit<'_> {
     fn drop(&mut self) {
         self.0.queue().free += 1;
         self.0.freed.notify_one();
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn few_are_inflated_at_the_same_time_and_the_others_wait() {
-        let inflations = Inflations::new(1, Duration::from_millis(10));
+        let inflations = DecompressionLimiter::new(1, Duration::from_millis(10));
         let turn = inflations.turn().unwrap();
         assert_eq!(inflations.turn().map(drop).unwrap_err().kind, ErrorKind::Busy);
         drop(turn);

@@ -14,9 +14,12 @@ mod busy;
 mod inflations;
 mod unauthenticated;
 
-pub(crate) use budget::{Answer, Budget, Place, Places, Purse, Share, counted};
+pub(crate) use budget::{
+    Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool, MemoryReservation, ResponseBuffer,
+    counted,
+};
 pub(crate) use busy::timed;
-pub(crate) use inflations::{AT_ONCE_BYTES, Inflations, beside};
+pub(crate) use inflations::{AT_ONCE_BYTES, DecompressionLimiter, beside};
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -25,7 +28,7 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-use unauthenticated::Strangers;
+use unauthenticated::UnauthenticatedConnections;
 
 /// The minimum interval between log messages about misbehaving clients.
 const TELL_EVERY: Duration = Duration::from_secs(10);
@@ -56,32 +59,32 @@ pub(crate) struct CallerLimits {
 pub(crate) struct Callers {
     limits: CallerLimits,
     connected: Mutex<HashMap<IpAddr, Address>>,
-    strangers: Strangers,
+    strangers: UnauthenticatedConnections,
     /// When a misbehaving client was last logged.
     told: Mutex<Option<Instant>>,
 }
 
 /// The memory pools for request bodies and for responses.
 #[derive(Debug, Clone)]
-struct Purses {
-    bodies: Purse,
-    answers: Purse,
+struct MemoryPools {
+    bodies: MemoryPool,
+    answers: MemoryPool,
 }
 
 /// The concurrency limits of one address.
 #[derive(Debug, Clone)]
-struct Seats {
-    requests: Places,
-    reads: Places,
-    follows: Places,
+struct AddressConcurrencyLimits {
+    requests: ConcurrencyLimit,
+    reads: ConcurrencyLimit,
+    follows: ConcurrencyLimit,
 }
 
 /// The state of an address that has at least one connection.
 #[derive(Debug)]
 struct Address {
     connections: usize,
-    purses: Purses,
-    seats: Seats,
+    purses: MemoryPools,
+    seats: AddressConcurrencyLimits,
 }
 
 /// A handle to one client connection, attached to each of its requests.
@@ -90,12 +93,12 @@ pub(crate) struct Caller(Arc<Connection>);
 
 #[derive(Debug)]
 struct Connection {
-    own: Purses,
-    of_address: Purses,
-    seats: Seats,
+    own: MemoryPools,
+    of_address: MemoryPools,
+    seats: AddressConcurrencyLimits,
     address: IpAddr,
     callers: Arc<Callers>,
-    /// The connection's key in `Strangers`, where it stays until it is admitted.
+    /// The connection's key in `UnauthenticatedConnections`, where it stays until it is admitted.
     number: u64,
     admitted: Once,
     evicted: CancellationToken,
@@ -107,7 +110,7 @@ impl Callers {
         Self {
             limits,
             connected: Mutex::default(),
-            strangers: Strangers::default(),
+            strangers: UnauthenticatedConnections::default(),
             told: Mutex::default(),
         }
     }
@@ -141,9 +144,9 @@ impl Callers {
         drop(connected);
         let bodies = limits.bodies_bytes_per_connection;
         let answers = limits.answers_bytes_per_connection;
-        let own = Purses {
-            bodies: Purse::new(bodies, "request body bytes of one connection"),
-            answers: Purse::new(answers, "response bytes of one connection"),
+        let own = MemoryPools {
+            bodies: MemoryPool::new(bodies, "request body bytes of one connection"),
+            answers: MemoryPool::new(answers, "response bytes of one connection"),
         };
         let (callers, admitted, evicted) =
             (Arc::clone(self), Once::new(), CancellationToken::new());
@@ -162,14 +165,17 @@ impl Address {
     fn new(limits: &CallerLimits) -> Self {
         let bodies = limits.bodies_bytes;
         let answers = limits.answers_bytes;
-        let purses = Purses {
-            bodies: Purse::new(bodies, "request body bytes of one address"),
-            answers: Purse::new(answers, "response bytes of one address"),
+        let purses = MemoryPools {
+            bodies: MemoryPool::new(bodies, "request body bytes of one address"),
+            answers: MemoryPool::new(answers, "response bytes of one address"),
         };
-        let seats = Seats {
-            requests: Places::new(limits.requests, "in-flight requests of this address"),
-            reads: Places::new(limits.reads, "in-flight read requests of this address"),
-            follows: Places::new(limits.follows, "streams that follow a log for this address"),
+        let seats = AddressConcurrencyLimits {
+            requests: ConcurrencyLimit::new(limits.requests, "in-flight requests of this address"),
+            reads: ConcurrencyLimit::new(limits.reads, "in-flight read requests of this address"),
+            follows: ConcurrencyLimit::new(
+                limits.follows,
+                "streams that follow a log for this address",
+            ),
         };
         Self { connections: 0, purses, seats }
     }
@@ -187,7 +193,7 @@ impl Caller {
     }
 
     /// Returns the address's limit on read requests if `reads` is true, and otherwise its limit on other requests.
-    pub(crate) fn seats(&self, reads: bool) -> &Places {
+    pub(crate) fn seats(&self, reads: bool) -> &ConcurrencyLimit {
         if reads { &self.0.seats.reads } else { &self.0.seats.requests }
     }
 
@@ -248,8 +254,8 @@ mod tests {
     #[test]
     fn an_address_has_a_part_of_the_budget_and_a_connection_a_part_of_that() {
         let callers = callers();
-        let purse = Purse::new(100 * UNIT, "all");
-        let all = Budget::new(vec![purse], Arc::new(Inflations::new(1, Duration::ZERO)));
+        let purse = MemoryPool::new(100 * UNIT, "all");
+        let all = Budget::new(vec![purse], Arc::new(DecompressionLimiter::new(1, Duration::ZERO)));
         let enter = |text: &str| callers.enter(text.parse().unwrap()).unwrap();
         let (one, two, other) = (enter("10.0.0.1"), enter("::ffff:10.0.0.1"), enter("10.0.0.2"));
         let mut of_one = one.bodies(&all).share();
@@ -266,16 +272,16 @@ mod tests {
     #[test]
     fn an_address_has_a_part_of_the_places() {
         let callers = callers();
-        let all = Budget::new(Vec::new(), Arc::new(Inflations::new(1, Duration::ZERO)));
+        let all = Budget::new(Vec::new(), Arc::new(DecompressionLimiter::new(1, Duration::ZERO)));
         let enter = |text: &str| callers.enter(text.parse().unwrap()).unwrap();
         let (one, two, other) = (enter("10.0.0.1"), enter("10.0.0.1"), enter("10.0.0.2"));
-        let taken = Place::take([one.seats(true)]).unwrap();
-        let error = Place::take([two.seats(true)]).unwrap_err();
+        let taken = ConcurrencyPermit::take([one.seats(true)]).unwrap();
+        let error = ConcurrencyPermit::take([two.seats(true)]).unwrap_err();
         assert!(error.message.contains("limit of 1 in-flight read requests"), "{error}");
-        Place::take([two.seats(false)]).unwrap();
-        Place::take([other.seats(true)]).unwrap();
+        ConcurrencyPermit::take([two.seats(false)]).unwrap();
+        ConcurrencyPermit::take([other.seats(true)]).unwrap();
         drop(taken);
-        Place::take([two.seats(true)]).unwrap();
+        ConcurrencyPermit::take([two.seats(true)]).unwrap();
         let stream = one.answers(&all).follow().unwrap();
         assert!(two.answers(&all).follow().is_err());
         other.answers(&all).follow().unwrap();

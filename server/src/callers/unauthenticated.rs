@@ -17,12 +17,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The unauthenticated connections, each with its connection time and the token that closes it.
 #[derive(Debug, Default)]
-pub(super) struct Strangers {
+pub(super) struct UnauthenticatedConnections {
     connected: Mutex<HashMap<u64, (Instant, CancellationToken)>>,
     entered: AtomicU64,
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// Registers a new connection, which closes when `evicted` is cancelled, and returns its number.
     pub(super) fn enter(&self, evicted: CancellationToken) -> u64 {
         let number = self.entered.fetch_add(1, Ordering::Relaxed);

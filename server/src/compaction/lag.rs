@@ -31,7 +31,7 @@ impl CompactionLag {
 #[derive(Debug)]
 pub(crate) struct AppendTimes {
     /// Consecutive ranges of offsets, the oldest first.
-    spans: VecDeque<Span>,
+    spans: VecDeque<AppendTimeRange>,
     /// The high watermark at the last sample.
     end: Offset,
     /// The time of the last sample.
@@ -40,7 +40,7 @@ pub(crate) struct AppendTimes {
 
 /// The records between the previous span and `end`, which were appended from `earliest_ms` to `latest_ms`.
 #[derive(Debug, Clone, Copy)]
-struct Span {
+struct AppendTimeRange {
     end: Offset,
     earliest_ms: i64,
     latest_ms: i64,
@@ -72,7 +72,7 @@ impl AppendTimes {
                 (last.end, last.latest_ms) = (end, appended_ms);
             }
             Some(_) | None => {
-                self.spans.push_back(Span { end, earliest_ms, latest_ms: appended_ms });
+                self.spans.push_back(AppendTimeRange { end, earliest_ms, latest_ms: appended_ms });
             }
         }
     }

@@ -150,7 +150,7 @@ impl Pass {
     ) -> io::Result<u64> {
         let mut bytes = 0;
         if let Some(end) = segments.pop_front() {
-            let mut sweep = Sweep {
+            let mut sweep = CompactionFilter {
                 below,
                 tombstones_below: self.goal.tombstones_below,
                 keys: &keys,
@@ -176,14 +176,14 @@ impl Pass {
 }
 
 /// The filter that decides which records of a segment are kept.
-struct Sweep<'a> {
+struct CompactionFilter<'a> {
     below: Offset,
     tombstones_below: Offset,
     keys: &'a LatestKeys,
     first_kept: Offset,
 }
 
-impl Sweep<'_> {
+impl CompactionFilter<'_> {
     /// Returns the batch without its superseded records and expired tombstones, or `None` if it is unchanged.
     fn edit(&mut self, entry: &StoredEntry) -> io::Result<Option<bytes::Bytes>> {
         let base = entry.header.base_offset;

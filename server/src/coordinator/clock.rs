@@ -25,12 +25,12 @@ pub struct Moment {
 /// Before the first confirmation the two are equal.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SessionClock {
-    confirmed: Option<Reading>,
+    confirmed: Option<ClockReading>,
 }
 
 /// One moment on both clocks.
 #[derive(Debug, Clone, Copy)]
-struct Reading {
+struct ClockReading {
     real: Instant,
     session: Instant,
 }
@@ -39,7 +39,7 @@ impl SessionClock {
     /// Records that the coordinator could serve its members at the real time `now`.
     pub fn confirm(&mut self, now: Instant) {
         if self.confirmed_at().is_none_or(|last| last < now) {
-            self.confirmed = Some(Reading { real: now, session: self.read(now) });
+            self.confirmed = Some(ClockReading { real: now, session: self.read(now) });
         }
     }
 

@@ -42,17 +42,17 @@ struct Entry {
     bytes: usize,
 }
 
-/// The checkpoint format version that includes classic groups. Version 1 is [`First`].
+/// The checkpoint format version that includes classic groups. Version 1 is [`CheckpointV1`].
 const FORM: u8 = 2;
 
 /// Version 1 of the checkpoint format, which has no classic groups.
 #[derive(Deserialize)]
-struct First {
+struct CheckpointV1 {
     entries: BTreeMap<GroupName, (Arc<Group>, Offsets)>,
 }
 
-impl From<First> for Groups {
-    fn from(first: First) -> Self {
+impl From<CheckpointV1> for Groups {
+    fn from(first: CheckpointV1) -> Self {
         let entry = |(name, (group, offsets))| (name, Entry { group, offsets, ..Entry::default() });
         Self { entries: first.entries.into_iter().map(entry).collect(), ..Self::default() }
     }
@@ -234,7 +234,7 @@ impl Groups {
     /// Decodes a checkpoint in the current or the previous format version.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         let mut groups: Self = match storage::codec::version_of(bytes) {
-            1 => storage::codec::decode::<First>(bytes)?.into(),
+            1 => storage::codec::decode::<CheckpointV1>(bytes)?.into(),
             FORM => storage::codec::decode(bytes)?,
             form => {
                 let why = format!(

@@ -95,7 +95,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The groups, a replica that receives only the encoded commands, and the simulated environment.
-struct Walk {
+struct GroupSimulation {
     groups: Groups,
     replica: Groups,
     counts: BTreeMap<&'static str, u32>,
@@ -106,7 +106,7 @@ struct Walk {
     offsets: BTreeMap<TopicPartition, u64>,
 }
 
-impl Walk {
+impl GroupSimulation {
     fn new() -> Self {
         Self {
             groups: Groups::default(),
@@ -328,7 +328,7 @@ proptest! {
     fn whatever_happens_a_partition_has_one_owner_and_only_that_one_commits(
         steps in prop::collection::vec(step(), 1..80)
     ) {
-        let mut walk = Walk::new();
+        let mut walk = GroupSimulation::new();
         for step in &steps {
             walk.take(step);
             walk.check();

@@ -34,7 +34,7 @@ pub struct Leadership {
     sessions: Sessions,
     /// The members with server-side delivery.
     readers: BTreeMap<GroupName, BTreeMap<MemberId, Reader>>,
-    judgements: BTreeMap<GroupName, Judgement>,
+    judgements: BTreeMap<GroupName, TargetAssignmentTracker>,
     /// The last metadata revision at which no orphaned offsets were found.
     orphans_at: Option<u64>,
     retention: Retention,
@@ -54,7 +54,7 @@ pub struct Reader {
 
 /// Tracks whether a group needs a new target assignment.
 #[derive(Debug, Default)]
-struct Judgement {
+struct TargetAssignmentTracker {
     /// The group revision and metadata revision at which the target was last found to be up to date.
     fine_at: Option<(u64, u64)>,
     /// The time since which the target has been out of date.
@@ -63,7 +63,7 @@ struct Judgement {
 }
 
 /// Whether and when to install a new target assignment.
-enum Verdict {
+enum TargetAssignmentDecision {
     Fine,
     Later(Instant),
     Now(Target),
@@ -135,9 +135,9 @@ impl Leadership {
         for (name, group, _) in groups.iter() {
             let judgement = self.judgements.entry(name.clone()).or_default();
             match judgement.on(group, catalog, at.now, rebalance_delay) {
-                Verdict::Fine => {}
-                Verdict::Later(time) => due.look_at(time),
-                Verdict::Now(target) => {
+                TargetAssignmentDecision::Fine => {}
+                TargetAssignmentDecision::Later(time) => due.look_at(time),
+                TargetAssignmentDecision::Now(target) => {
                     due.commands.push(Command::Assign { group: name.clone(), target });
                     // Check again later in case the proposal fails.
                     due.look_at(at.now + rebalance_delay);
@@ -179,7 +179,7 @@ impl Leadership {
     }
 }
 
-impl Judgement {
+impl TargetAssignmentTracker {
     /// Returns a new target once the current one has been out of date for `delay`.
     fn on(
         &mut self,
@@ -187,21 +187,21 @@ impl Judgement {
         catalog: Catalog<'_>,
         now: Instant,
         delay: Duration,
-    ) -> Verdict {
+    ) -> TargetAssignmentDecision {
         let revisions = (group.revision(), catalog.topics.revision);
         if self.fine_at == Some(revisions) {
-            return Verdict::Fine;
+            return TargetAssignmentDecision::Fine;
         }
         let Some(target) = self.planner.due(group, catalog) else {
             (self.fine_at, self.due_since) = (Some(revisions), None);
-            return Verdict::Fine;
+            return TargetAssignmentDecision::Fine;
         };
         let due = *self.due_since.get_or_insert(now) + delay;
         if now < due {
-            return Verdict::Later(due);
+            return TargetAssignmentDecision::Later(due);
         }
         self.due_since = None;
-        Verdict::Now(target)
+        TargetAssignmentDecision::Now(target)
     }
 }
 

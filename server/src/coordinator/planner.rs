@@ -47,7 +47,7 @@ impl Planner {
         if group.members().len() == 0 {
             return None;
         }
-        let wanted = Wanted::of(group, topics, visibility);
+        let wanted = ResolvedSubscriptions::of(group, topics, visibility);
         let relevant = wanted.relevant(topics);
         let exclusions = wanted.exclusions(&relevant);
         if self.exclusions.as_ref().is_some_and(|before| *before != exclusions) {
@@ -73,7 +73,7 @@ impl Planner {
 }
 
 /// The subscriptions of a group's members, resolved against the existing topics.
-struct Wanted<'a> {
+struct ResolvedSubscriptions<'a> {
     shared: BTreeMap<MemberId, BTreeSet<TopicName>>,
     /// The manually assigned partitions, each with the members that claim it.
     claimed: BTreeMap<&'a TopicPartition, Vec<&'a Member>>,
@@ -81,7 +81,7 @@ struct Wanted<'a> {
     hidden: Vec<(&'a Member, BTreeSet<TopicName>)>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> ResolvedSubscriptions<'a> {
     fn of(group: &'a Group, topics: &'a Topics, visibility: &dyn Visibility) -> Self {
         let mut resolver = Resolver::new(&topics.shapes);
         let mut wanted =

@@ -36,12 +36,12 @@ struct GroupSessions {
     generation: u32,
     /// The time at which this leader first saw `generation`.
     generation_seen: Instant,
-    members: BTreeMap<MemberId, Heard>,
+    members: BTreeMap<MemberId, LastContact>,
 }
 
 /// The time of a member's last request.
 #[derive(Debug, Clone)]
-struct Heard {
+struct LastContact {
     /// The join attempt. A later join with the same member id starts a new session.
     attempt: Uuid,
     at: Instant,
@@ -138,7 +138,7 @@ impl GroupSessions {
         self.members.retain(|id, _| group.member(id).is_ok());
         for (id, member) in group.members() {
             let attempt = member.spec().attempt;
-            let fresh = || Heard { attempt, at: now, expulsion: None };
+            let fresh = || LastContact { attempt, at: now, expulsion: None };
             let heard = self.members.entry(id.clone()).or_insert_with(fresh);
             if heard.attempt != attempt {
                 *heard = fresh();

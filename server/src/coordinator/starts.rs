@@ -34,12 +34,12 @@ pub struct Starts {
 }
 
 /// A member's subscription, resolved to topics and manually claimed partitions.
-struct Wish<'a> {
+struct MemberSubscription<'a> {
     shared: BTreeSet<TopicName>,
     claims: Option<&'a Partitions>,
 }
 
-impl<'a> Wish<'a> {
+impl<'a> MemberSubscription<'a> {
     fn of(
         member: &'a Member,
         resolver: &mut Resolver<'a, TopicShape>,
@@ -98,7 +98,9 @@ pub fn due_within(
     let mut open = Partitions::new();
     for (id, member) in group.members() {
         if newcomer.is_none_or(|newcomer| newcomer == id) && begins_late(member.spec()) {
-            open.extend(Wish::of(member, &mut resolver, visibility).partitions(topics));
+            open.extend(
+                MemberSubscription::of(member, &mut resolver, visibility).partitions(topics),
+            );
         }
     }
     open.retain(|at| {
@@ -110,7 +112,7 @@ pub fn due_within(
     }
     let mut wanted_before = Partitions::new();
     for (id, member) in group.members() {
-        let wish = Wish::of(member, &mut resolver, visibility);
+        let wish = MemberSubscription::of(member, &mut resolver, visibility);
         if !begins_late(member.spec()) {
             // A subscriber has a different reset policy, so the member that gets the partition decides.
             open.retain(|at| !wish.has(at));

@@ -1,8 +1,8 @@
 //! Authentication of a request: by the certificate of its connection, or by a name and a password (RFC 7617).
 
-use super::connection::attributes::Connected;
-use super::extract::Named;
-use super::permissions::Need;
+use super::connection::attributes::ConnectionInfo;
+use super::extract::NamedPathParams;
+use super::permissions::RequiredPermission;
 use super::state::HttpState;
 use crate::broker::{Identity, JoinGroup, LoginPolicy, Polled, Proof, Requester};
 use crate::coordinator::{GroupName, MemberId, Subscription};
@@ -29,13 +29,13 @@ const BEARER: &str = "bearer ";
 
 /// The authenticated principal of a request and its permissions.
 #[derive(Debug, Clone)]
-pub(super) struct Who {
+pub(super) struct RequestPrincipal {
     pub(super) identity: Identity,
     pub(super) ip: IpAddr,
     rights: Arc<Rights>,
 }
 
-impl Who {
+impl RequestPrincipal {
     /// Looks up the current permissions of an authenticated client.
     pub(super) fn new(state: &HttpState, identity: Identity, ip: IpAddr) -> Self {
         Self { rights: state.broker.access().rights_of(&identity, ip), identity, ip }
@@ -190,7 +190,11 @@ impl Who {
     }
 
     /// Checks the permission that a route requires.
-    pub(super) fn check(&self, need: Need, named: &Named) -> Result<(), Error> {
+    pub(super) fn check(
+        &self,
+        need: RequiredPermission,
+        named: &NamedPathParams,
+    ) -> Result<(), Error> {
         let one = |operation, resource, what: &str| {
             let name = named.get(what)?;
             if self.rights.may(operation, resource, name) {
@@ -199,17 +203,25 @@ impl Who {
             Err(self.refused(operation, &format!("{what} {name:?}")))
         };
         match need {
-            Need::Nothing | Need::Login => Ok(()),
-            Need::Topic(operation) => one(operation, ResourceKind::Topic, "topic"),
-            Need::Copy => one(Operation::Alter, ResourceKind::Topic, "topic"),
-            Need::Group(operation) => one(operation, ResourceKind::Group, "group"),
-            Need::NewTopic => self.check_create(named.get("topic")?),
-            Need::Cluster(operation) if self.rights.may_cluster(operation) => Ok(()),
-            Need::Cluster(operation) => Err(self.refused(operation, "the cluster")),
-            Need::Producer if self.rights.may_some(Operation::Write, ResourceKind::Topic) => Ok(()),
-            Need::Producer => Err(self.refused(Operation::Write, "any topic")),
-            Need::Copier if self.rights.may_some(Operation::Alter, ResourceKind::Topic) => Ok(()),
-            Need::Copier => Err(self.refused(Operation::Alter, "any topic")),
+            RequiredPermission::Nothing | RequiredPermission::Login => Ok(()),
+            RequiredPermission::Topic(operation) => one(operation, ResourceKind::Topic, "topic"),
+            RequiredPermission::Copy => one(Operation::Alter, ResourceKind::Topic, "topic"),
+            RequiredPermission::Group(operation) => one(operation, ResourceKind::Group, "group"),
+            RequiredPermission::NewTopic => self.check_create(named.get("topic")?),
+            RequiredPermission::Cluster(operation) if self.rights.may_cluster(operation) => Ok(()),
+            RequiredPermission::Cluster(operation) => Err(self.refused(operation, "the cluster")),
+            RequiredPermission::Producer
+                if self.rights.may_some(Operation::Write, ResourceKind::Topic) =>
+            {
+                Ok(())
+            }
+            RequiredPermission::Producer => Err(self.refused(Operation::Write, "any topic")),
+            RequiredPermission::Copier
+                if self.rights.may_some(Operation::Alter, ResourceKind::Topic) =>
+            {
+                Ok(())
+            }
+            RequiredPermission::Copier => Err(self.refused(Operation::Alter, "any topic")),
         }
     }
 
@@ -226,7 +238,7 @@ impl Who {
     }
 }
 
-impl FromRequestParts<HttpState> for Who {
+impl FromRequestParts<HttpState> for RequestPrincipal {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &HttpState) -> Result<Self, Error> {
@@ -240,7 +252,7 @@ impl FromRequestParts<HttpState> for Who {
 pub(super) async fn identify(
     state: &HttpState,
     headers: &HeaderMap,
-    connected: &Connected,
+    connected: &ConnectionInfo,
 ) -> Result<Identity, Error> {
     let access = state.broker.access();
     if access.policy() == LoginPolicy::Open {

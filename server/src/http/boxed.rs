@@ -21,9 +21,9 @@ macro_rules! routes {
 pub(super) use routes;
 
 #[derive(Clone)]
-struct Boxed(Arc<dyn Fn(Request, HttpState) -> BoxFuture<'static, Response> + Send + Sync>);
+struct BoxedHandler(Arc<dyn Fn(Request, HttpState) -> BoxFuture<'static, Response> + Send + Sync>);
 
-impl Handler<(), HttpState> for Boxed {
+impl Handler<(), HttpState> for BoxedHandler {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, state: HttpState) -> Self::Future {
@@ -32,7 +32,7 @@ impl Handler<(), HttpState> for Boxed {
 }
 
 pub(super) mod routing {
-    use super::{Arc, BoxFuture, Boxed, Handler, HttpState, Response};
+    use super::{Arc, BoxFuture, BoxedHandler, Handler, HttpState, Response};
     use axum::routing::MethodFilter;
 
     /// The handlers of one path.
@@ -49,7 +49,7 @@ pub(super) mod routing {
         where
             H: Handler<T, HttpState, Future = BoxFuture<'static, Response>>,
         {
-            let handler = Boxed(Arc::new(move |request, state| {
+            let handler = BoxedHandler(Arc::new(move |request, state| {
                 Handler::call(handler.clone(), request, state)
             }));
             Self(self.0.on(method, handler))

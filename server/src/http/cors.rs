@@ -48,13 +48,13 @@ const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
 );
 
 /// The properties of a request that determine its CORS and browser security handling.
-pub(super) struct Page {
-    origin: Sharing,
+pub(super) struct BrowserRequest {
+    origin: CorsMatch,
     is_console: bool,
 }
 
 /// The result of matching a request's origin against `--cors-origin`.
-enum Sharing {
+enum CorsMatch {
     /// No origins are configured.
     Off,
     /// The request's origin is not listed, or the request has none.
@@ -63,7 +63,7 @@ enum Sharing {
     Allowed(HeaderValue),
 }
 
-impl Page {
+impl BrowserRequest {
     /// Classifies a request.
     pub(super) fn of(access: &Access, request: &Request) -> Self {
         let origin = request.headers().get(header::ORIGIN);
@@ -71,9 +71,9 @@ impl Page {
             access.origins.iter().any(|allowed| allowed.as_str().as_bytes() == origin.as_bytes())
         });
         let origin = match allowed {
-            Some(allowed) => Sharing::Allowed(allowed.clone()),
-            None if access.origins.is_empty() => Sharing::Off,
-            None => Sharing::Others,
+            Some(allowed) => CorsMatch::Allowed(allowed.clone()),
+            None if access.origins.is_empty() => CorsMatch::Off,
+            None => CorsMatch::Others,
         };
         let path = request.uri().path();
         Self { origin, is_console: path == "/" || path.starts_with(CONSOLE) }
@@ -82,7 +82,7 @@ impl Page {
     /// Rejects a request with side effects from an origin that is not allowed.
     pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
         let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-        if matches!(self.origin, Sharing::Allowed(_)) || !has_effects(request.method(), route) {
+        if matches!(self.origin, CorsMatch::Allowed(_)) || !has_effects(request.method(), route) {
             return Ok(());
         }
         match foreign(request) {
@@ -100,13 +100,13 @@ impl Page {
     /// Returns the response to a CORS preflight request, or `None` if the request is not one or CORS is off.
     pub(super) fn preflight(&self, request: &Request) -> Option<Result<Response, Error>> {
         let headers = request.headers();
-        if matches!(self.origin, Sharing::Off)
+        if matches!(self.origin, CorsMatch::Off)
             || request.method() != Method::OPTIONS
             || !headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
         {
             return None;
         }
-        if matches!(self.origin, Sharing::Others) {
+        if matches!(self.origin, CorsMatch::Others) {
             let origin = headers.get(header::ORIGIN);
             let message = format!("Origin {}: not listed in --cors-origin", shown(origin));
             return Some(Err(Error::new(ErrorKind::ForeignOrigin, message)));
@@ -136,13 +136,13 @@ impl Page {
             to.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
             to.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         }
-        if matches!(self.origin, Sharing::Off) {
+        if matches!(self.origin, CorsMatch::Off) {
             return;
         }
         if !to.contains_key(header::ACCESS_CONTROL_ALLOW_METHODS) {
             to.append(header::VARY, HeaderValue::from_static("origin"));
         }
-        if let Sharing::Allowed(origin) = self.origin {
+        if let CorsMatch::Allowed(origin) = self.origin {
             to.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
             to.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
         }
@@ -196,7 +196,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::empty()).unwrap();
-        Page::of(access, &request).check(&request).is_ok()
+        BrowserRequest::of(access, &request).check(&request).is_ok()
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Entry points for the fuzzer (`fuzz`): parsing of produce bodies and scanning of request headers.
 
-use super::codec::record::{Form, Incoming, Reader};
-use super::connection::lines::{Lines, Told};
+use super::codec::record::{IncomingRecord, JsonRecordFormat, Reader};
+use super::connection::lines::{HeaderScanFindings, RequestHeaderScanner};
 use crate::http::Limits;
 use std::sync::Arc;
 
@@ -41,18 +41,18 @@ pub struct ReadRecord {
 pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
     let owned = |bytes: &[u8]| bytes.to_vec();
     let mut records = Vec::new();
-    let take = |record: Incoming<'_>| {
-        let Incoming { partition, timestamp, key, value, headers } = record;
+    let take = |record: IncomingRecord<'_>| {
+        let IncomingRecord { partition, timestamp, key, value, headers } = record;
         let headers = headers.iter().map(|(name, value)| (name.to_owned(), value.map(owned)));
         let (key, value, headers) = (key.map(owned), value.map(owned), headers.collect());
         records.push(ReadRecord { partition, timestamp, key, value, headers });
         Ok(())
     };
     let form = match body {
-        Body::Native | Body::Lines => Form::Native,
-        Body::V2Json => Form::V2Json,
-        Body::V2Binary => Form::V2Binary,
-        Body::V2Text => Form::V2Text,
+        Body::Native | Body::Lines => JsonRecordFormat::Native,
+        Body::V2Json => JsonRecordFormat::V2Json,
+        Body::V2Binary => JsonRecordFormat::V2Binary,
+        Body::V2Text => JsonRecordFormat::V2Text,
     };
     let reader = Reader::new(form, Limits::default().json_depth_max, take);
     let read = match body {
@@ -69,8 +69,8 @@ pub fn records(body: Body, text: &str) -> Result<Vec<ReadRecord>, String> {
 /// Scans the bytes of a connection in chunks of `step` bytes. Returns the number (below 100) of the first request whose
 /// headers contain a bare line feed, if any, and whether the last request is incomplete.
 pub fn heads(bytes: &[u8], step: usize) -> (Option<u64>, bool) {
-    let told = Arc::new(Told::default());
-    let mut lines = Lines::new(Arc::clone(&told));
+    let told = Arc::new(HeaderScanFindings::default());
+    let mut lines = RequestHeaderScanner::new(Arc::clone(&told));
     bytes.chunks(step).for_each(|piece| lines.see(piece));
     ((1..100).find(|number| told.is_bad(*number)), told.is_open())
 }

@@ -1,12 +1,12 @@
 //! The HTTP listener. It accepts connections up to a limit, detects HTTP/1.1 or HTTP/2 from their first bytes, and
 //! closes them gracefully at shutdown.
 
-use super::connection::attributes::Connected;
-use super::connection::delivery::{Watched, Wire};
-use super::connection::lines::Told;
-use super::connection::socket::{Patience, Socket};
+use super::connection::attributes::ConnectionInfo;
+use super::connection::delivery::{DeliveryTracker, TrackedSocket};
+use super::connection::lines::HeaderScanFindings;
+use super::connection::socket::{Socket, SocketLimits};
 use super::limits::Limits;
-use super::middleware::guard::{BadHead, Lanes};
+use super::middleware::guard::{BareLineFeedMarker, ConnectionRequestLimit};
 use super::state::HttpState;
 use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;
@@ -151,7 +151,7 @@ async fn serve_one(
 
 /// Serves the requests of a connection until it closes.
 async fn serve_requests(
-    (wire, stream): (Wire, Secured<Watched>),
+    (wire, stream): (DeliveryTracker, Secured<TrackedSocket>),
     (from, caller): (SocketAddr, Caller),
     state: &HttpState,
     router: Router,
@@ -162,15 +162,16 @@ async fn serve_requests(
     let certified =
         certified.and_then(|(certificate, tls)| Identity::of_certificate(tls, certificate));
     let is_tls = stream.is_private();
-    let connected = Connected { ip: from.ip().to_canonical(), certified, is_tls };
-    let told = Arc::new(Told::default());
-    let socket = Socket::new(stream, Patience::from(limits), Arc::clone(&told));
-    let lanes = Lanes(Arc::new(Semaphore::new(limits.requests_per_connection_max)));
+    let connected = ConnectionInfo { ip: from.ip().to_canonical(), certified, is_tls };
+    let told = Arc::new(HeaderScanFindings::default());
+    let socket = Socket::new(stream, SocketLimits::from(limits), Arc::clone(&told));
+    let lanes =
+        ConnectionRequestLimit(Arc::new(Semaphore::new(limits.requests_per_connection_max)));
     let (requests, stopping) = (AtomicU64::new(0), state.stopping.clone());
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         let number = requests.fetch_add(1, Ordering::Relaxed) + 1;
         if request.version() < Version::HTTP_2 && told.is_bad(number) {
-            request.extensions_mut().insert(BadHead);
+            request.extensions_mut().insert(BareLineFeedMarker);
         }
         request.extensions_mut().insert(lanes.clone());
         request.extensions_mut().insert(caller.clone());
@@ -224,14 +225,14 @@ fn protocols(limits: &Limits) -> auto::Builder<TokioExecutor> {
 async fn secured(
     mut stream: Connection,
     state: &HttpState,
-) -> io::Result<(Wire, Secured<Watched>)> {
+) -> io::Result<(DeliveryTracker, Secured<TrackedSocket>)> {
     let is_tls = match &state.tls {
         Some(_) => begins_with_tls(&mut stream).await?,
         None => false,
     };
     match &state.tls {
         Some(tls) if is_tls => {
-            let (wire, stream) = Wire::of(stream);
+            let (wire, stream) = DeliveryTracker::of(stream);
             let handshake = tls.accept(tls.http(), stream);
             Ok((wire, tokio::time::timeout(HANDSHAKE_MAX, handshake).await??))
         }
@@ -245,7 +246,7 @@ async fn secured(
             Err(io::Error::new(io::ErrorKind::PermissionDenied, "the client does not use TLS"))
         }
         Some(_) | None => {
-            let (wire, stream) = Wire::of(stream);
+            let (wire, stream) = DeliveryTracker::of(stream);
             Ok((wire, Secured::Plain(stream)))
         }
     }

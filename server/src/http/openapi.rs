@@ -28,11 +28,11 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
         (name = "health", description = "Health probes, metrics and this API description"),
     )
 )]
-struct Base;
+struct BaseApiDoc;
 
 /// Returns the description without any routes.
 pub(super) fn base() -> OpenApi {
-    Base::openapi()
+    BaseApiDoc::openapi()
 }
 
 /// Gives every operation a unique id, and adds the standard error responses that it does not already describe.

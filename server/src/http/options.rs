@@ -12,14 +12,14 @@ use storage::MemoryPart;
 pub(super) type RegisterMetrics = Box<dyn FnOnce(&mut Registry) + Send>;
 
 /// A callback that reports the memory usage of another component of the node.
-pub(super) type TellMemory = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
+pub(super) type MemoryReporter = Box<dyn Fn() -> Vec<MemoryPart> + Send + Sync>;
 
 /// The metrics that another component of the node contributes to `/metrics`.
 pub struct OtherMetrics {
     /// Registers the component's metrics.
     pub metrics: RegisterMetrics,
     /// Reports the component's memory usage.
-    pub memory: TellMemory,
+    pub memory: MemoryReporter,
 }
 
 /// The options of the HTTP server.

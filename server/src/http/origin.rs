@@ -10,7 +10,7 @@
 //! Any client can send these headers, so they affect only the handling of that client's own request. A value that is
 //! not a valid host, scheme, port or plain path is ignored.
 
-use super::connection::attributes::Connected;
+use super::connection::attributes::ConnectionInfo;
 use super::host;
 use crate::error::Error;
 use axum::extract::FromRequestParts;
@@ -120,7 +120,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Origin {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        let is_tls = parts.extensions.get::<Connected>().is_some_and(|it| it.is_tls);
+        let is_tls = parts.extensions.get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
         Ok(Self::of(&parts.uri, &parts.headers, is_tls))
     }
 }

@@ -11,7 +11,7 @@ use axum::http::{Method, Uri};
 
 /// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum RequiredPermission {
     /// No permission and no authentication.
     Nothing,
     /// Authentication only. The handler omits resources that the user may not see, and authorizes those named in the
@@ -33,7 +33,7 @@ pub(super) enum Need {
     Copier,
 }
 
-impl Need {
+impl RequiredPermission {
     /// Returns the byte-rate quota that the request is charged to, if any.
     pub(super) fn measured(self, method: &Method) -> Option<Measured> {
         match self {
@@ -78,14 +78,14 @@ pub(super) fn not_taken(path: &Uri, method: &Method) -> Error {
 }
 
 /// Returns the permission that a method and route require, or `None` if the table has no row for them.
-pub(super) fn of(method: &Method, route: &str) -> Option<Need> {
+pub(super) fn of(method: &Method, route: &str) -> Option<RequiredPermission> {
     // HEAD and OPTIONS require the same permission as GET.
     let method = match method.as_str() {
         "HEAD" | "OPTIONS" => "GET",
         method => method,
     };
     if route.starts_with(CONSOLE) || route == "/docs" || route == "/docs/" {
-        return Some(Need::Nothing);
+        return Some(RequiredPermission::Nothing);
     }
     let row = ROWS.iter().find(|(methods, path, _)| {
         (*path == route || path.strip_suffix('*').is_some_and(|start| route.starts_with(start)))
@@ -96,93 +96,101 @@ pub(super) fn of(method: &Method, route: &str) -> Option<Need> {
 
 /// The permission table: methods, a route or a prefix ending in `*`, and the permission. The first matching row
 /// applies.
-const ROWS: &[(&str, &str, Need)] = &[
-    ("GET POST", "/", Need::Nothing),
-    ("GET", "/livez", Need::Nothing),
-    ("GET", "/readyz", Need::Nothing),
-    ("GET", "/healthz", Need::Nothing),
-    ("GET", "/status/ready", Need::Nothing),
-    ("GET", "/healthy", Need::Nothing),
-    ("GET", "/ready", Need::Nothing),
-    ("GET", "/openapi.json", Need::Nothing),
-    ("GET", "/metrics*", Need::Cluster(Describe)),
+const ROWS: &[(&str, &str, RequiredPermission)] = &[
+    ("GET POST", "/", RequiredPermission::Nothing),
+    ("GET", "/livez", RequiredPermission::Nothing),
+    ("GET", "/readyz", RequiredPermission::Nothing),
+    ("GET", "/healthz", RequiredPermission::Nothing),
+    ("GET", "/status/ready", RequiredPermission::Nothing),
+    ("GET", "/healthy", RequiredPermission::Nothing),
+    ("GET", "/ready", RequiredPermission::Nothing),
+    ("GET", "/openapi.json", RequiredPermission::Nothing),
+    ("GET", "/metrics*", RequiredPermission::Cluster(Describe)),
     // The native interface.
-    ("GET", "/v1/cluster", Need::Login),
-    ("GET", "/v1/cluster/health", Need::Cluster(Describe)),
-    ("GET", "/v1/cluster/config", Need::Cluster(DescribeConfigs)),
-    ("PATCH", "/v1/cluster/config", Need::Cluster(AlterConfigs)),
-    ("POST", "/v1/cluster/*", Need::Cluster(Alter)),
-    ("GET", "/v1/brokers", Need::Login),
-    ("GET", "/v1/brokers/*", Need::Cluster(Describe)),
-    ("PATCH DELETE", "/v1/brokers/*", Need::Cluster(Alter)),
-    ("GET", "/v1/events", Need::Cluster(Describe)),
-    ("GET", "/v1/activity", Need::Cluster(Describe)),
-    ("GET", "/v1/moves", Need::Cluster(Describe)),
-    ("POST DELETE", "/v1/moves", Need::Cluster(Alter)),
-    ("GET", "/v1/users", Need::Cluster(Describe)),
-    ("PUT DELETE", "/v1/users/{user}", Need::Cluster(Alter)),
-    ("POST DELETE", "/v1/users/{user}/tokens*", Need::Cluster(Alter)),
-    ("GET", "/v1/acls", Need::Cluster(Describe)),
-    ("GET", "/v1/acls/check", Need::Cluster(Describe)),
-    ("POST", "/v1/acls", Need::Cluster(Alter)),
-    ("GET", "/v1/quotas", Need::Cluster(DescribeConfigs)),
-    ("PUT", "/v1/quotas", Need::Cluster(AlterConfigs)),
-    ("POST", "/v1/producers", Need::Producer),
-    ("GET", "/v1/credentials", Need::Cluster(Alter)),
-    ("PUT", "/v1/credentials/{user}", Need::Cluster(Alter)),
-    ("GET", "/v1/inventory", Need::Login),
-    ("GET PUT", "/v1/offsets", Need::Login),
-    ("GET", "/v1/mirrors", Need::Login),
-    ("POST", "/v1/mirrors/promote", Need::Login),
-    ("PUT DELETE", "/v1/copy-sessions/{session}", Need::Copier),
-    ("PUT", "/v1/topics/{topic}/origin", Need::Topic(Alter)),
-    ("PATCH", "/v1/topics/{topic}/origin", Need::Copy),
-    ("GET", "/v1/topics", Need::Login),
-    ("PUT", "/v1/topics/{topic}", Need::NewTopic),
-    ("GET", "/v1/topics/{topic}", Need::Topic(Describe)),
-    ("PATCH", "/v1/topics/{topic}", Need::Topic(Alter)),
-    ("DELETE", "/v1/topics/{topic}", Need::Topic(Delete)),
-    ("GET", "/v1/topics/{topic}/config", Need::Topic(DescribeConfigs)),
-    ("PATCH", "/v1/topics/{topic}/config", Need::Topic(AlterConfigs)),
-    ("GET", "/v1/topics/{topic}/partitions/{partition}", Need::Topic(Describe)),
-    ("POST", "/v1/topics/{topic}/partitions/{partition}/trim", Need::Topic(Delete)),
-    ("POST", "/v1/topics/{topic}/partitions/{partition}/copy", Need::Copy),
-    ("GET", "/v1/topics/*", Need::Topic(Read)),
-    ("POST", "/v1/topics/*", Need::Topic(Write)),
-    ("GET", "/v1/groups", Need::Login),
-    ("GET", "/v1/groups/{group}/records", Need::Group(Read)),
-    ("GET", "/v1/groups/{group}/members/{member}/records", Need::Group(Read)),
-    ("GET", "/v1/groups/*", Need::Group(Describe)),
-    ("DELETE", "/v1/groups/{group}", Need::Group(Delete)),
-    ("DELETE", "/v1/groups/{group}/offsets", Need::Group(Delete)),
-    ("POST PUT PATCH DELETE", "/v1/groups/*", Need::Group(Read)),
+    ("GET", "/v1/cluster", RequiredPermission::Login),
+    ("GET", "/v1/cluster/health", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/cluster/config", RequiredPermission::Cluster(DescribeConfigs)),
+    ("PATCH", "/v1/cluster/config", RequiredPermission::Cluster(AlterConfigs)),
+    ("POST", "/v1/cluster/*", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/brokers", RequiredPermission::Login),
+    ("GET", "/v1/brokers/*", RequiredPermission::Cluster(Describe)),
+    ("PATCH DELETE", "/v1/brokers/*", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/events", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/activity", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/moves", RequiredPermission::Cluster(Describe)),
+    ("POST DELETE", "/v1/moves", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/users", RequiredPermission::Cluster(Describe)),
+    ("PUT DELETE", "/v1/users/{user}", RequiredPermission::Cluster(Alter)),
+    ("POST DELETE", "/v1/users/{user}/tokens*", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/acls", RequiredPermission::Cluster(Describe)),
+    ("GET", "/v1/acls/check", RequiredPermission::Cluster(Describe)),
+    ("POST", "/v1/acls", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/quotas", RequiredPermission::Cluster(DescribeConfigs)),
+    ("PUT", "/v1/quotas", RequiredPermission::Cluster(AlterConfigs)),
+    ("POST", "/v1/producers", RequiredPermission::Producer),
+    ("GET", "/v1/credentials", RequiredPermission::Cluster(Alter)),
+    ("PUT", "/v1/credentials/{user}", RequiredPermission::Cluster(Alter)),
+    ("GET", "/v1/inventory", RequiredPermission::Login),
+    ("GET PUT", "/v1/offsets", RequiredPermission::Login),
+    ("GET", "/v1/mirrors", RequiredPermission::Login),
+    ("POST", "/v1/mirrors/promote", RequiredPermission::Login),
+    ("PUT DELETE", "/v1/copy-sessions/{session}", RequiredPermission::Copier),
+    ("PUT", "/v1/topics/{topic}/origin", RequiredPermission::Topic(Alter)),
+    ("PATCH", "/v1/topics/{topic}/origin", RequiredPermission::Copy),
+    ("GET", "/v1/topics", RequiredPermission::Login),
+    ("PUT", "/v1/topics/{topic}", RequiredPermission::NewTopic),
+    ("GET", "/v1/topics/{topic}", RequiredPermission::Topic(Describe)),
+    ("PATCH", "/v1/topics/{topic}", RequiredPermission::Topic(Alter)),
+    ("DELETE", "/v1/topics/{topic}", RequiredPermission::Topic(Delete)),
+    ("GET", "/v1/topics/{topic}/config", RequiredPermission::Topic(DescribeConfigs)),
+    ("PATCH", "/v1/topics/{topic}/config", RequiredPermission::Topic(AlterConfigs)),
+    ("GET", "/v1/topics/{topic}/partitions/{partition}", RequiredPermission::Topic(Describe)),
+    ("POST", "/v1/topics/{topic}/partitions/{partition}/trim", RequiredPermission::Topic(Delete)),
+    ("POST", "/v1/topics/{topic}/partitions/{partition}/copy", RequiredPermission::Copy),
+    ("GET", "/v1/topics/*", RequiredPermission::Topic(Read)),
+    ("POST", "/v1/topics/*", RequiredPermission::Topic(Write)),
+    ("GET", "/v1/groups", RequiredPermission::Login),
+    ("GET", "/v1/groups/{group}/records", RequiredPermission::Group(Read)),
+    ("GET", "/v1/groups/{group}/members/{member}/records", RequiredPermission::Group(Read)),
+    ("GET", "/v1/groups/*", RequiredPermission::Group(Describe)),
+    ("DELETE", "/v1/groups/{group}", RequiredPermission::Group(Delete)),
+    ("DELETE", "/v1/groups/{group}/offsets", RequiredPermission::Group(Delete)),
+    ("POST PUT PATCH DELETE", "/v1/groups/*", RequiredPermission::Group(Read)),
     // REST Proxy v2.
-    ("GET", "/brokers", Need::Login),
-    ("GET", "/topics", Need::Login),
-    ("GET", "/topics/{topic}/partitions/{partition}/records", Need::Topic(Read)),
-    ("GET", "/topics/*", Need::Topic(Describe)),
-    ("POST", "/topics/*", Need::Topic(Write)),
-    ("GET POST DELETE", "/consumers/*", Need::Group(Read)),
+    ("GET", "/brokers", RequiredPermission::Login),
+    ("GET", "/topics", RequiredPermission::Login),
+    ("GET", "/topics/{topic}/partitions/{partition}/records", RequiredPermission::Topic(Read)),
+    ("GET", "/topics/*", RequiredPermission::Topic(Describe)),
+    ("POST", "/topics/*", RequiredPermission::Topic(Write)),
+    ("GET POST DELETE", "/consumers/*", RequiredPermission::Group(Read)),
     // REST Proxy v3.
-    ("GET", "/v3/clusters", Need::Login),
-    ("GET", "/v3/clusters/{cluster}", Need::Login),
-    ("GET", "/v3/clusters/{cluster}/brokers*", Need::Login),
-    ("GET", "/v3/clusters/{cluster}/acls", Need::Cluster(Describe)),
-    ("POST DELETE", "/v3/clusters/{cluster}/acls*", Need::Cluster(Alter)),
-    ("GET POST", "/v3/clusters/{cluster}/topics", Need::Login),
-    ("GET", "/v3/clusters/{cluster}/topics/-/partitions/-/reassignment", Need::Cluster(Describe)),
-    ("GET", "/v3/clusters/{cluster}/topics/{topic}/configs*", Need::Topic(DescribeConfigs)),
+    ("GET", "/v3/clusters", RequiredPermission::Login),
+    ("GET", "/v3/clusters/{cluster}", RequiredPermission::Login),
+    ("GET", "/v3/clusters/{cluster}/brokers*", RequiredPermission::Login),
+    ("GET", "/v3/clusters/{cluster}/acls", RequiredPermission::Cluster(Describe)),
+    ("POST DELETE", "/v3/clusters/{cluster}/acls*", RequiredPermission::Cluster(Alter)),
+    ("GET POST", "/v3/clusters/{cluster}/topics", RequiredPermission::Login),
+    (
+        "GET",
+        "/v3/clusters/{cluster}/topics/-/partitions/-/reassignment",
+        RequiredPermission::Cluster(Describe),
+    ),
+    (
+        "GET",
+        "/v3/clusters/{cluster}/topics/{topic}/configs*",
+        RequiredPermission::Topic(DescribeConfigs),
+    ),
     (
         "POST PUT DELETE",
         "/v3/clusters/{cluster}/topics/{topic}/configs*",
-        Need::Topic(AlterConfigs),
+        RequiredPermission::Topic(AlterConfigs),
     ),
-    ("POST", "/v3/clusters/{cluster}/topics/{topic}/records*", Need::Topic(Write)),
-    ("PATCH", "/v3/clusters/{cluster}/topics/{topic}", Need::Topic(Alter)),
-    ("DELETE", "/v3/clusters/{cluster}/topics/{topic}", Need::Topic(Delete)),
-    ("GET", "/v3/clusters/{cluster}/topics/{topic}*", Need::Topic(Describe)),
-    ("GET", "/v3/clusters/{cluster}/consumer-groups", Need::Login),
-    ("GET", "/v3/clusters/{cluster}/consumer-groups/*", Need::Group(Describe)),
+    ("POST", "/v3/clusters/{cluster}/topics/{topic}/records*", RequiredPermission::Topic(Write)),
+    ("PATCH", "/v3/clusters/{cluster}/topics/{topic}", RequiredPermission::Topic(Alter)),
+    ("DELETE", "/v3/clusters/{cluster}/topics/{topic}", RequiredPermission::Topic(Delete)),
+    ("GET", "/v3/clusters/{cluster}/topics/{topic}*", RequiredPermission::Topic(Describe)),
+    ("GET", "/v3/clusters/{cluster}/consumer-groups", RequiredPermission::Login),
+    ("GET", "/v3/clusters/{cluster}/consumer-groups/*", RequiredPermission::Group(Describe)),
 ];
 
 #[cfg(test)]
@@ -196,15 +204,17 @@ mod tests {
         for (methods, route, need) in ROWS {
             let verb = |operation: &Operation| format!("{operation:?}");
             let need = match need {
-                Need::Nothing => "nothing".to_owned(),
-                Need::Login => "a login; shows what the user may describe".to_owned(),
-                Need::Topic(operation) => format!("{} on the topic", verb(operation)),
-                Need::Copy => "Alter on the topic".to_owned(),
-                Need::NewTopic => "Create on the topic or on the cluster".to_owned(),
-                Need::Group(operation) => format!("{} on the group", verb(operation)),
-                Need::Cluster(operation) => format!("{} on the cluster", verb(operation)),
-                Need::Producer => "Write on some topic".to_owned(),
-                Need::Copier => "Alter on some topic".to_owned(),
+                RequiredPermission::Nothing => "nothing".to_owned(),
+                RequiredPermission::Login => "a login; shows what the user may describe".to_owned(),
+                RequiredPermission::Topic(operation) => format!("{} on the topic", verb(operation)),
+                RequiredPermission::Copy => "Alter on the topic".to_owned(),
+                RequiredPermission::NewTopic => "Create on the topic or on the cluster".to_owned(),
+                RequiredPermission::Group(operation) => format!("{} on the group", verb(operation)),
+                RequiredPermission::Cluster(operation) => {
+                    format!("{} on the cluster", verb(operation))
+                }
+                RequiredPermission::Producer => "Write on some topic".to_owned(),
+                RequiredPermission::Copier => "Alter on some topic".to_owned(),
             };
             writeln!(text, "| {} `{route}` | {need} |", methods.replace(' ', ", ")).unwrap();
         }
@@ -237,7 +247,7 @@ mod tests {
         assert_eq!(of(&Method::GET, "/v2/secrets"), None);
         assert_eq!(of(&Method::DELETE, "/v1/topics"), None);
         let records = "/v1/topics/{topic}/records";
-        assert_eq!(of(&Method::HEAD, records), Some(Need::Topic(Operation::Read)));
-        assert_eq!(of(&Method::POST, records), Some(Need::Topic(Operation::Write)));
+        assert_eq!(of(&Method::HEAD, records), Some(RequiredPermission::Topic(Operation::Read)));
+        assert_eq!(of(&Method::POST, records), Some(RequiredPermission::Topic(Operation::Write)));
     }
 }

@@ -107,7 +107,7 @@ impl IntoResponse for Error {
 }
 
 /// The properties of a request that determine how its error response is rendered.
-pub(super) struct Asked {
+pub(super) struct ErrorRenderContext {
     method: Method,
     version: Version,
     error_type: &'static str,
@@ -115,7 +115,7 @@ pub(super) struct Asked {
     pub(super) id: HeaderValue,
 }
 
-impl Asked {
+impl ErrorRenderContext {
     /// Extracts the properties from a request.
     pub(super) fn of(method: &Method, version: Version, headers: &HeaderMap) -> Self {
         Self {
@@ -246,7 +246,7 @@ mod tests {
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         headers.insert(REQUEST_ID, HeaderValue::from_static("r1"));
         let mut response = error.into_response();
-        Asked::of(&method, Version::HTTP_11, &headers).render(&mut response);
+        ErrorRenderContext::of(&method, Version::HTTP_11, &headers).render(&mut response);
         let (parts, body) = response.into_parts();
         let body = axum::body::to_bytes(body, 10_000).await.unwrap();
         (parts.headers, String::from_utf8(body.to_vec()).unwrap())

@@ -8,8 +8,8 @@ use super::options::HttpOptions;
 use super::streaming::pace::StreamPace;
 use super::streaming::shared_chunks::SharedChunks;
 use crate::broker::{Broker, LogEnds, LoginPolicy};
-use crate::callers::Inflations;
-use crate::callers::{Budget, Place, Places, Purse};
+use crate::callers::DecompressionLimiter;
+use crate::callers::{Budget, ConcurrencyLimit, ConcurrencyPermit, MemoryPool};
 use crate::callers::{Caller, Callers};
 use crate::error::{Error, ErrorKind};
 use crate::security::Tls;
@@ -61,14 +61,14 @@ pub(super) struct Inner {
     /// The rate limiter for the chunks of follow streams.
     pub(super) stream_pace: StreamPace,
     pub(super) shared_chunks: SharedChunks,
-    requests: Places,
-    reads: Places,
+    requests: ConcurrencyLimit,
+    reads: ConcurrencyLimit,
     bodies: Budget,
     answers: Budget,
 }
 
 /// An extractor for the memory budget of a request's response.
-pub(super) struct Answers(pub(super) Budget);
+pub(super) struct ResponseBudget(pub(super) Budget);
 
 impl Deref for HttpState {
     type Target = Inner;
@@ -85,16 +85,17 @@ impl HttpState {
         stopping: CancellationToken,
         openapi: bytes::Bytes,
     ) -> Self {
-        let turns = Inflations::new(limits.inflations_max, limits.inflation_wait_max);
+        let turns = DecompressionLimiter::new(limits.inflations_max, limits.inflation_wait_max);
         let turns = Arc::new(turns);
-        let budget = |most, what| Budget::new(vec![Purse::new(most, what)], Arc::clone(&turns));
-        let follows = Places::new(limits.follows_max, "streams that follow a log");
+        let budget =
+            |most, what| Budget::new(vec![MemoryPool::new(most, what)], Arc::clone(&turns));
+        let follows = ConcurrencyLimit::new(limits.follows_max, "streams that follow a log");
         let bodies = budget(limits.bodies_bytes_max, "the bytes of request bodies");
         let answers = budget(limits.answers_bytes_max, "the bytes of responses");
         let metrics = HttpMetrics::new(&broker, &bodies, &answers, other_metrics, tls.clone());
         Self(Arc::new(Inner {
-            requests: Places::new(limits.requests_max, "requests in flight"),
-            reads: Places::new(limits.reads_max, "read requests in flight"),
+            requests: ConcurrencyLimit::new(limits.requests_max, "requests in flight"),
+            reads: ConcurrencyLimit::new(limits.reads_max, "read requests in flight"),
             bodies,
             answers: answers.with_follows(&follows),
             stream_pace: StreamPace::new(),
@@ -114,12 +115,12 @@ impl HttpState {
 
     /// Acquires a permit for a request in flight. Reads and heartbeats, which may long-poll, have a separate pool so
     /// that they cannot starve other requests. Each client address may use only part of a pool.
-    pub(super) fn admit(&self, request: &Request) -> Result<Place, Error> {
+    pub(super) fn admit(&self, request: &Request) -> Result<ConcurrencyPermit, Error> {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD)
             || request.uri().path().ends_with("/heartbeat");
         let of_all = if reads { &self.reads } else { &self.requests };
         let of_address = request.extensions().get::<Caller>().map(|caller| caller.seats(reads));
-        Place::take(of_address.into_iter().chain([of_all]))
+        ConcurrencyPermit::take(of_address.into_iter().chain([of_all]))
     }
 
     /// Returns the memory budget for a request's body.
@@ -206,7 +207,7 @@ impl HttpState {
     }
 }
 
-impl FromRequestParts<HttpState> for Answers {
+impl FromRequestParts<HttpState> for ResponseBudget {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {

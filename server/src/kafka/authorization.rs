@@ -1,6 +1,6 @@
 //! Authorization checks. A client without permission gets the same error whether or not the resource exists.
 
-use super::lookup::{self, Named};
+use super::lookup::{self, ResolvedTopic};
 use super::state::Client;
 use crate::broker::LoginPolicy;
 use crate::coordinator::GroupName;
@@ -65,7 +65,7 @@ impl Client {
         image: &Image,
         (name, id): (&str, Uuid),
         operation: Operation,
-    ) -> Result<Named, ErrorCode> {
+    ) -> Result<ResolvedTopic, ErrorCode> {
         let refused = Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         let is_by_name = id.is_nil() && !name.is_empty();
         if is_by_name && !self.may_topic(name, operation) {

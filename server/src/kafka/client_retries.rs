@@ -46,7 +46,7 @@ const COORDINATOR_CHANGE: &[ErrorCode] = &[LOADING, NO_COORDINATOR, NOT_COORDINA
 
 /// The function of [`errors`] that an API's handler uses.
 #[derive(Debug, Clone, Copy)]
-enum Mapping {
+enum ErrorCodeMapper {
     Produce,
     Partition,
     AutoCreation,
@@ -58,106 +58,106 @@ enum Mapping {
 
 /// APIs that the clients handle alike. `None` means that the client never retries these APIs by error code, whatever the
 /// broker returns, or does not send them.
-struct Row {
+struct ApiRetryRow {
     apis: &'static [&'static str],
-    mapping: Mapping,
+    mapping: ErrorCodeMapper,
     java: Option<&'static [ErrorCode]>,
     librdkafka: Option<&'static [ErrorCode]>,
     franz_go: Option<&'static [ErrorCode]>,
 }
 
 #[rustfmt::skip]
-const TABLE: &[Row] = &[
-    Row {
+const TABLE: &[ApiRetryRow] = &[
+    ApiRetryRow {
         apis: &["Produce"],
-        mapping: Mapping::Produce,
+        mapping: ErrorCodeMapper::Produce,
         java: Some(JAVA_RETRIABLE),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["Fetch"],
-        mapping: Mapping::Partition,
+        mapping: ErrorCodeMapper::Partition,
         // Any other code makes `poll` throw `IllegalStateException`.
         java: Some(&[UNKNOWN_TOPIC, NOT_LEADER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
         librdkafka: Some(&[UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, NO_BROKER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["ListOffsets", "OffsetForLeaderEpoch"],
-        mapping: Mapping::Partition,
+        mapping: ErrorCodeMapper::Partition,
         java: Some(JAVA_RETRIABLE),
         librdkafka: Some(&[NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, STORAGE, FENCED_EPOCH, UNKNOWN_EPOCH]),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["DeleteRecords", "DescribeProducers", "DescribeTopicPartitions"],
-        mapping: Mapping::Partition,
+        mapping: ErrorCodeMapper::Partition,
         java: Some(JAVA_RETRIABLE),
         librdkafka: None,
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["Metadata"],
-        mapping: Mapping::AutoCreation,
+        mapping: ErrorCodeMapper::AutoCreation,
         java: Some(&[UNKNOWN_TOPIC, NO_LEADER, NOT_LEADER, STORAGE]),
         librdkafka: Some(&[NO_LEADER, NOT_LEADER, TIMED_OUT, NO_BROKER, STORAGE]),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["InitProducerId"],
-        mapping: Mapping::Coordinator,
+        mapping: ErrorCodeMapper::Coordinator,
         java: Some(JAVA_RETRIABLE),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["FindCoordinator"],
-        mapping: Mapping::Coordinator,
+        mapping: ErrorCodeMapper::Coordinator,
         // The consumer retries more codes than the admin client, which retries these.
         java: Some(&[LOADING, NO_COORDINATOR]),
         librdkafka: Some(&[TIMED_OUT, LOADING, NO_COORDINATOR]),
         franz_go: Some(FRANZ_RETRIABLE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["JoinGroup", "ConsumerGroupHeartbeat", "LeaveGroup"],
-        mapping: Mapping::Group,
+        mapping: ErrorCodeMapper::Group,
         java: Some(COORDINATOR_CHANGE),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
         franz_go: Some(COORDINATOR_CHANGE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["SyncGroup", "Heartbeat"],
-        mapping: Mapping::Group,
+        mapping: ErrorCodeMapper::Group,
         // Even `COORDINATOR_LOAD_IN_PROGRESS` is fatal here.
         java: Some(&[NO_COORDINATOR, NOT_COORDINATOR]),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
         franz_go: Some(COORDINATOR_CHANGE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["OffsetCommit"],
-        mapping: Mapping::Group,
+        mapping: ErrorCodeMapper::Group,
         java: Some(&[UNKNOWN_TOPIC, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR]),
         librdkafka: Some(&[UNKNOWN_TOPIC, TIMED_OUT, LOADING, NO_COORDINATOR, NOT_COORDINATOR]),
         franz_go: Some(COORDINATOR_CHANGE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["OffsetFetch"],
-        mapping: Mapping::Group,
+        mapping: ErrorCodeMapper::Group,
         java: Some(JAVA_RETRIABLE),
         librdkafka: Some(LIBRDKAFKA_DEFAULT),
         franz_go: Some(COORDINATOR_CHANGE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["DescribeGroups", "ConsumerGroupDescribe", "DeleteGroups", "OffsetDelete"],
-        mapping: Mapping::Group,
+        mapping: ErrorCodeMapper::Group,
         java: Some(COORDINATOR_CHANGE),
         librdkafka: None,
         franz_go: Some(COORDINATOR_CHANGE),
     },
-    Row {
+    ApiRetryRow {
         apis: &["ListGroups"],
-        mapping: Mapping::Coordinator,
+        mapping: ErrorCodeMapper::Coordinator,
         java: Some(&[LOADING, NO_COORDINATOR]),
         librdkafka: None,
         franz_go: None,
@@ -187,23 +187,23 @@ fn temporary_errors() -> impl Iterator<Item = Error> {
 }
 
 /// Returns each temporary condition with the code that `mapping` gives it.
-fn temporary_codes(mapping: Mapping) -> Vec<(String, ErrorCode)> {
+fn temporary_codes(mapping: ErrorCodeMapper) -> Vec<(String, ErrorCode)> {
     // A replica that has stopped is replaced or repaired, so clients have to keep trying.
     let stopped = Error::new(ErrorKind::PartitionBroken, "stopped");
-    let stopped = (!matches!(mapping, Mapping::AutoCreation)).then_some(stopped);
+    let stopped = (!matches!(mapping, ErrorCodeMapper::AutoCreation)).then_some(stopped);
     let code = |error: Error| match mapping {
-        Mapping::Produce => errors::of_produce(&error.into()),
-        Mapping::Partition => errors::not_served(&error.into()),
-        Mapping::AutoCreation => errors::of_auto_creation(&error),
-        Mapping::Group => errors::of_group(&ClassicError::Failed(error)),
-        Mapping::Coordinator => errors::of_coordinator(&error),
+        ErrorCodeMapper::Produce => errors::of_produce(&error.into()),
+        ErrorCodeMapper::Partition => errors::not_served(&error.into()),
+        ErrorCodeMapper::AutoCreation => errors::of_auto_creation(&error),
+        ErrorCodeMapper::Group => errors::of_group(&ClassicError::Failed(error)),
+        ErrorCodeMapper::Coordinator => errors::of_coordinator(&error),
     };
     let not_leader = NotServed::NotLeader { leader: None, address: None };
     let moved = match mapping {
-        Mapping::Produce => Some(errors::of_produce(&not_leader)),
-        Mapping::Partition => Some(errors::not_served(&not_leader)),
-        Mapping::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
-        Mapping::AutoCreation | Mapping::Coordinator => None,
+        ErrorCodeMapper::Produce => Some(errors::of_produce(&not_leader)),
+        ErrorCodeMapper::Partition => Some(errors::not_served(&not_leader)),
+        ErrorCodeMapper::Group => Some(errors::of_group(&ClassicError::NotCoordinator)),
+        ErrorCodeMapper::AutoCreation | ErrorCodeMapper::Coordinator => None,
     };
     let errors = temporary_errors().chain(stopped);
     let codes = errors.map(|error| (format!("{:?}", error.kind), code(error)));

@@ -5,7 +5,7 @@ use std::io;
 
 /// The reason for closing a connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Closed {
+pub(super) enum CloseReason {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("a request of {length} bytes is outside the limit of {most} bytes")]

@@ -4,12 +4,12 @@ use super::api::{
     acls, cluster, config_resources, configs, fetch, groups, metadata, offsets, produce, quotas,
     reassignments, sasl, topics, versions,
 };
-use super::close_reason::Closed;
-use super::connection::output::Pieces;
+use super::close_reason::CloseReason;
+use super::connection::output::ResponseBuffers;
 use super::frames::Frame;
-use super::measure::Measured;
+use super::measure::RequestTiming;
 use super::state::Client;
-use crate::callers::{Share, timed};
+use crate::callers::{MemoryReservation, timed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::kafka::{self as api, ApiRow, Request, RequestHeader, encode, find_api};
@@ -26,16 +26,16 @@ const RETRY_EVERY: Duration = Duration::from_millis(20);
 
 /// An encoded response. It is empty if the client expects none.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct EncodedResponse {
     bytes: Vec<Bytes>,
     /// The memory reservation, held until the response is written.
-    share: Option<Share>,
+    share: Option<MemoryReservation>,
     /// The request's timing, which is completed when the response is written.
-    request: Option<Measured>,
+    request: Option<RequestTiming>,
 }
 
-impl Answer {
-    pub(super) fn write(self, to: &mut Pieces) {
+impl EncodedResponse {
+    pub(super) fn write(self, to: &mut ResponseBuffers) {
         to.extend(self.bytes, self.share);
         to.answers(self.request);
     }
@@ -43,7 +43,7 @@ impl Answer {
 
 /// Decodes a request header and rejects unsupported APIs and versions. `ApiVersions` is accepted in any version,
 /// because its response lists the supported ones.
-pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Closed> {
+pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), CloseReason> {
     let (header, body) = RequestHeader::decode(frame.clone())?;
     let is_served = find_api(header.key).is_some_and(|api| {
         versions::SERVED.contains(&api.key) && (api.min..=api.max).contains(&header.version)
@@ -51,11 +51,11 @@ pub(super) fn read_header(frame: &Bytes) -> Result<(RequestHeader, Bytes), Close
     if is_served || header.key == api::api_versions::Request::KEY {
         return Ok((header, body));
     }
-    Err(Closed::Unserved { key: header.key, version: header.version })
+    Err(CloseReason::Unserved { key: header.key, version: header.version })
 }
 
 /// The future of a request handler, which resolves to the response body.
-type Handling<'a> = BoxFuture<'a, Result<Vec<Bytes>, Closed>>;
+type HandlerFuture<'a> = BoxFuture<'a, Result<Vec<Bytes>, CloseReason>>;
 
 /// Dispatches to handlers that take the client, the version and the request. Handler time counts against the client's
 /// quota, except for the `uncounted` APIs, whose responses have no throttle time. Each handler is boxed separately
@@ -75,7 +75,7 @@ macro_rules! handlers {
                 response.throttle_time_ms = response.throttle_time_ms.max($client.charge_time(busy));
                 Ok(encode(&response, $version, $version >= api::$api::Request::FLEXIBLE))
             }), )*
-            key => Box::pin(ready(Err(Closed::Unserved { key, version: $version }))),
+            key => Box::pin(ready(Err(CloseReason::Unserved { key, version: $version }))),
         }
     };
 }
@@ -85,29 +85,29 @@ pub(super) async fn answer(
     client: &Client,
     header: RequestHeader,
     (body, frame): (Bytes, Frame),
-    order: produce::Order,
-) -> Result<Answer, Closed> {
-    let stages = Measured::begin(client, &frame);
+    order: produce::ProduceOrdering,
+) -> Result<EncodedResponse, CloseReason> {
+    let stages = RequestTiming::begin(client, &frame);
     let name = find_api(header.key).map_or("unknown", |api: &ApiRow| api.name);
     let number = header.correlation_id;
     client.answering.store(header.key, Ordering::Relaxed);
     let answer = stages.follow(respond(client, (header, name), body, order)).await?;
-    Ok(Answer { request: Some(Measured::answered(stages, name, number)), ..answer })
+    Ok(EncodedResponse { request: Some(RequestTiming::answered(stages, name, number)), ..answer })
 }
 
 async fn respond(
     client: &Client,
     (header, name): (RequestHeader, &'static str),
     body: Bytes,
-    order: produce::Order,
-) -> Result<Answer, Closed> {
+    order: produce::ProduceOrdering,
+) -> Result<EncodedResponse, CloseReason> {
     client.until_heard().await;
     let (began, received) = (Instant::now(), body.len());
     client.id_said.get_or_init(|| header.client_id.clone().unwrap_or_default());
     let response = match header.key {
         api::produce::Request::KEY => match produced(client, header.version, body, order).await? {
             Some(response) => response,
-            None => return Ok(Answer::default()),
+            None => return Ok(EncodedResponse::default()),
         },
         api::api_versions::Request::KEY => versions::versions(client, &header, body)?,
         key => handle(client, key, header.version, body).await?,
@@ -119,11 +119,11 @@ async fn respond(
     let sent = framed.iter().map(Bytes::len).sum();
     client.state.metrics.answered(name, received, sent, began.elapsed());
     let share = budgeted(client, sent).await?;
-    Ok(Answer { bytes: framed, share: Some(share), request: None })
+    Ok(EncodedResponse { bytes: framed, share: Some(share), request: None })
 }
 
 /// Returns the handler future for any request except `Produce` and `ApiVersions`.
-fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> Handling<'_> {
+fn handle(client: &Client, key: i16, version: i16, body: Bytes) -> HandlerFuture<'_> {
     handlers! { client, key, version, body;
         uncounted {
             sasl_handshake => sasl::handshake,
@@ -180,8 +180,8 @@ async fn produced(
     client: &Client,
     version: i16,
     body: Bytes,
-    order: produce::Order,
-) -> Result<Option<Vec<Bytes>>, Closed> {
+    order: produce::ProduceOrdering,
+) -> Result<Option<Vec<Bytes>>, CloseReason> {
     let request = api::produce::Request::decode(body, version)?;
     let (produced, busy) = timed(produce::produce(client, version, request, order)).await;
     let throttle_time_ms = client.charge_time(busy);
@@ -191,12 +191,12 @@ async fn produced(
 }
 
 /// Waits until a response of `bytes` bytes fits into the client's memory budget.
-async fn budgeted(client: &Client, bytes: usize) -> Result<Share, Closed> {
+async fn budgeted(client: &Client, bytes: usize) -> Result<MemoryReservation, CloseReason> {
     let mut share = client.answers().share();
     let until = Instant::now() + BUDGET_PATIENCE;
     while share.cover(bytes).is_err() {
         if Instant::now() >= until {
-            return Err(Closed::Busy);
+            return Err(CloseReason::Busy);
         }
         sleep(RETRY_EVERY).await;
     }

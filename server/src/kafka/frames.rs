@@ -1,8 +1,8 @@
 //! Request framing: a four-byte length prefix followed by the request. Memory is reserved as bytes arrive, not for the
 //! announced length.
 
-use super::close_reason::Closed;
-use crate::callers::{Budget, Share};
+use super::close_reason::CloseReason;
+use crate::callers::{Budget, MemoryReservation};
 use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -31,15 +31,15 @@ pub(super) struct Frame {
     /// The time at which the request was complete.
     pub(super) came: Instant,
     /// The memory reservation, released when the frame is dropped.
-    _share: Share,
+    _share: MemoryReservation,
 }
 
 /// Reads the request frames of one connection.
-pub(super) struct Frames<R> {
+pub(super) struct RequestFrameReader<R> {
     stream: R,
     buffer: BytesMut,
     budget: Budget,
-    share: Share,
+    share: MemoryReservation,
     bytes_max: usize,
     /// The time at which bytes last arrived.
     heard: Instant,
@@ -47,7 +47,7 @@ pub(super) struct Frames<R> {
     began: Instant,
 }
 
-impl<R: AsyncRead + Unpin> Frames<R> {
+impl<R: AsyncRead + Unpin> RequestFrameReader<R> {
     pub(super) fn new(stream: R, budget: Budget, bytes_max: usize) -> Self {
         let share = budget.share();
         let buffer = BytesMut::new();
@@ -57,7 +57,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
     /// Returns the next request, or `None` once the client has closed its side or the idle timeout has elapsed. This
     /// method is cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Frame>, Closed> {
+    pub(super) async fn next(&mut self) -> Result<Option<Frame>, CloseReason> {
         loop {
             let length = self.length()?;
             if let Some(length) = length
@@ -72,7 +72,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             let until = self.heard + pause;
             if self.share.cover(self.buffer.len() + step).is_err() {
                 if Instant::now() >= until {
-                    return Err(Closed::Busy);
+                    return Err(CloseReason::Busy);
                 }
                 sleep(RETRY_EVERY).await;
                 continue;
@@ -83,24 +83,24 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             let is_first = self.buffer.is_empty();
             match timeout_at(until, self.stream.read_buf(&mut self.buffer)).await {
                 Ok(Ok(0)) if self.buffer.is_empty() => return Ok(None),
-                Ok(Ok(0)) => return Err(Closed::Short),
+                Ok(Ok(0)) => return Err(CloseReason::Short),
                 Ok(Ok(_)) => {
                     self.heard = Instant::now();
                     self.began = if is_first { self.heard } else { self.began };
                 }
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_elapsed) if self.buffer.is_empty() => return Ok(None),
-                Err(_elapsed) => return Err(Closed::Slow),
+                Err(_elapsed) => return Err(CloseReason::Slow),
             }
         }
     }
 
     /// Returns the length of the current request once its prefix has arrived.
-    fn length(&self) -> Result<Option<usize>, Closed> {
+    fn length(&self) -> Result<Option<usize>, CloseReason> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = i32::from_be_bytes(*length);
         let bytes = usize::try_from(length).ok().filter(|length| *length <= self.bytes_max);
-        bytes.map(Some).ok_or(Closed::Length { length, most: self.bytes_max })
+        bytes.map(Some).ok_or(CloseReason::Length { length, most: self.bytes_max })
     }
 
     fn take(&mut self, length: usize) -> Frame {
@@ -125,15 +125,15 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::callers::{Inflations, Purse};
+    use crate::callers::{DecompressionLimiter, MemoryPool};
     use std::sync::Arc;
 
     const MOST: usize = 1 << 20;
 
-    fn frames(bytes: Vec<u8>) -> Frames<std::io::Cursor<Vec<u8>>> {
-        let turns = Arc::new(Inflations::new(1, Duration::ZERO));
-        let budget = Budget::new(vec![Purse::new(2 * MOST, "a test")], turns);
-        Frames::new(std::io::Cursor::new(bytes), budget, MOST)
+    fn frames(bytes: Vec<u8>) -> RequestFrameReader<std::io::Cursor<Vec<u8>>> {
+        let turns = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
+        let budget = Budget::new(vec![MemoryPool::new(2 * MOST, "a test")], turns);
+        RequestFrameReader::new(std::io::Cursor::new(bytes), budget, MOST)
     }
 
     #[tokio::test]
@@ -157,8 +157,8 @@ mod tests {
     async fn what_cannot_be_a_request_is_refused_at_once() {
         for wrong in [&b"GET / HTTP/1.1\r\n"[..], &[0xff; 4], &[0x7f, 0xff, 0xff, 0xff]] {
             let refused = frames(wrong.to_vec()).next().await.unwrap_err();
-            assert!(matches!(refused, Closed::Length { .. }), "{refused}");
+            assert!(matches!(refused, CloseReason::Length { .. }), "{refused}");
         }
-        assert!(matches!(frames(vec![0, 0, 0, 9, 1]).next().await, Err(Closed::Short)));
+        assert!(matches!(frames(vec![0, 0, 0, 9, 1]).next().await, Err(CloseReason::Short)));
     }
 }

@@ -13,13 +13,13 @@ pub(super) struct Login(Mutex<State>);
 struct State {
     /// The identity established by SASL or by a client certificate.
     identity: Option<Identity>,
-    step: Step,
+    step: SaslStep,
     is_unframed: bool,
 }
 
 /// The current step of a SASL exchange.
 #[derive(Debug, Default)]
-pub(super) enum Step {
+pub(super) enum SaslStep {
     /// No mechanism has been selected, or the exchange is complete.
     #[default]
     Idle,
@@ -50,18 +50,18 @@ impl Login {
     }
 
     /// Sets the next step and returns the previous one.
-    pub(super) fn turn(&self, step: Step) -> Step {
+    pub(super) fn turn(&self, step: SaslStep) -> SaslStep {
         std::mem::replace(&mut self.0.lock().step, step)
     }
 
     /// Returns whether authentication has failed.
     pub(super) fn has_failed(&self) -> bool {
-        matches!(self.0.lock().step, Step::Failed)
+        matches!(self.0.lock().step, SaslStep::Failed)
     }
 
     /// Returns whether the login could not be checked for a temporary reason.
     pub(super) fn is_postponed(&self) -> bool {
-        matches!(self.0.lock().step, Step::Postponed)
+        matches!(self.0.lock().step, SaslStep::Postponed)
     }
 
     /// Records whether the messages of the current SASL exchange come without Kafka request headers.
@@ -72,7 +72,8 @@ impl Login {
     /// Returns whether the next frame is a bare SASL message, as after `SaslHandshake` version 0.
     pub(super) fn expects_unframed(&self) -> bool {
         let state = self.0.lock();
-        state.is_unframed && !matches!(state.step, Step::Idle | Step::Failed | Step::Postponed)
+        state.is_unframed
+            && !matches!(state.step, SaslStep::Idle | SaslStep::Failed | SaslStep::Postponed)
     }
 
     /// Calls `inspect` with the authenticated identity, if there is one.

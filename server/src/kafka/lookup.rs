@@ -9,7 +9,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// A topic resolved from a request, with its name.
-pub(super) struct Named {
+pub(super) struct ResolvedTopic {
     pub(super) name: TopicName,
     pub(super) topic: Arc<Topic>,
 }
@@ -24,10 +24,10 @@ pub(super) struct Address {
 }
 
 /// Looks up a topic by id, or by name if the id is nil.
-pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<Named, ErrorCode> {
+pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<ResolvedTopic, ErrorCode> {
     if !id.is_nil() {
         let (name, topic) = image.topic_of(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        return Ok(Named { name: name.clone(), topic: Arc::clone(topic) });
+        return Ok(ResolvedTopic { name: name.clone(), topic: Arc::clone(topic) });
     }
     if name.is_empty() {
         // This request version identifies topics only by id, and the id is nil.
@@ -36,7 +36,7 @@ pub(super) fn topic(image: &Image, name: &str, id: Uuid) -> Result<Named, ErrorC
     // An invalid name is reported as an unknown topic.
     let name = TopicName::new(name).map_err(|_invalid| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     match image.topic(&name) {
-        Ok(topic) => Ok(Named { topic: Arc::clone(topic), name }),
+        Ok(topic) => Ok(ResolvedTopic { topic: Arc::clone(topic), name }),
         Err(_unknown) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
     }
 }

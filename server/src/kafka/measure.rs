@@ -8,7 +8,7 @@ use std::time::Instant;
 
 /// The timing of a request whose response is ready but not yet written.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct RequestTiming {
     stages: Stages,
     api: &'static str,
     /// The request's correlation id.
@@ -17,7 +17,7 @@ pub(super) struct Measured {
     answered: Instant,
 }
 
-impl Measured {
+impl RequestTiming {
     /// Starts timing a request, recording how long it took to receive and how long it was queued.
     pub(super) fn begin(client: &Client, frame: &Frame) -> Stages {
         let stages = client.broker().monitor().stages(frame.began.into_std(), None);

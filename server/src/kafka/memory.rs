@@ -1,6 +1,6 @@
 //! Memory budgets for Kafka requests and responses.
 
-use crate::callers::{Budget, Inflations, Purse};
+use crate::callers::{Budget, DecompressionLimiter, MemoryPool};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::MemoryPart;
@@ -20,8 +20,9 @@ pub(super) struct KafkaMemory {
 impl Default for KafkaMemory {
     fn default() -> Self {
         // Kafka requests are never decompressed as a whole, so the decompression limiter is unused.
-        let turns = Arc::new(Inflations::new(1, Duration::ZERO));
-        let budget = |most, what| Budget::new(vec![Purse::new(most, what)], Arc::clone(&turns));
+        let turns = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
+        let budget =
+            |most, what| Budget::new(vec![MemoryPool::new(most, what)], Arc::clone(&turns));
         Self {
             requests: budget(REQUESTS_BYTES_MAX, "the bytes of requests"),
             answers: budget(ANSWERS_BYTES_MAX, "the bytes of responses"),

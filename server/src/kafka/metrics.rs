@@ -23,37 +23,37 @@ const SOFTWARE_MAX: usize = 64;
 /// The metrics of the Kafka protocol. Clones share the same values.
 #[derive(Debug, Clone)]
 pub struct KafkaMetrics {
-    requests: Family<OfApi, Histogram>,
-    errors: Family<OfError, Counter>,
-    received: Family<OfApi, Counter>,
-    sent: Family<OfApi, Counter>,
+    requests: Family<ApiLabels, Histogram>,
+    errors: Family<ApiErrorLabels, Counter>,
+    received: Family<ApiLabels, Counter>,
+    sent: Family<ApiLabels, Counter>,
     connections: Gauge,
-    software: Family<OfSoftware, Gauge>,
+    software: Family<SoftwareLabels, Gauge>,
     names: Arc<Mutex<BTreeSet<String>>>,
     pub(super) memory: KafkaMemory,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfApi {
+struct ApiLabels {
     api: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfError {
+struct ApiErrorLabels {
     api: &'static str,
     error: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfSoftware {
+struct SoftwareLabels {
     software: String,
 }
 
 /// A guard that counts one connection in a gauge until it is dropped.
 #[derive(Debug)]
-pub(super) struct Counted(Gauge);
+pub(super) struct ConnectionGaugeGuard(Gauge);
 
-impl Drop for Counted {
+impl Drop for ConnectionGaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -106,27 +106,27 @@ impl KafkaMetrics {
     }
 
     /// Counts an open connection until the returned guard is dropped.
-    pub(super) fn connection(&self) -> Counted {
+    pub(super) fn connection(&self) -> ConnectionGaugeGuard {
         self.connections.inc();
-        Counted(self.connections.clone())
+        ConnectionGaugeGuard(self.connections.clone())
     }
 
     /// Counts a connection under its client software name. Clients choose the names, so their number is capped to bound
     /// the label cardinality.
-    pub(super) fn client(&self, name: &str) -> Counted {
+    pub(super) fn client(&self, name: &str) -> ConnectionGaugeGuard {
         let mut names = self.names.lock();
         let is_counted = names.contains(name) || names.len() < SOFTWARE_MAX;
         let software = if is_counted { name.to_owned() } else { "other".to_owned() };
         names.insert(software.clone());
         drop(names);
-        let gauge = self.software.get_or_create(&OfSoftware { software }).clone();
+        let gauge = self.software.get_or_create(&SoftwareLabels { software }).clone();
         gauge.inc();
-        Counted(gauge)
+        ConnectionGaugeGuard(gauge)
     }
 
     /// Records the latency and sizes of a completed request.
     pub(super) fn answered(&self, api: &'static str, received: usize, sent: usize, took: Duration) {
-        let of_api = OfApi { api };
+        let of_api = ApiLabels { api };
         let wide = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
         self.requests.get_or_create(&of_api).observe(took.as_secs_f64());
         self.received.get_or_create(&of_api).inc_by(wide(received));
@@ -137,7 +137,7 @@ impl KafkaMetrics {
     pub(super) fn error(&self, api: &'static str, error: ErrorCode) {
         if error != ErrorCode::NONE {
             let error = error.name().unwrap_or_default();
-            self.errors.get_or_create(&OfError { api, error }).inc();
+            self.errors.get_or_create(&ApiErrorLabels { api, error }).inc();
         }
     }
 }

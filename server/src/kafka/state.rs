@@ -3,7 +3,7 @@
 use super::KafkaOptions;
 use super::login::Login;
 use super::memory::{ANSWERS_BYTES_MAX, REQUESTS_BYTES_MAX};
-use super::metrics::{Counted, KafkaMetrics};
+use super::metrics::{ConnectionGaugeGuard, KafkaMetrics};
 use super::pending_retries::PendingRetries;
 use crate::broker::Broker;
 use crate::callers::{Budget, Caller, CallerLimits, Callers};
@@ -101,7 +101,7 @@ pub(super) struct Client {
 pub(super) struct Software {
     pub(super) name: String,
     pub(super) version: String,
-    _counted: Counted,
+    _counted: ConnectionGaugeGuard,
 }
 
 impl Client {

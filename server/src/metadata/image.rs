@@ -114,7 +114,7 @@ pub struct Image {
     origins: Arc<Origins>,
     /// The owner of each Raft group, derived from `topics` and `coordinators`.
     #[serde(skip)]
-    pub(super) groups: BTreeMap<GroupId, Owner>,
+    pub(super) groups: BTreeMap<GroupId, RaftGroupOwner>,
     /// The name of each topic by id, derived from `topics`.
     #[serde(skip)]
     names: BTreeMap<Uuid, TopicName>,
@@ -129,7 +129,7 @@ const FORM_WITH_ORIGINS: u8 = 9;
 
 /// The partition or coordinator that a Raft group belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(super) enum RaftGroupOwner {
     Partition(TopicName, PartitionId),
     Coordinator(usize),
 }
@@ -291,7 +291,9 @@ impl Image {
         &self,
         group: GroupId,
     ) -> Option<(&TopicName, PartitionId, &Arc<Topic>, &Placement)> {
-        let Owner::Partition(name, partition) = self.groups.get(&group)? else { return None };
+        let RaftGroupOwner::Partition(name, partition) = self.groups.get(&group)? else {
+            return None;
+        };
         let topic = self.topics.get(name)?;
         Some((name, *partition, topic, topic.partition(*partition)?))
     }
@@ -299,8 +301,8 @@ impl Image {
     /// Returns the placement of a partition's or coordinator's Raft group.
     pub fn placed(&self, group: GroupId) -> Option<&Placement> {
         match self.groups.get(&group)? {
-            Owner::Partition(..) => self.group(group).map(|(.., placed)| placed),
-            Owner::Coordinator(at) => self.coordinators.get(*at),
+            RaftGroupOwner::Partition(..) => self.group(group).map(|(.., placed)| placed),
+            RaftGroupOwner::Coordinator(at) => self.coordinators.get(*at),
         }
     }
 
@@ -308,15 +310,15 @@ impl Image {
     pub fn name_of(&self, group: GroupId) -> String {
         match self.groups.get(&group) {
             _ if group == super::METADATA_GROUP => "the metadata".to_owned(),
-            Some(Owner::Partition(name, partition)) => format!("{name}-{partition}"),
-            Some(Owner::Coordinator(at)) => coordinator_name(*at),
+            Some(RaftGroupOwner::Partition(name, partition)) => format!("{name}-{partition}"),
+            Some(RaftGroupOwner::Coordinator(at)) => coordinator_name(*at),
             None => format!("group {group}"),
         }
     }
 
     /// Returns whether a Raft group belongs to a coordinator.
     pub fn is_coordinator(&self, group: GroupId) -> bool {
-        matches!(self.groups.get(&group), Some(Owner::Coordinator(_)))
+        matches!(self.groups.get(&group), Some(RaftGroupOwner::Coordinator(_)))
     }
 
     /// Returns the group coordinators with their names. There are none until a consumer group is first used.
@@ -471,12 +473,12 @@ impl Image {
         for (name, topic) in &image.topics {
             image.names.insert(topic.id, name.clone());
             for (number, placed) in (0..).zip(&topic.partitions) {
-                let owner = Owner::Partition(name.clone(), PartitionId(number));
+                let owner = RaftGroupOwner::Partition(name.clone(), PartitionId(number));
                 image.groups.insert(placed.group, owner);
             }
         }
         for (at, placed) in image.coordinators.iter().enumerate() {
-            image.groups.insert(placed.group, Owner::Coordinator(at));
+            image.groups.insert(placed.group, RaftGroupOwner::Coordinator(at));
         }
         image.restore_joining();
         Ok(image)
@@ -616,7 +618,7 @@ impl Image {
             let group = self.next_group;
             self.next_group = group.next();
             let number = PartitionId(topic.partition_count());
-            self.groups.insert(group, Owner::Partition(name.clone(), number));
+            self.groups.insert(group, RaftGroupOwner::Partition(name.clone(), number));
             topic.partitions.push(Placement::new(group, replicas));
         }
         true
@@ -626,7 +628,7 @@ impl Image {
         for replicas in placement {
             let group = self.next_group;
             self.next_group = group.next();
-            self.groups.insert(group, Owner::Coordinator(self.coordinators.len()));
+            self.groups.insert(group, RaftGroupOwner::Coordinator(self.coordinators.len()));
             self.coordinators.push(Placement::new(group, replicas));
         }
     }

@@ -150,7 +150,7 @@ fn choose_replicas(sites: &mut [Candidate], factor: usize) -> Vec<usize> {
 /// transfers makes it more even. Each broker is in `k` or `k + 1` sets, so a choice that is balanced within 1 exists.
 /// By the integrality of flows, a choice that no augmenting chain improves is such a choice.
 fn choose_leaders(sites: &mut [Candidate], sets: &[Vec<usize>]) -> Vec<usize> {
-    let mut balance = Balance { leaders: Vec::with_capacity(sets.len()), sets, sites };
+    let mut balance = LeaderBalancer { leaders: Vec::with_capacity(sets.len()), sets, sites };
     for set in sets {
         let cost = |at: &&usize| {
             balance.sites.get(**at).map(|site| (site.is_full, site.load.leader_cost(), **at))
@@ -163,13 +163,13 @@ fn choose_leaders(sites: &mut [Candidate], sets: &[Vec<usize>]) -> Vec<usize> {
     balance.leaders
 }
 
-struct Balance<'a> {
+struct LeaderBalancer<'a> {
     sites: &'a mut [Candidate],
     sets: &'a [Vec<usize>],
     leaders: Vec<usize>,
 }
 
-impl Balance<'_> {
+impl LeaderBalancer<'_> {
     fn shift(&mut self, at: usize, by: isize) {
         if let Some(site) = self.sites.get_mut(at) {
             site.load.topic_leaders = site.load.topic_leaders.saturating_add_signed(by);

@@ -32,12 +32,12 @@ use table::{
 #[derive(Debug, Clone)]
 pub struct Settings {
     set: BTreeMap<String, String>,
-    values: Values,
+    values: EffectiveSettings,
 }
 
 /// The effective values, with defaults applied.
 #[derive(Debug, Clone, Copy)]
-struct Values {
+struct EffectiveSettings {
     flush: FlushPolicy,
     roll: Roll,
     batch_bytes_max: usize,
@@ -125,7 +125,7 @@ pub fn check<'a>(
 impl Settings {
     /// Creates settings from values that were validated before they were proposed.
     pub fn of(checked: BTreeMap<String, String>) -> Self {
-        Self { values: Values::of(&Texts(&checked)), set: checked }
+        Self { values: EffectiveSettings::of(&SettingsTextView(&checked)), set: checked }
     }
 
     /// Returns a copy with already validated `changes` applied. `None` resets a setting to its default.
@@ -148,7 +148,7 @@ impl Settings {
 
     /// Returns the effective value of a setting as text.
     pub fn value<'a>(&'a self, setting: &'a Setting) -> &'a str {
-        Texts(&self.set).value(setting)
+        SettingsTextView(&self.set).value(setting)
     }
 
     /// Returns whether the setting has its default because it was not set explicitly.
@@ -269,9 +269,9 @@ impl<'de> Deserialize<'de> for Settings {
 }
 
 /// A view of the settings as text that falls back to the defaults.
-struct Texts<'a>(&'a BTreeMap<String, String>);
+struct SettingsTextView<'a>(&'a BTreeMap<String, String>);
 
-impl<'a> Texts<'a> {
+impl<'a> SettingsTextView<'a> {
     fn value(&self, setting: &'a Setting) -> &'a str {
         self.0.get(setting.name).map_or(setting.default, String::as_str)
     }
@@ -291,8 +291,8 @@ impl<'a> Texts<'a> {
     }
 }
 
-impl Values {
-    fn of(texts: &Texts<'_>) -> Self {
+impl EffectiveSettings {
+    fn of(texts: &SettingsTextView<'_>) -> Self {
         let size = |name| usize::try_from(texts.number(name)).unwrap_or(usize::MAX);
         let policy = texts.text(CLEANUP_POLICY);
         let is_compacted_only = policy == "compact";

@@ -25,7 +25,7 @@
 //!
 //! No lock is held across an await, and batches without a producer id take no lock.
 
-use super::table::{Known, Remembered, Stored, Table, Verdict};
+use super::table::{Known, Remembered, SequenceVerdict, Stored, Table};
 use super::{ProducerId, Refusal};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Sequenced;
@@ -55,21 +55,21 @@ struct Inner {
     term: Term,
     /// When `term` replaced an earlier term in which producers wrote.
     leader_changed: Option<Instant>,
-    pending: BTreeMap<ProducerId, Pending>,
+    pending: BTreeMap<ProducerId, PendingProducerBatches>,
     /// The number of claims so far, used to give each claim a unique number.
     claims: u64,
 }
 
 /// The in-flight batches of one producer, and the appends that wait for them.
 #[derive(Default)]
-struct Pending {
+struct PendingProducerBatches {
     /// The claimed batches in log order. All except the last are placed.
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightBatch>,
     /// The waiting appends, which are all woken by dropping these senders.
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-struct InFlight {
+struct InFlightBatch {
     claim: u64,
     batch: Sequenced,
     placed: bool,
@@ -124,23 +124,23 @@ impl Ledger {
         let is_new = before.is_none() && !inner.table.knows(id);
         let is_placed = before.is_none_or(|before| before.placed);
         match (verdict, patience) {
-            (Verdict::Duplicate(base_offset), _) => Claimed::Duplicate(base_offset),
+            (SequenceVerdict::Duplicate(base_offset), _) => Claimed::Duplicate(base_offset),
             // The batches that fill the gap may be queued behind the one that is not in the log yet.
-            (Verdict::Refused(Refusal::Gap { .. }), _) if !is_placed => {
+            (SequenceVerdict::Refused(Refusal::Gap { .. }), _) if !is_placed => {
                 Claimed::After(inner.wait(self, id))
             }
-            (Verdict::Refused(Refusal::Gap { .. }), Patience::Left) => {
+            (SequenceVerdict::Refused(Refusal::Gap { .. }), Patience::Left) => {
                 Claimed::Early(inner.wait(self, id))
             }
-            (Verdict::Refused(why), _) => Claimed::Refused(why),
-            (Verdict::Next, Patience::Left) if is_new && batch.first != 0 => {
+            (SequenceVerdict::Refused(why), _) => Claimed::Refused(why),
+            (SequenceVerdict::Next, Patience::Left) if is_new && batch.first != 0 => {
                 Claimed::Early(inner.wait(self, id))
             }
-            (Verdict::Next, _) if !is_placed => Claimed::After(inner.wait(self, id)),
-            (Verdict::Next, _) => {
+            (SequenceVerdict::Next, _) if !is_placed => Claimed::After(inner.wait(self, id)),
+            (SequenceVerdict::Next, _) => {
                 inner.claims += 1;
                 let number = inner.claims;
-                let one = InFlight { claim: number, batch: *batch, placed: false };
+                let one = InFlightBatch { claim: number, batch: *batch, placed: false };
                 inner.pending.entry(id).or_default().in_flight.push_back(one);
                 let ledger = Arc::clone(self);
                 Claimed::Mine(Arc::new(Claim {
@@ -252,7 +252,7 @@ impl Inner {
     }
 
     /// Updates the in-flight batches of a producer and wakes its waiters.
-    fn change(&mut self, id: ProducerId, change: impl FnOnce(&mut Pending)) {
+    fn change(&mut self, id: ProducerId, change: impl FnOnce(&mut PendingProducerBatches)) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         change(pending);
         pending.waiting.clear();

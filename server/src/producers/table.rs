@@ -111,7 +111,7 @@ impl fmt::Display for Refusal {
 
 /// The classification of a batch against its producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum SequenceVerdict {
     /// The batch is next in sequence and may be appended.
     Next,
     /// The batch was already appended at this offset.
@@ -122,7 +122,7 @@ pub(super) enum Verdict {
 
 /// The sequence range and base offset of a committed batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Kept {
+struct CommittedBatch {
     first: i32,
     last: i32,
     base_offset: Offset,
@@ -130,10 +130,10 @@ struct Kept {
 
 /// The state of one producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Row {
+struct ProducerStateEntry {
     epoch: i16,
     /// The most recent batches, oldest first. There is at least one.
-    recent: VecDeque<Kept>,
+    recent: VecDeque<CommittedBatch>,
     touched: u64,
 }
 
@@ -150,7 +150,7 @@ pub struct Known {
 
 /// The batch of a one-shot producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Shot {
+struct OneShotBatch {
     records: u32,
     base_offset: Offset,
     touched: u64,
@@ -158,7 +158,7 @@ struct Shot {
 
 /// The capacity of the table for producers and for keys. The least recently written entries are evicted first.
 #[derive(Debug, Clone, Copy)]
-struct Bounds {
+struct ProducerTableLimits {
     producers_max: usize,
     keys_max: usize,
 }
@@ -166,11 +166,11 @@ struct Bounds {
 /// The state of the idempotent producers of a partition.
 #[derive(Debug, Clone)]
 pub struct Table {
-    bounds: Bounds,
+    bounds: ProducerTableLimits,
     /// A logical clock that increases with every batch and orders the entries by their last write.
     clock: u64,
-    rows: BTreeMap<ProducerId, Row>,
-    shots: BTreeMap<ProducerId, Shot>,
+    rows: BTreeMap<ProducerId, ProducerStateEntry>,
+    shots: BTreeMap<ProducerId, OneShotBatch>,
     /// Each producer with the time of its last batch, oldest first.
     rows_by_age: BTreeMap<u64, (ProducerId, Instant)>,
     shots_by_age: BTreeMap<u64, ProducerId>,
@@ -179,7 +179,7 @@ pub struct Table {
 /// The checkpoint format of the table, with the oldest entries first.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    producers: Vec<(i64, i16, Vec<Kept>)>,
+    producers: Vec<(i64, i16, Vec<CommittedBatch>)>,
     keys: Vec<(i64, u32, Offset)>,
 }
 
@@ -193,7 +193,7 @@ impl Table {
     /// Creates an empty table with these capacities.
     pub(super) fn bounded(producers_max: usize, keys_max: usize) -> Self {
         Self {
-            bounds: Bounds { producers_max, keys_max },
+            bounds: ProducerTableLimits { producers_max, keys_max },
             clock: 0,
             rows: BTreeMap::new(),
             shots: BTreeMap::new(),
@@ -204,20 +204,20 @@ impl Table {
 
     /// Classifies a batch according to the table in the module documentation. `before` is the producer's latest
     /// in-flight batch, which is treated as if it were already in the log.
-    pub(super) fn judge(&self, batch: &Sequenced, before: Option<&Sequenced>) -> Verdict {
-        let Some(id) = ProducerId::new(batch.producer_id) else { return Verdict::Next };
+    pub(super) fn judge(&self, batch: &Sequenced, before: Option<&Sequenced>) -> SequenceVerdict {
+        let Some(id) = ProducerId::new(batch.producer_id) else { return SequenceVerdict::Next };
         if id.is_one_shot() {
             return match (self.shots.get(&id), before) {
                 (Some(shot), _) if shot.records == batch.records() => {
-                    Verdict::Duplicate(shot.base_offset)
+                    SequenceVerdict::Duplicate(shot.base_offset)
                 }
                 (Some(shot), _) => {
-                    Verdict::Refused(Refusal::OtherRequest { records: shot.records })
+                    SequenceVerdict::Refused(Refusal::OtherRequest { records: shot.records })
                 }
                 (None, Some(before)) => {
-                    Verdict::Refused(Refusal::OtherRequest { records: before.records() })
+                    SequenceVerdict::Refused(Refusal::OtherRequest { records: before.records() })
                 }
-                (None, None) => Verdict::Next,
+                (None, None) => SequenceVerdict::Next,
             };
         }
         let row = self.rows.get(&id);
@@ -226,36 +226,36 @@ impl Table {
             (None, Some(row)) => row.recent.back().map(|kept| (row.epoch, after(kept.last))),
             (None, None) => None,
         };
-        let Some((epoch, due)) = newest else { return Verdict::Next };
+        let Some((epoch, due)) = newest else { return SequenceVerdict::Next };
         if batch.epoch < epoch {
             return if planted!(EpochUnchecked) {
-                Verdict::Next
+                SequenceVerdict::Next
             } else {
-                Verdict::Refused(Refusal::Fenced { epoch })
+                SequenceVerdict::Refused(Refusal::Fenced { epoch })
             };
         }
         if batch.epoch > epoch {
             return if batch.first == 0 {
-                Verdict::Next
+                SequenceVerdict::Next
             } else {
-                Verdict::Refused(Refusal::Gap { due: 0 })
+                SequenceVerdict::Refused(Refusal::Gap { due: 0 })
             };
         }
         let recent = row.filter(|row| row.epoch == epoch).map(|row| &row.recent);
-        let is_it = |kept: &&Kept| kept.first == batch.first && kept.last == batch.last;
+        let is_it = |kept: &&CommittedBatch| kept.first == batch.first && kept.last == batch.last;
         if let Some(kept) = recent.into_iter().flatten().find(is_it) {
             return if planted!(DuplicateOnRetry) {
-                Verdict::Next
+                SequenceVerdict::Next
             } else {
-                Verdict::Duplicate(kept.base_offset)
+                SequenceVerdict::Duplicate(kept.base_offset)
             };
         }
         if batch.first == due {
-            Verdict::Next
+            SequenceVerdict::Next
         } else if batch.is_ahead_of(due) {
-            Verdict::Refused(Refusal::Gap { due })
+            SequenceVerdict::Refused(Refusal::Gap { due })
         } else {
-            Verdict::Refused(Refusal::Stale { due })
+            SequenceVerdict::Refused(Refusal::Stale { due })
         }
     }
 
@@ -269,7 +269,7 @@ impl Table {
 
     /// Returns the known producers, excluding one-shot producers.
     pub(super) fn known(&self) -> Vec<Known> {
-        let known = |(id, row): (&ProducerId, &Row)| {
+        let known = |(id, row): (&ProducerId, &ProducerStateEntry)| {
             let last_sequence = row.recent.back()?.last;
             Some(Known { id: *id, epoch: row.epoch, last_sequence })
         };
@@ -287,16 +287,16 @@ impl Table {
         self.clock += 1;
         if id.is_one_shot() {
             let records = batch.records();
-            self.put_shot(id, Shot { records, base_offset, touched: self.clock });
+            self.put_shot(id, OneShotBatch { records, base_offset, touched: self.clock });
             return;
         }
-        let kept = Kept { first: batch.first, last: batch.last, base_offset };
+        let kept = CommittedBatch { first: batch.first, last: batch.last, base_offset };
         let mut row = match self.rows.remove(&id) {
             Some(row) => {
                 self.rows_by_age.remove(&row.touched);
                 row
             }
-            None => Row { epoch: batch.epoch, recent: VecDeque::new(), touched: 0 },
+            None => ProducerStateEntry { epoch: batch.epoch, recent: VecDeque::new(), touched: 0 },
         };
         if row.epoch != batch.epoch {
             row.epoch = batch.epoch;
@@ -336,18 +336,18 @@ impl Table {
                 return Err(invalid(format!("producer {id} with {} batches", recent.len())));
             }
             table.clock += 1;
-            let row = Row { epoch, recent: recent.into(), touched: table.clock };
+            let row = ProducerStateEntry { epoch, recent: recent.into(), touched: table.clock };
             table.put_row(known(id, false)?, row);
         }
         for (id, records, base_offset) in stored.keys {
             table.clock += 1;
-            let shot = Shot { records, base_offset, touched: table.clock };
+            let shot = OneShotBatch { records, base_offset, touched: table.clock };
             table.put_shot(known(id, true)?, shot);
         }
         Ok(table)
     }
 
-    fn put_row(&mut self, id: ProducerId, row: Row) {
+    fn put_row(&mut self, id: ProducerId, row: ProducerStateEntry) {
         let now = Instant::now();
         self.rows_by_age.insert(row.touched, (id, now));
         self.rows.insert(id, row);
@@ -363,7 +363,7 @@ impl Table {
         }
     }
 
-    fn put_shot(&mut self, id: ProducerId, shot: Shot) {
+    fn put_shot(&mut self, id: ProducerId, shot: OneShotBatch) {
         if let Some(before) = self.shots.insert(id, shot) {
             self.shots_by_age.remove(&before.touched);
         }

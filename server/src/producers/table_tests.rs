@@ -23,24 +23,24 @@ fn table(batches: &[Sequenced]) -> Table {
     table
 }
 
-fn judge(table: &Table, batch: Sequenced) -> Verdict {
+fn judge(table: &Table, batch: Sequenced) -> SequenceVerdict {
     table.judge(&batch, None)
 }
 
-const fn duplicate(of: u64) -> Verdict {
-    Verdict::Duplicate(Offset::new(of))
+const fn duplicate(of: u64) -> SequenceVerdict {
+    SequenceVerdict::Duplicate(Offset::new(of))
 }
 
 #[test]
 fn an_unknown_producer_may_begin_anywhere() {
-    assert_eq!(judge(&table(&[]), batch(P, 0, 0, 3)), Verdict::Next);
-    assert_eq!(judge(&table(&[batch(8, 0, 0, 3)]), batch(P, 4, 77, 3)), Verdict::Next);
+    assert_eq!(judge(&table(&[]), batch(P, 0, 0, 3)), SequenceVerdict::Next);
+    assert_eq!(judge(&table(&[batch(8, 0, 0, 3)]), batch(P, 4, 77, 3)), SequenceVerdict::Next);
 }
 
 #[test]
 fn a_lower_epoch_is_fenced() {
     let table = table(&[batch(P, 2, 0, 3)]);
-    let fenced = Verdict::Refused(Refusal::Fenced { epoch: 2 });
+    let fenced = SequenceVerdict::Refused(Refusal::Fenced { epoch: 2 });
     assert_eq!(judge(&table, batch(P, 1, 3, 3)), fenced);
     assert_eq!(judge(&table, batch(P, 1, 0, 3)), fenced);
 }
@@ -48,8 +48,8 @@ fn a_lower_epoch_is_fenced() {
 #[test]
 fn a_higher_epoch_begins_at_sequence_0() {
     let table = table(&[batch(P, 2, 0, 3)]);
-    assert_eq!(judge(&table, batch(P, 3, 0, 3)), Verdict::Next);
-    assert_eq!(judge(&table, batch(P, 3, 3, 3)), Verdict::Refused(Refusal::Gap { due: 0 }));
+    assert_eq!(judge(&table, batch(P, 3, 0, 3)), SequenceVerdict::Next);
+    assert_eq!(judge(&table, batch(P, 3, 3, 3)), SequenceVerdict::Refused(Refusal::Gap { due: 0 }));
 }
 
 #[test]
@@ -59,25 +59,29 @@ fn each_of_the_last_five_batches_is_a_duplicate() {
     for (number, batch) in (0..).zip(&all).skip(1) {
         assert_eq!(judge(&table, *batch), duplicate(10 * number));
     }
-    assert_eq!(judge(&table, all[0]), Verdict::Refused(Refusal::Stale { due: 18 }));
+    assert_eq!(judge(&table, all[0]), SequenceVerdict::Refused(Refusal::Stale { due: 18 }));
 }
 
 #[test]
 fn the_batch_after_the_last_is_next() {
-    assert_eq!(judge(&table(&[batch(P, 0, 0, 3)]), batch(P, 0, 3, 9)), Verdict::Next);
+    assert_eq!(judge(&table(&[batch(P, 0, 0, 3)]), batch(P, 0, 3, 9)), SequenceVerdict::Next);
 }
 
 #[test]
 fn a_batch_further_on_is_a_gap() {
     let table = table(&[batch(P, 0, 0, 3)]);
-    assert_eq!(judge(&table, batch(P, 0, 4, 3)), Verdict::Refused(Refusal::Gap { due: 3 }));
+    assert_eq!(judge(&table, batch(P, 0, 4, 3)), SequenceVerdict::Refused(Refusal::Gap { due: 3 }));
 }
 
 #[test]
 fn a_batch_that_was_cut_another_way_is_stale() {
     let table = table(&[batch(P, 0, 0, 3)]);
     for other in [batch(P, 0, 0, 2), batch(P, 0, 1, 2), batch(P, 0, 2, 3)] {
-        assert_eq!(judge(&table, other), Verdict::Refused(Refusal::Stale { due: 3 }), "{other:?}");
+        assert_eq!(
+            judge(&table, other),
+            SequenceVerdict::Refused(Refusal::Stale { due: 3 }),
+            "{other:?}"
+        );
     }
 }
 
@@ -86,16 +90,16 @@ fn sequences_wrap_from_the_largest_to_0() {
     let last = batch(P, 0, i32::MAX - 2, 3);
     let whole = table(&[last]);
     assert_eq!(judge(&whole, last), duplicate(0));
-    assert_eq!(judge(&whole, batch(P, 0, 0, 3)), Verdict::Next);
-    assert_eq!(judge(&whole, batch(P, 0, 1, 3)), Verdict::Refused(Refusal::Gap { due: 0 }));
+    assert_eq!(judge(&whole, batch(P, 0, 0, 3)), SequenceVerdict::Next);
+    assert_eq!(judge(&whole, batch(P, 0, 1, 3)), SequenceVerdict::Refused(Refusal::Gap { due: 0 }));
     let across = batch(P, 0, i32::MAX, 3);
     assert_eq!((across.last, across.records()), (1, 3));
     let table = table(&[batch(P, 0, i32::MAX - 3, 3), across]);
     assert_eq!(judge(&table, across), duplicate(10));
-    assert_eq!(judge(&table, batch(P, 0, 2, 1)), Verdict::Next);
+    assert_eq!(judge(&table, batch(P, 0, 2, 1)), SequenceVerdict::Next);
     assert_eq!(
         judge(&table, batch(P, 0, i32::MAX, 1)),
-        Verdict::Refused(Refusal::Stale { due: 2 })
+        SequenceVerdict::Refused(Refusal::Stale { due: 2 })
     );
 }
 
@@ -103,11 +107,11 @@ fn sequences_wrap_from_the_largest_to_0() {
 fn a_batch_on_its_way_counts_as_if_it_were_there() {
     let table = table(&[batch(P, 0, 0, 3)]);
     let before = batch(P, 0, 3, 3);
-    assert_eq!(table.judge(&batch(P, 0, 6, 3), Some(&before)), Verdict::Next);
+    assert_eq!(table.judge(&batch(P, 0, 6, 3), Some(&before)), SequenceVerdict::Next);
     assert_eq!(table.judge(&batch(P, 0, 0, 3), Some(&before)), duplicate(0));
-    let gap = Verdict::Refused(Refusal::Gap { due: 6 });
+    let gap = SequenceVerdict::Refused(Refusal::Gap { due: 6 });
     assert_eq!(table.judge(&batch(P, 0, 9, 3), Some(&before)), gap);
-    let fenced = Verdict::Refused(Refusal::Fenced { epoch: 1 });
+    let fenced = SequenceVerdict::Refused(Refusal::Fenced { epoch: 1 });
     assert_eq!(table.judge(&batch(P, 0, 3, 3), Some(&batch(P, 1, 0, 3))), fenced);
 }
 
@@ -116,12 +120,12 @@ fn a_key_is_for_one_batch() {
     let key = ProducerId::one_shot(b"order-17").get();
     let table = table(&[batch(key, 0, 0, 3)]);
     assert_eq!(judge(&table, batch(key, 0, 0, 3)), duplicate(0));
-    let other = Verdict::Refused(Refusal::OtherRequest { records: 3 });
+    let other = SequenceVerdict::Refused(Refusal::OtherRequest { records: 3 });
     assert_eq!(judge(&table, batch(key, 0, 0, 2)), other);
     assert_eq!(judge(&table, batch(key, 0, 3, 1)), other);
     let on_its_way = batch(key, 0, 0, 3);
     assert_eq!(Table::default().judge(&batch(key, 0, 0, 2), Some(&on_its_way)), other);
-    assert_eq!(judge(&Table::default(), batch(key, 0, 0, 2)), Verdict::Next);
+    assert_eq!(judge(&Table::default(), batch(key, 0, 0, 2)), SequenceVerdict::Next);
 }
 
 #[test]
@@ -148,7 +152,7 @@ async fn producers_beyond_the_most_recent_ones_expire_by_age() {
     for id in 1..=count {
         table.apply(&batch(id, 0, 0, 1), Offset::new(id.cast_unsigned()));
     }
-    assert_eq!(judge(&table, batch(1, 0, 0, 1)), Verdict::Duplicate(Offset::new(1)));
+    assert_eq!(judge(&table, batch(1, 0, 0, 1)), SequenceVerdict::Duplicate(Offset::new(1)));
 
     tokio::time::advance(PRODUCER_EXPIRATION).await;
     table.apply(&batch(count, 0, 1, 1), Offset::new(5000));
@@ -158,7 +162,7 @@ async fn producers_beyond_the_most_recent_ones_expire_by_age() {
 
 #[test]
 fn a_table_that_cannot_be_is_not_restored() {
-    let kept = Kept { first: 0, last: 0, base_offset: Offset::ZERO };
+    let kept = CommittedBatch { first: 0, last: 0, base_offset: Offset::ZERO };
     let key = ProducerId::one_shot(b"k").get();
     for (producers, keys) in [
         (vec![(P, 0, vec![])], vec![]),
@@ -210,10 +214,10 @@ impl Model {
         known
     }
 
-    fn judge(&self, batch: &Sequenced, most: usize) -> Verdict {
+    fn judge(&self, batch: &Sequenced, most: usize) -> SequenceVerdict {
         let one_shot = producer(batch.producer_id).is_one_shot();
         if !self.known(one_shot, most).contains(&batch.producer_id) {
-            return Verdict::Next;
+            return SequenceVerdict::Next;
         }
         // Collect the batches since the producer's last eviction, because an evicted producer counts as new.
         let mut own = Vec::new();
@@ -229,25 +233,25 @@ impl Model {
         let (newest, _) = *own.last().unwrap();
         if one_shot {
             return if newest.records() == batch.records() {
-                Verdict::Duplicate(Offset::new(own.last().unwrap().1))
+                SequenceVerdict::Duplicate(Offset::new(own.last().unwrap().1))
             } else {
-                Verdict::Refused(Refusal::OtherRequest { records: newest.records() })
+                SequenceVerdict::Refused(Refusal::OtherRequest { records: newest.records() })
             };
         }
         if batch.epoch < newest.epoch {
-            return Verdict::Refused(Refusal::Fenced { epoch: newest.epoch });
+            return SequenceVerdict::Refused(Refusal::Fenced { epoch: newest.epoch });
         }
         let same = own.iter().rev().take_while(|(one, _)| one.epoch == newest.epoch).take(5);
         let found = same.into_iter().find(|(one, _)| one == batch);
         let due = if batch.epoch == newest.epoch { newest.next() } else { 0 };
         match found {
-            Some((_, offset)) => Verdict::Duplicate(Offset::new(*offset)),
-            None if batch.first == due => Verdict::Next,
-            None if batch.epoch > newest.epoch => Verdict::Refused(Refusal::Gap { due }),
+            Some((_, offset)) => SequenceVerdict::Duplicate(Offset::new(*offset)),
+            None if batch.first == due => SequenceVerdict::Next,
+            None if batch.epoch > newest.epoch => SequenceVerdict::Refused(Refusal::Gap { due }),
             None => {
                 let distance = i64::from(batch.first) - i64::from(due);
                 let is_ahead = (1..1 << 30).contains(&distance.rem_euclid(1 << 31));
-                Verdict::Refused(if is_ahead {
+                SequenceVerdict::Refused(if is_ahead {
                     Refusal::Gap { due }
                 } else {
                     Refusal::Stale { due }
@@ -329,7 +333,7 @@ proptest! {
             };
             let verdict = table.judge(&wanted, None);
             prop_assert_eq!(verdict, model.judge(&wanted, MOST), "{:?}", wanted);
-            if verdict == Verdict::Next {
+            if verdict == SequenceVerdict::Next {
                 let offset = u64::try_from(model.log.len()).unwrap();
                 table.apply(&wanted, Offset::new(offset));
                 model.log.push((wanted, offset));

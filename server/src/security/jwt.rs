@@ -47,12 +47,12 @@ pub struct Signed {
 /// The published keys of a provider (a JWK set).
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct KeySet {
-    keys: Vec<Key>,
+    keys: Vec<JsonWebKey>,
 }
 
 /// A JSON Web Key. Members that are not listed here are ignored.
 #[derive(Debug, Clone, Deserialize)]
-struct Key {
+struct JsonWebKey {
     kty: String,
     kid: Option<String>,
     #[serde(rename = "use")]
@@ -66,7 +66,7 @@ struct Key {
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct JwtHeader {
     alg: String,
     kid: Option<String>,
     typ: Option<String>,
@@ -99,7 +99,7 @@ pub fn check(text: &str, keys: &KeySet, expected: &Expected, now: i64) -> Result
         return refuse("it is not a JWT");
     };
     let message = text.get(..header.len() + 1 + claims.len()).unwrap_or_default();
-    let header: Header = decoded(header)?;
+    let header: JwtHeader = decoded(header)?;
     if header.crit.is_some() {
         return refuse("its crit header requires unsupported extensions");
     }
@@ -182,9 +182,9 @@ fn whole(time: f64) -> Option<i64> {
     text.parse().ok()
 }
 
-impl Key {
+impl JsonWebKey {
     /// Returns whether this key may have signed a token with this header.
-    fn fits(&self, header: &Header) -> bool {
+    fn fits(&self, header: &JwtHeader) -> bool {
         let is_named = header.kid.is_none() || self.kid == header.kid;
         let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig");
         is_named && signs && self.alg.as_ref().is_none_or(|alg| *alg == header.alg)

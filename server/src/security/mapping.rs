@@ -23,11 +23,11 @@ pub struct NameMapping {
 #[derive(Clone)]
 enum MappingRule {
     CommonName,
-    Pattern { subject: Regex, name: String, letters: Letters },
+    Pattern { subject: Regex, name: String, letters: CaseConversion },
 }
 
 #[derive(Clone, Copy)]
-enum Letters {
+enum CaseConversion {
     AsTheyAre,
     Small,
     Large,
@@ -83,9 +83,9 @@ fn read(text: &str) -> Result<(MappingRule, &str), String> {
     let subject = Regex::new(&format!("^(?:{pattern})$"))
         .map_err(|error| format!("pattern {pattern:?}: {error}"))?;
     let (letters, rest) = match (rest.strip_prefix('L'), rest.strip_prefix('U')) {
-        (Some(rest), _) => (Letters::Small, rest),
-        (None, Some(rest)) => (Letters::Large, rest),
-        (None, None) => (Letters::AsTheyAre, rest),
+        (Some(rest), _) => (CaseConversion::Small, rest),
+        (None, Some(rest)) => (CaseConversion::Large, rest),
+        (None, None) => (CaseConversion::AsTheyAre, rest),
     };
     Ok((MappingRule::Pattern { subject, name: name.to_owned(), letters }, rest))
 }
@@ -109,9 +109,9 @@ impl NameMapping {
             MappingRule::Pattern { subject: pattern, name, letters } => {
                 let name = filled(name, &pattern.captures(subject)?);
                 Some(match letters {
-                    Letters::AsTheyAre => name,
-                    Letters::Small => name.to_lowercase(),
-                    Letters::Large => name.to_uppercase(),
+                    CaseConversion::AsTheyAre => name,
+                    CaseConversion::Small => name.to_lowercase(),
+                    CaseConversion::Large => name.to_uppercase(),
                 })
             }
         })

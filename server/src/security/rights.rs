@@ -15,7 +15,7 @@ use storage::planted;
 
 /// The allowed and denied operations, as bit sets indexed by Kafka's operation code.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Decided {
+struct OperationMasks {
     allowed: u16,
     denied: u16,
 }
@@ -30,7 +30,7 @@ fn with_implied(operation: Operation) -> u16 {
     implied.fold(bit(operation), |all, other| all | bit(*other))
 }
 
-impl Decided {
+impl OperationMasks {
     fn add(&mut self, rule: &Rule) {
         match (rule.permission, rule.operation) {
             (Permission::Allow, operation) => self.allowed |= with_implied(operation),
@@ -51,20 +51,20 @@ impl Decided {
 
 /// The compiled ACLs for one resource type.
 #[derive(Debug, Default)]
-struct Table {
+struct ResourceAclTable {
     /// The ACLs for the wildcard name `*`.
-    every: Decided,
-    names: HashMap<String, Decided>,
-    prefixes: Vec<Prefix>,
+    every: OperationMasks,
+    names: HashMap<String, OperationMasks>,
+    prefixes: Vec<PrefixAclEntry>,
 }
 
 #[derive(Debug)]
-struct Prefix {
+struct PrefixAclEntry {
     /// The first bytes of `text` as a number. It is compared first, at a quarter of the cost of a string comparison.
     head: u128,
     text: String,
     /// The ACLs of this prefix, merged with those of all its shorter prefixes.
-    decided: Decided,
+    decided: OperationMasks,
     /// The index of the longest shorter prefix.
     parent: Option<usize>,
 }
@@ -78,10 +78,10 @@ fn head(text: &str) -> u128 {
     u128::from_be_bytes(first)
 }
 
-impl Table {
+impl ResourceAclTable {
     fn of<'a>(rules: impl Iterator<Item = &'a Rule>) -> Self {
         let mut table = Self::default();
-        let mut prefixes: BTreeMap<&str, Decided> = BTreeMap::new();
+        let mut prefixes: BTreeMap<&str, OperationMasks> = BTreeMap::new();
         for rule in rules {
             if rule.is_prefix {
                 let whole = rule.name.as_str();
@@ -97,9 +97,9 @@ impl Table {
         for (text, own) in prefixes {
             let parent = table.longest(table.prefixes.len().checked_sub(1), text);
             let above = parent.and_then(|at| table.prefixes.get(at));
-            let decided = own.and(above.map_or(Decided::default(), |above| above.decided));
+            let decided = own.and(above.map_or(OperationMasks::default(), |above| above.decided));
             let (head, text) = (head(text), text.to_owned());
-            table.prefixes.push(Prefix { head, text, decided, parent });
+            table.prefixes.push(PrefixAclEntry { head, text, decided, parent });
         }
         table
     }
@@ -127,7 +127,7 @@ impl Table {
         self.prefixes.partition_point(|prefix| prefix.text.as_str() <= name)
     }
 
-    fn decided(&self, name: &str) -> Decided {
+    fn decided(&self, name: &str) -> OperationMasks {
         let prefix = self.longest(self.after(name).checked_sub(1), name);
         let prefix = prefix.and_then(|at| self.prefixes.get(at)).map(|prefix| prefix.decided);
         let named = self.names.get(name).copied();
@@ -137,7 +137,7 @@ impl Table {
     /// Returns whether the operation is allowed on at least one resource. An allow ACL that is entirely overridden by
     /// deny ACLs does not count.
     fn allows_some(&self, operation: Operation) -> bool {
-        let of = |decided: Decided| decided.and(Decided { allowed: 0, ..self.every });
+        let of = |decided: OperationMasks| decided.and(OperationMasks { allowed: 0, ..self.every });
         of(self.every).allows(operation)
             || self.names.keys().any(|name| self.decided(name).allows(operation))
             || self.prefixes.iter().any(|prefix| of(prefix.decided).allows(operation))
@@ -149,10 +149,10 @@ impl Table {
 pub struct Rights {
     /// Whether every operation is allowed, regardless of ACLs.
     is_admin: bool,
-    topics: Table,
-    groups: Table,
-    cluster: Table,
-    transactions: Table,
+    topics: ResourceAclTable,
+    groups: ResourceAclTable,
+    cluster: ResourceAclTable,
+    transactions: ResourceAclTable,
 }
 
 impl Rights {
@@ -168,7 +168,8 @@ impl Rights {
         rules: impl Iterator<Item = &'a Rule> + Clone,
     ) -> Self {
         let his = rules.filter(|rule| rule.is_about(principals) && rule.covers(host));
-        let table = |kind| Table::of(his.clone().filter(move |rule| rule.resource == kind));
+        let table =
+            |kind| ResourceAclTable::of(his.clone().filter(move |rule| rule.resource == kind));
         Self {
             is_admin: false,
             topics: table(ResourceKind::Topic),
@@ -178,7 +179,7 @@ impl Rights {
         }
     }
 
-    fn table(&self, resource: ResourceKind) -> &Table {
+    fn table(&self, resource: ResourceKind) -> &ResourceAclTable {
         match resource {
             ResourceKind::Topic => &self.topics,
             ResourceKind::Group => &self.groups,

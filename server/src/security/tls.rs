@@ -45,7 +45,7 @@ const OPTIONAL: [&str; 3] = [REVOKED, PUBLIC_CERTIFICATE, PUBLIC_CERTIFICATE_KEY
 const HANDSHAKES: Rate = Rate { per_second: 50, seconds: 4 };
 
 /// The contents of [`FILES`].
-type Files = [Vec<u8>; FILES.len()];
+type TlsFileContents = [Vec<u8>; FILES.len()];
 
 /// The minimum security level of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,14 +66,14 @@ pub struct Tls {
     cluster: Uuid,
     required: Required,
     names: NameMapping,
-    current: watch::Sender<Arc<Current>>,
+    current: watch::Sender<Arc<CurrentTlsConfig>>,
     handshakes: Mutex<Bucket>,
 }
 
 /// The TLS configuration for new connections.
 #[derive(Debug)]
-struct Current {
-    files: Files,
+struct CurrentTlsConfig {
+    files: TlsFileContents,
     expires: i64,
     /// Checks the certificates of clients.
     clients: Arc<dyn ClientCertVerifier>,
@@ -88,7 +88,7 @@ impl Tls {
     pub fn load(folder: &Path, node: NodeId, required: Required) -> io::Result<Self> {
         let files = read(folder)?;
         let (cluster, current) =
-            Current::of(files, node, required).map_err(|why| wrong(folder, &why))?;
+            CurrentTlsConfig::of(files, node, required).map_err(|why| wrong(folder, &why))?;
         let current = watch::Sender::new(Arc::new(current));
         let (folder, names) = (folder.to_owned(), NameMapping::default());
         let handshakes = Mutex::new(Bucket::full(HANDSHAKES, Instant::now()));
@@ -123,11 +123,13 @@ impl Tls {
         if files == self.current().files {
             return Ok(false);
         }
-        let loaded = Current::of(files, self.node, self.required).and_then(|(cluster, current)| {
-            let is_ours = cluster == self.cluster;
-            let why = || format!("the certificate is for cluster {cluster}, not {}", self.cluster);
-            if is_ours { Ok(current) } else { Err(why()) }
-        });
+        let loaded =
+            CurrentTlsConfig::of(files, self.node, self.required).and_then(|(cluster, current)| {
+                let is_ours = cluster == self.cluster;
+                let why =
+                    || format!("the certificate is for cluster {cluster}, not {}", self.cluster);
+                if is_ours { Ok(current) } else { Err(why()) }
+            });
         self.current.send_replace(Arc::new(loaded.map_err(|why| wrong(&self.folder, &why))?));
         Ok(true)
     }
@@ -166,7 +168,7 @@ impl Tls {
         }
     }
 
-    fn current(&self) -> Arc<Current> {
+    fn current(&self) -> Arc<CurrentTlsConfig> {
         Arc::clone(&self.current.borrow())
     }
 }
@@ -216,8 +218,12 @@ impl PeerTls for Tls {
     }
 }
 
-impl Current {
-    fn of(files: Files, node: NodeId, required: Required) -> Result<(Uuid, Self), String> {
+impl CurrentTlsConfig {
+    fn of(
+        files: TlsFileContents,
+        node: NodeId,
+        required: Required,
+    ) -> Result<(Uuid, Self), String> {
         let [authority, certificate, key, revoked, public, public_key] = &files;
         let own = with_key(read_chain(CERTIFICATE, certificate)?, KEY, key, &provider())?;
         let certified = certificate::read(own.end_entity_cert().map_err(said)?)?;
@@ -257,7 +263,7 @@ impl Current {
         let revoked: Result<Vec<CertificateRevocationListDer<'static>>, _> =
             CertificateRevocationListDer::pem_slice_iter(revoked).collect();
         let revoked = revoked.map_err(|error| format!("{REVOKED}: {error}"))?;
-        let believed = Believed { roots: Arc::new(roots), revoked };
+        let believed = TrustStore { roots: Arc::new(roots), revoked };
         let (clients, peers) =
             (believed.callers(required)?, believed.callers(Required::Certificate)?);
         let of_clients = |protocols: &[&[u8]]| {
@@ -285,13 +291,13 @@ impl Current {
 }
 
 /// The trusted CAs and their revocation lists.
-struct Believed {
+struct TrustStore {
     roots: Arc<RootCertStore>,
     /// The certificate revocation lists.
     revoked: Vec<CertificateRevocationListDer<'static>>,
 }
 
-impl Believed {
+impl TrustStore {
     /// Returns the verifier for the server certificates of other nodes.
     fn servers(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
         let roots = Arc::clone(&self.roots);
@@ -391,7 +397,7 @@ fn said(error: rustls::Error) -> String {
     error.to_string()
 }
 
-fn read(folder: &Path) -> io::Result<Files> {
+fn read(folder: &Path) -> io::Result<TlsFileContents> {
     let [authority, certificate, key, revoked, public, public_key] = FILES.map(|name| {
         let path = folder.join(name);
         match fs::read(&path) {

@@ -1,7 +1,7 @@
 //! Monitors connectivity to the other nodes. Logs the unreachable ones, and persists the cluster secret once every peer
 //! has proved that it knows the secret.
 
-use super::secret::Unkept;
+use super::secret::UnsavedSecret;
 use crate::broker::Broker;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -13,7 +13,7 @@ const TELL_EVERY: Duration = Duration::from_mins(1);
 
 /// Monitors the peers until the future is dropped. `unkept` is the secret to be saved in a data directory that predates
 /// cluster secrets. While such a cluster is upgraded, known peers are accepted without proof.
-pub(super) async fn watch(broker: Broker, mut unkept: Option<Unkept>) {
+pub(super) async fn watch(broker: Broker, mut unkept: Option<UnsavedSecret>) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Warn only after two consecutive checks, because a peer that misses one may just be starting.

@@ -27,20 +27,20 @@ const BYTES_MAX: u64 = 4096;
 
 /// The cluster secret, and whether it still has to be saved in the data directory.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct ResolvedClusterSecret {
     pub(super) secret: ClusterSecret,
     /// The secret to save, if the data directory does not have it yet.
-    pub(super) unkept: Option<Unkept>,
+    pub(super) unkept: Option<UnsavedSecret>,
 }
 
 /// A secret that has not been saved in the data directory yet.
 #[derive(Debug)]
-pub(super) struct Unkept {
+pub(super) struct UnsavedSecret {
     text: Vec<u8>,
     path: PathBuf,
 }
 
-impl Unkept {
+impl UnsavedSecret {
     /// Saves the secret in the data directory, where later starts will find it.
     pub(super) fn keep(&self) -> io::Result<()> {
         let directory = self.path.parent().unwrap_or_else(|| Path::new("."));
@@ -54,7 +54,7 @@ pub(super) fn is_kept(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 
-impl Unkept {
+impl UnsavedSecret {
     /// Saves the secret, but only logs a failure, so that a full disk does not prevent startup. The next start reads
     /// the secret from its original source again.
     pub(super) fn keep_if_possible(&self) {
@@ -65,16 +65,20 @@ impl Unkept {
 }
 
 /// Returns an empty secret, for a node whose peers authenticate with certificates.
-pub(super) fn none() -> Found {
-    Found { secret: ClusterSecret::new(&[]), unkept: None }
+pub(super) fn none() -> ResolvedClusterSecret {
+    ResolvedClusterSecret { secret: ClusterSecret::new(&[]), unkept: None }
 }
 
 /// Finds the secret for a node with this data directory, and generates one for the current user if there is none.
-pub(super) fn find(given: Option<&Path>, data: &Path) -> io::Result<Found> {
+pub(super) fn find(given: Option<&Path>, data: &Path) -> io::Result<ResolvedClusterSecret> {
     find_with(given, data, std::env::home_dir().as_deref())
 }
 
-fn find_with(given: Option<&Path>, data: &Path, home: Option<&Path>) -> io::Result<Found> {
+fn find_with(
+    given: Option<&Path>,
+    data: &Path,
+    home: Option<&Path>,
+) -> io::Result<ResolvedClusterSecret> {
     let path = data.join(FILE);
     let kept = if path.exists() { Some(read(&path)?) } else { None };
     let text = match (given, &kept) {
@@ -83,8 +87,8 @@ fn find_with(given: Option<&Path>, data: &Path, home: Option<&Path>) -> io::Resu
         (None, None) => of_this_user(home)?,
     };
     let secret = ClusterSecret::new(&text);
-    let unkept = (kept.as_ref() != Some(&text)).then_some(Unkept { text, path });
-    Ok(Found { secret, unkept })
+    let unkept = (kept.as_ref() != Some(&text)).then_some(UnsavedSecret { text, path });
+    Ok(ResolvedClusterSecret { secret, unkept })
 }
 
 fn of_this_user(home: Option<&Path>) -> io::Result<Vec<u8>> {
@@ -162,7 +166,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
-    fn text(found: &Found) -> Vec<u8> {
+    fn text(found: &ResolvedClusterSecret) -> Vec<u8> {
         found.unkept.as_ref().map(|unkept| unkept.text.clone()).unwrap_or_default()
     }
 

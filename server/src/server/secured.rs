@@ -24,14 +24,14 @@ const DAYS_OF_WARNING: i64 = 7;
 
 /// The security configuration of a node. It is empty for an unsecured node.
 #[derive(Debug, Default)]
-pub(super) struct Secured {
+pub(super) struct NodeSecurity {
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) founding: Founding,
     /// The identity provider whose tokens are accepted.
     pub(super) provider: Option<Expected>,
 }
 
-impl Secured {
+impl NodeSecurity {
     /// Reads the files that the configuration names.
     pub(super) fn read(config: &Config) -> io::Result<Self> {
         let Some(folder) = &config.secure else { return Ok(Self::default()) };

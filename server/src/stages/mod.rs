@@ -88,7 +88,7 @@ impl Stage {
 
 /// A timed interval that a request spent in one stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct StageInterval {
     /// The stage that the request was in.
     pub(crate) stage: Stage,
     /// The Raft group involved, if any.
@@ -105,7 +105,7 @@ pub(crate) struct Part {
     pub(crate) took: Duration,
 }
 
-impl Part {
+impl StageInterval {
     /// Returns the end time, relative to the start of the request.
     pub(crate) fn ended(&self) -> Duration {
         self.began + self.took
@@ -119,14 +119,14 @@ tokio::task_local! {
 
 /// The recorded parts of one request. Clones share the same list.
 #[derive(Debug, Clone)]
-pub(crate) struct Stages(Arc<Noted>);
+pub(crate) struct Stages(Arc<StageRecording>);
 
 #[derive(Debug)]
-struct Noted {
+struct StageRecording {
     began: Instant,
     /// The trace that the request belongs to, if any.
     trace: OnceLock<Trace>,
-    parts: Mutex<Vec<Part>>,
+    parts: Mutex<Vec<StageInterval>>,
 }
 
 impl Stages {
@@ -139,7 +139,7 @@ impl Stages {
     /// recorded too.
     pub(crate) fn of_trace(began: Instant, trace: Option<Trace>) -> Self {
         let trace = trace.map_or_else(OnceLock::new, OnceLock::from);
-        Self(Arc::new(Noted { began, trace, parts: Mutex::default() }))
+        Self(Arc::new(StageRecording { began, trace, parts: Mutex::default() }))
     }
 
     /// Returns the trace that the request belongs to.
@@ -168,7 +168,7 @@ impl Stages {
     }
 
     /// Returns the parts recorded so far.
-    pub(crate) fn parts(&self) -> Vec<Part> {
+    pub(crate) fn parts(&self) -> Vec<StageInterval> {
         self.0.parts.lock().clone()
     }
 
@@ -187,11 +187,11 @@ impl Stages {
         let took = ended.saturating_duration_since(began);
         if took >= PART_MIN || self.recorded().is_some() {
             let began = began.saturating_duration_since(self.0.began);
-            self.push([Part { stage, group, node: None, peer, span: None, began, took }]);
+            self.push([StageInterval { stage, group, node: None, peer, span: None, began, took }]);
         }
     }
 
-    fn push(&self, more: impl IntoIterator<Item = Part>) {
+    fn push(&self, more: impl IntoIterator<Item = StageInterval>) {
         let mut parts = self.0.parts.lock();
         let room = PARTS_MAX - parts.len();
         parts.extend(more.into_iter().take(room));
@@ -201,7 +201,7 @@ impl Stages {
 /// A guard for a part in progress, which records the part when it is dropped.
 #[derive(Debug)]
 #[must_use = "the part ends when it is dropped"]
-pub(crate) struct Running {
+pub(crate) struct StageTimer {
     stage: Stage,
     group: Option<GroupId>,
     peer: Option<NodeId>,
@@ -209,11 +209,11 @@ pub(crate) struct Running {
 }
 
 /// Starts a part of the request that the current task is handling.
-pub(crate) fn begin(stage: Stage, group: Option<GroupId>) -> Running {
-    Running { stage, group, peer: None, began: Instant::now() }
+pub(crate) fn begin(stage: Stage, group: Option<GroupId>) -> StageTimer {
+    StageTimer { stage, group, peer: None, began: Instant::now() }
 }
 
-impl Running {
+impl StageTimer {
     /// Sets the node that this part waits for.
     pub(crate) fn for_node(mut self, node: NodeId) -> Self {
         self.peer = Some(node);
@@ -226,7 +226,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for StageTimer {
     fn drop(&mut self) {
         note(self.stage, self.group, self.peer, (self.began, Instant::now()));
     }
@@ -256,17 +256,21 @@ pub(crate) fn join(trace: Trace) {
 
 /// Merges the parts that another node recorded while it handled a forwarded request. The clocks are not synchronized,
 /// so the network time is assumed to be equal in both directions.
-pub(crate) fn note_elsewhere((node, group): (NodeId, GroupId), asked: Instant, there: &Elsewhere) {
+pub(crate) fn note_elsewhere(
+    (node, group): (NodeId, GroupId),
+    asked: Instant,
+    there: &RemoteStages,
+) {
     let take_over = |stages: &Stages| {
         let on_the_way = asked.elapsed().saturating_sub(there.took);
         let arrived = asked.saturating_duration_since(stages.0.began) + on_the_way / 2;
-        let part = |part: &Part| Part {
+        let part = |part: &StageInterval| StageInterval {
             node: part.node.or(Some(node)),
             began: arrived.saturating_add(part.began),
             ..*part
         };
         if !there.is_empty() {
-            let all = Part {
+            let all = StageInterval {
                 stage: Stage::Serve,
                 group: Some(group),
                 node: Some(node),
@@ -283,22 +287,22 @@ pub(crate) fn note_elsewhere((node, group): (NodeId, GroupId), asked: Instant, t
 
 /// The parts that a node recorded while it handled a forwarded request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Elsewhere {
+pub(crate) struct RemoteStages {
     /// The total handling time on that node.
     took: Duration,
     /// The id of the trace span for the handling, if the trace is sampled.
     span: Option<u64>,
-    parts: Vec<Part>,
+    parts: Vec<StageInterval>,
 }
 
-impl From<&Stages> for Elsewhere {
+impl From<&Stages> for RemoteStages {
     fn from(stages: &Stages) -> Self {
         let span = stages.recorded().map(|trace| trace.span);
         Self { took: stages.0.began.elapsed(), span, parts: stages.parts() }
     }
 }
 
-impl Elsewhere {
+impl RemoteStages {
     /// Returns whether there is nothing worth reporting.
     pub(crate) fn is_empty(&self) -> bool {
         self.parts.is_empty() && self.took < PART_MIN
@@ -307,13 +311,13 @@ impl Elsewhere {
 
 /// A guard for a proposal in progress. It records the proposal's parts on drop, so they are recorded even if the caller
 /// is cancelled.
-struct Proposing<'a> {
+struct ProposalTimer<'a> {
     group: &'a Group,
     asked: Instant,
     progress: ProposalProgress,
 }
 
-impl Drop for Proposing<'_> {
+impl Drop for ProposalTimer<'_> {
     fn drop(&mut self) {
         let (group, timeline, ended) = (self.group, self.progress.timeline(), Instant::now());
         for (stage, began, ended) in parts_of(timeline, self.asked, ended) {
@@ -346,7 +350,7 @@ pub(crate) async fn propose(
 ) -> Outcome {
     let followers = CURRENT.try_with(|stages| stages.recorded()?.followers.clone()).ok().flatten();
     let progress = ProposalProgress::new(followers);
-    let proposing = Proposing { group, asked: Instant::now(), progress };
+    let proposing = ProposalTimer { group, asked: Instant::now(), progress };
     group.propose_followed(proposal, ordered, deadline, &proposing.progress).await
 }
 
@@ -432,7 +436,7 @@ mod tests {
     async fn parts_of_another_node_lie_between_question_and_answer() {
         let began = Instant::now();
         let stages = Stages::since(began);
-        let part = Part {
+        let part = StageInterval {
             stage: Stage::Log,
             group: None,
             node: None,
@@ -441,7 +445,7 @@ mod tests {
             began: Duration::from_millis(1),
             took: Duration::from_millis(2),
         };
-        let there = Elsewhere { took: Duration::ZERO, span: Some(7), parts: vec![part] };
+        let there = RemoteStages { took: Duration::ZERO, span: Some(7), parts: vec![part] };
         stages.within(|| note_elsewhere((NodeId(3), GroupId::new(7)), began, &there));
         assert_eq!((stages.parts()[0].stage, stages.parts()[0].span), (Stage::Serve, Some(7)));
         let noted = stages.parts()[1];

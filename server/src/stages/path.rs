@@ -1,22 +1,22 @@
 //! The critical path of a request: the chain of waits from its end back to its start. Parts that ran in parallel with
 //! that chain, such as writes to other partitions that finished earlier, did not add to the latency.
 
-use super::{Part, Stage};
+use super::{Stage, StageInterval};
 use std::time::Duration;
 
 /// The time that one part contributes to a request's critical path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct CriticalPathShare {
     /// The part that the request waited for.
-    pub(crate) part: Part,
+    pub(crate) part: StageInterval,
     /// The time on the critical path, which excludes time attributed to other parts.
     pub(crate) took: Duration,
 }
 
 /// Returns the parts on the critical path, latest first. An enclosing stage, such as forwarding or sending the
 /// response, is attributed only the time that the parts inside it do not cover.
-pub(crate) fn critical_path(parts: &[Part], total: Duration) -> Vec<Share> {
-    let mut path: Vec<Share> = Vec::new();
+pub(crate) fn critical_path(parts: &[StageInterval], total: Duration) -> Vec<CriticalPathShare> {
+    let mut path: Vec<CriticalPathShare> = Vec::new();
     let mut end = total;
     while end > Duration::ZERO {
         let known = parts.iter().filter(|part| !part.stage.is_around() && part.began < end);
@@ -26,17 +26,22 @@ pub(crate) fn critical_path(parts: &[Part], total: Duration) -> Vec<Share> {
         let ended = next.map_or(Duration::ZERO, |part| part.ended().min(end));
         fill_gap(parts, ended, end, &mut path);
         let Some(part) = next else { break };
-        path.push(Share { part: *part, took: ended.saturating_sub(part.began) });
+        path.push(CriticalPathShare { part: *part, took: ended.saturating_sub(part.began) });
         end = part.began;
     }
     path
 }
 
 /// Attributes a gap in the path to the stages that enclose it, innermost first. Each outer stage gets the remainder.
-fn fill_gap(parts: &[Part], began: Duration, ended: Duration, path: &mut Vec<Share>) {
-    let within = |part: &Part| {
+fn fill_gap(
+    parts: &[StageInterval],
+    began: Duration,
+    ended: Duration,
+    path: &mut Vec<CriticalPathShare>,
+) {
+    let within = |part: &StageInterval| {
         let took = part.ended().min(ended).saturating_sub(part.began.max(began));
-        Share { part: *part, took }
+        CriticalPathShare { part: *part, took }
     };
     let mut filled = Duration::ZERO;
     for stage in [Stage::Serve, Stage::Forward, Stage::Answer] {
@@ -44,7 +49,7 @@ fn fill_gap(parts: &[Part], began: Duration, ended: Duration, path: &mut Vec<Sha
         let Some(longest) = around.max_by_key(|share| share.took) else { continue };
         let took = longest.took.saturating_sub(filled);
         if !took.is_zero() {
-            path.push(Share { took, ..longest });
+            path.push(CriticalPathShare { took, ..longest });
             filled += took;
         }
     }
@@ -56,13 +61,13 @@ mod tests {
     use Stage::{Apply, Body, Forward, Log, Replicate, Serve, Turn, Wait};
     use storage::GroupId;
 
-    fn part(stage: Stage, group: u64, (began, ended): (u64, u64)) -> Part {
+    fn part(stage: Stage, group: u64, (began, ended): (u64, u64)) -> StageInterval {
         let (began, took) = (Duration::from_millis(began), Duration::from_millis(ended - began));
         let group = Some(GroupId::new(group));
-        Part { stage, group, node: None, peer: None, span: None, began, took }
+        StageInterval { stage, group, node: None, peer: None, span: None, began, took }
     }
 
-    fn path(parts: &[Part], total: u64) -> Vec<(Stage, u128)> {
+    fn path(parts: &[StageInterval], total: u64) -> Vec<(Stage, u128)> {
         let path = critical_path(parts, Duration::from_millis(total));
         path.iter().map(|share| (share.part.stage, share.took.as_millis())).collect()
     }

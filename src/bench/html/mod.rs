@@ -4,7 +4,7 @@ pub(super) mod plot;
 
 use super::load::recorder::Latency;
 use super::measure::cost::Sample;
-use super::measure::flow::Flow;
+use super::measure::flow::TrafficStats;
 use super::measure::meter::Tick;
 use super::report::Report;
 use super::scenarios::failover::FailoverReport;
@@ -44,7 +44,7 @@ pub(super) fn check(path: Option<&Path>) -> Result<(), Failure> {
 pub(super) fn of_run(report: &Report, path: &Path) -> Result<(), Failure> {
     let mut body = String::new();
     let flows = [("Written", &report.written), ("Read", &report.read)];
-    let flows: Vec<(&str, &Flow)> =
+    let flows: Vec<(&str, &TrafficStats)> =
         flows.into_iter().filter_map(|(name, flow)| Some((name, flow.as_ref()?))).collect();
     body.push_str(&throughput(&flows));
     for (name, flow) in &flows {
@@ -72,8 +72,8 @@ pub(super) fn of_failover(report: &FailoverReport, path: &Path) -> Result<(), Fa
     write(path, &page, report)
 }
 
-fn throughput(flows: &[(&str, &Flow)]) -> String {
-    let line = |((name, flow), colour): (&(&str, &Flow), &'static str)| {
+fn throughput(flows: &[(&str, &TrafficStats)]) -> String {
+    let line = |((name, flow), colour): (&(&str, &TrafficStats), &'static str)| {
         let point = |tick: &Tick| (tick.second, tick.records_per_second);
         let points = flow.timeline.iter().map(point).collect();
         Line { name: (*name).to_owned(), colour, points }
@@ -84,7 +84,7 @@ fn throughput(flows: &[(&str, &Flow)]) -> String {
     plot.svg()
 }
 
-fn latency(name: &str, flow: &Flow) -> String {
+fn latency(name: &str, flow: &TrafficStats) -> String {
     let of = |name: &str, colour, value: fn(&Latency) -> f64| {
         let point = |tick: &Tick| Some((tick.second, value(tick.latency_ms.as_ref()?)));
         let points = flow.timeline.iter().filter_map(point).collect();
@@ -102,9 +102,9 @@ fn latency(name: &str, flow: &Flow) -> String {
 }
 
 /// Plots latency by percentile. The x axis counts nines, so that 90 %, 99 % and 99.9 % are evenly spaced.
-fn percentiles(flows: &[(&str, &Flow)]) -> String {
+fn percentiles(flows: &[(&str, &TrafficStats)]) -> String {
     let nines = |percent: f64| (1.0 - percent / 100.0).max(1e-6).recip().log10();
-    let line = |((name, flow), colour): (&(&str, &Flow), &'static str)| {
+    let line = |((name, flow), colour): (&(&str, &TrafficStats), &'static str)| {
         // The 100th percentile has infinitely many nines, so it is drawn at the position of the preceding one.
         let below = flow.percentiles.iter().map(|at| at.0).filter(|percent| *percent < 100.0);
         let last = below.fold(0.0, f64::max);

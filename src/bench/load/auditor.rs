@@ -10,8 +10,8 @@
 //! A record may be read before its producer knows the outcome of the request. Such a record is held until the request
 //! completes. Few records are held, because each producer has only one request in flight.
 
-use super::consumer::Ends;
-use crate::bench::verify::ledger::{Consumed, Ledger, SoFar};
+use super::consumer::FinalEndOffsets;
+use crate::bench::verify::ledger::{ConsumedTallies, WriteOutcomeSnapshot, WriteOutcomeTracker};
 use crate::bench::verify::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX};
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::record::{self, Tally};
@@ -39,38 +39,39 @@ pub(in crate::bench) struct Auditor {
     pub(in crate::bench) partitions: Vec<u32>,
     /// The number of stored bytes to retain in each partition.
     pub(in crate::bench) keep_bytes: u64,
-    pub(in crate::bench) ends: Ends,
-    pub(in crate::bench) ledger: Arc<Ledger>,
+    pub(in crate::bench) ends: FinalEndOffsets,
+    pub(in crate::bench) ledger: Arc<WriteOutcomeTracker>,
 }
 
 /// The read position of one partition and its retained parts.
 #[derive(Debug, Default)]
-struct Place {
+struct AuditCursor {
     next: u64,
-    kept: Kept,
+    kept: RetainedRanges,
 }
 
 /// The retained parts of a partition, each as its end offset and size in bytes.
 #[derive(Debug, Default)]
-struct Kept {
+struct RetainedRanges {
     parts: VecDeque<(u64, u64)>,
     bytes: u64,
 }
 
 /// The tallies of the records read so far.
 #[derive(Debug, Default)]
-struct Sums {
-    consumed: Consumed,
+struct AuditTallies {
+    consumed: ConsumedTallies,
     /// The records that were read while their request was still in flight.
     held: Vec<(u64, Tally)>,
 }
 
 impl Auditor {
     /// Reads until the final end offsets are known and reached. Returns the tallies of the records read.
-    pub(in crate::bench) async fn run(self) -> Result<Consumed, Failure> {
+    pub(in crate::bench) async fn run(self) -> Result<ConsumedTallies, Failure> {
         let mut fetcher = Fetcher::new(&self.target, PAGE_BYTES_MAX);
-        let mut places: Vec<Place> = self.partitions.iter().map(|_| Place::default()).collect();
-        let mut sums = Sums::default();
+        let mut places: Vec<AuditCursor> =
+            self.partitions.iter().map(|_| AuditCursor::default()).collect();
+        let mut sums = AuditTallies::default();
         loop {
             let round = Instant::now();
             // Take the end offsets before the pass starts, so that the pass reads up to them.
@@ -83,7 +84,7 @@ impl Auditor {
                 }
             }
             if let Some(ends) = ends {
-                let reached = |(partition, place): (&u32, &Place)| {
+                let reached = |(partition, place): (&u32, &AuditCursor)| {
                     let end = usize::try_from(*partition).ok().and_then(|at| ends.get(at));
                     end.is_none_or(|&end| place.next >= end)
                 };
@@ -100,9 +101,9 @@ impl Auditor {
     async fn read(
         &self,
         partition: u32,
-        place: &mut Place,
+        place: &mut AuditCursor,
         fetcher: &mut Fetcher<'_>,
-        sums: &mut Sums,
+        sums: &mut AuditTallies,
     ) -> Result<(), Failure> {
         loop {
             let page = fetcher.page(partition, place.next, Duration::ZERO).await?;
@@ -129,7 +130,7 @@ impl Auditor {
     }
 }
 
-impl Kept {
+impl RetainedRanges {
     fn push(&mut self, end: u64, bytes: u64) {
         self.bytes += bytes;
         match self.parts.back_mut() {
@@ -156,9 +157,9 @@ impl Kept {
     }
 }
 
-impl Sums {
+impl AuditTallies {
     /// Counts or holds one record, and returns the size of its value.
-    fn take(&mut self, value: &[u8], so_far: &SoFar) -> u64 {
+    fn take(&mut self, value: &[u8], so_far: &WriteOutcomeSnapshot) -> u64 {
         let (number, tally) = (record::number(value), Tally::of(value));
         match number {
             Some(number) if !so_far.is_settled(number) => self.held.push((number, tally)),
@@ -167,7 +168,7 @@ impl Sums {
         tally.bytes
     }
 
-    fn settle(&mut self, so_far: &SoFar) {
+    fn settle(&mut self, so_far: &WriteOutcomeSnapshot) {
         let consumed = &mut self.consumed;
         self.held.retain(|&(number, tally)| {
             let is_settled = so_far.is_settled(number);
@@ -180,7 +181,7 @@ impl Sums {
 
     /// Returns the final tallies after all producers have stopped. Held records are counted even if no producer sent
     /// them.
-    fn closed(mut self, so_far: &SoFar) -> Consumed {
+    fn closed(mut self, so_far: &WriteOutcomeSnapshot) -> ConsumedTallies {
         for (number, tally) in self.held {
             self.consumed.count(Some(number), tally, so_far.unknown());
         }
@@ -205,11 +206,11 @@ mod tests {
                 value
             })
             .collect();
-        let (ledger, mut sums) = (Ledger::default(), Sums::default());
+        let (ledger, mut sums) = (WriteOutcomeTracker::default(), AuditTallies::default());
         for value in &values {
             assert_eq!(sums.take(value, &ledger.so_far()), 64);
         }
-        assert_eq!((sums.held.len(), sums.consumed), (3, Consumed::default()));
+        assert_eq!((sums.held.len(), sums.consumed), (3, ConsumedTallies::default()));
         ledger.acknowledged(Tally::of(&values[0]), &(first..first + 1));
         ledger.unknown(&(first + 1..first + 3)).unwrap();
         sums.settle(&ledger.so_far());
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn what_nobody_sent_makes_a_difference() {
-        let (ledger, mut sums) = (Ledger::default(), Sums::default());
+        let (ledger, mut sums) = (WriteOutcomeTracker::default(), AuditTallies::default());
         let mut value = Vec::new();
         RecordWriter::new(9, 64, RecordWriter::filler(64)).write(0, &mut value);
         sums.take(&value, &ledger.so_far());
@@ -233,7 +234,7 @@ mod tests {
 
     #[test]
     fn whole_parts_go_while_enough_is_left() {
-        let mut kept = Kept::default();
+        let mut kept = RetainedRanges::default();
         let part = 8 << 20;
         for number in 1..=3 {
             kept.push(number * 10, part);

@@ -1,10 +1,12 @@
-//! The benchmark's consumers. A [`Tail`] follows the ends of its partitions and reads records as they arrive. A
-//! [`Scan`] repeatedly reads preloaded records from start to end.
+//! The benchmark's consumers. A [`TailConsumer`] follows the ends of its partitions and reads records as they arrive. A
+//! [`ScanConsumer`] repeatedly reads preloaded records from start to end.
 
 use super::recorder::Recorder;
 use super::schedule::Schedule;
-use crate::bench::options::Path;
-use crate::bench::verify::readback::{INFLATED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest, Sum};
+use crate::bench::options::WritePath;
+use crate::bench::verify::readback::{
+    BatchChecksum, INFLATED_BYTES_MAX, PAGE_BYTES_MAX, PartitionDigest,
+};
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::record::{self, Tally};
 use crate::bench::wire::target::Target;
@@ -24,25 +26,25 @@ const TAILS_BYTES_MAX: u64 = 512 << 20;
 const SUMMED_EVERY: usize = 16;
 
 /// The final end offset of each partition, available once all producers have stopped.
-pub(in crate::bench) type Ends = watch::Receiver<Option<Arc<[u64]>>>;
+pub(in crate::bench) type FinalEndOffsets = watch::Receiver<Option<Arc<[u64]>>>;
 
 /// A consumer that reads records as they arrive, with one long poll per partition.
 #[derive(Debug)]
-pub(in crate::bench) struct Tail {
+pub(in crate::bench) struct TailConsumer {
     pub(in crate::bench) target: Arc<Target>,
     pub(in crate::bench) partitions: Vec<u32>,
-    pub(in crate::bench) path: Path,
+    pub(in crate::bench) path: WritePath,
     pub(in crate::bench) schedule: Schedule,
-    pub(in crate::bench) ends: Ends,
+    pub(in crate::bench) ends: FinalEndOffsets,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 
 /// A consumer that repeatedly reads the preloaded records, one page at a time.
 #[derive(Debug)]
-pub(in crate::bench) struct Scan {
+pub(in crate::bench) struct ScanConsumer {
     pub(in crate::bench) target: Arc<Target>,
     pub(in crate::bench) partitions: Vec<u32>,
-    pub(in crate::bench) path: Path,
+    pub(in crate::bench) path: WritePath,
     pub(in crate::bench) schedule: Schedule,
     /// The expected contents of each partition.
     pub(in crate::bench) shelves: Arc<[PartitionDigest]>,
@@ -51,7 +53,7 @@ pub(in crate::bench) struct Scan {
 
 /// The totals of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::bench) struct Scanned {
+pub(in crate::bench) struct ScanTotals {
     pub(in crate::bench) records: u64,
     /// The number of complete passes over a partition, and how many of them found unexpected contents.
     pub(in crate::bench) whole: u64,
@@ -59,7 +61,7 @@ pub(in crate::bench) struct Scanned {
     pages: usize,
 }
 
-impl Scanned {
+impl ScanTotals {
     /// Adds the totals of another consumer's scan.
     pub(in crate::bench) fn add(&mut self, other: Self) {
         self.records += other.records;
@@ -69,7 +71,7 @@ impl Scanned {
     }
 }
 
-impl Tail {
+impl TailConsumer {
     /// Reads until the final end offsets are known and reached. Returns the tally of the records read.
     pub(in crate::bench) async fn run(self) -> Result<Tally, Failure> {
         let partitions = self.partitions.iter().map(|&partition| self.partition(partition));
@@ -115,10 +117,10 @@ impl Tail {
     }
 }
 
-impl Scan {
+impl ScanConsumer {
     /// Reads until the schedule ends. Returns immediately if its partitions have no preloaded records.
-    pub(in crate::bench) async fn run(self) -> Result<Scanned, Failure> {
-        let mut scanned = Scanned::default();
+    pub(in crate::bench) async fn run(self) -> Result<ScanTotals, Failure> {
+        let mut scanned = ScanTotals::default();
         let held = |&partition: &u32| {
             let held = self.shelves.get(usize::try_from(partition).ok()?)?;
             (held.end > 0).then_some((partition, *held))
@@ -139,9 +141,9 @@ impl Scan {
         &self,
         (partition, held): (u32, PartitionDigest),
         fetcher: &mut Fetcher<'_>,
-        scanned: &mut Scanned,
+        scanned: &mut ScanTotals,
     ) -> Result<(), Failure> {
-        let (mut next, mut sum) = (0, Sum::default());
+        let (mut next, mut sum) = (0, BatchChecksum::default());
         while next < held.end {
             let asked = Instant::now();
             if asked >= self.schedule.until {

@@ -9,11 +9,11 @@
 
 use super::recorder::Recorder;
 use super::schedule::{Pace, Schedule};
-use crate::bench::options::Path;
-use crate::bench::verify::ledger::Ledger;
-use crate::bench::wire::connection::{Answer, Connection};
+use crate::bench::options::WritePath;
+use crate::bench::verify::ledger::WriteOutcomeTracker;
+use crate::bench::wire::connection::{BrokerResponse, Connection};
 use crate::bench::wire::kafka;
-use crate::bench::wire::request::{Request, Writer};
+use crate::bench::wire::request::{Request, RequestEncoder};
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -38,7 +38,7 @@ const SLACK: Duration = Duration::from_secs(1);
 
 /// The condition under which a producer stops.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::bench) enum Goal {
+pub(in crate::bench) enum ProducerStopCondition {
     /// Start no request after the end of the schedule.
     Time,
     /// Stop after this many requests.
@@ -51,16 +51,16 @@ pub(in crate::bench) struct Producer {
     /// The number of the producer, from 0.
     pub(in crate::bench) number: u32,
     pub(in crate::bench) target: Arc<Target>,
-    pub(in crate::bench) path: Path,
-    pub(in crate::bench) writer: Writer,
+    pub(in crate::bench) path: WritePath,
+    pub(in crate::bench) writer: RequestEncoder,
     pub(in crate::bench) pace: Pace,
     pub(in crate::bench) schedule: Schedule,
-    pub(in crate::bench) goal: Goal,
+    pub(in crate::bench) goal: ProducerStopCondition,
     /// The producer pauses while more than this many bytes are acknowledged but not yet verified.
     pub(in crate::bench) ahead_bytes_max: Option<u64>,
     /// The partitions that the producer writes to, in round-robin order.
     pub(in crate::bench) partitions: Vec<u32>,
-    pub(in crate::bench) ledger: Arc<Ledger>,
+    pub(in crate::bench) ledger: Arc<WriteOutcomeTracker>,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 
@@ -88,8 +88,8 @@ impl Producer {
                 None => Instant::now(),
             };
             let is_over = match self.goal {
-                Goal::Time => due.max(Instant::now()) >= self.schedule.until,
-                Goal::Requests(requests) => sent >= requests,
+                ProducerStopCondition::Time => due.max(Instant::now()) >= self.schedule.until,
+                ProducerStopCondition::Requests(requests) => sent >= requests,
             };
             if is_over {
                 break;
@@ -128,8 +128,10 @@ impl Producer {
         let mut turn = usize::try_from(self.number).unwrap_or_default();
         let addresses = self.target.addresses(self.path);
         let mut broker = match self.path {
-            Path::Raw | Path::Kafka => addresses.leader(partition),
-            Path::Json | Path::Ndjson | Path::Single | Path::Keyless => addresses.broker(turn),
+            WritePath::Raw | WritePath::Kafka => addresses.leader(partition),
+            WritePath::Json | WritePath::Ndjson | WritePath::Single | WritePath::Keyless => {
+                addresses.broker(turn)
+            }
         };
         while Instant::now() < deadline {
             let kept = connections.remove(broker);
@@ -163,7 +165,7 @@ impl Producer {
                 RequestOutcome::Refused => {
                     self.recorder.refusal();
                     sleep(TURNED_AWAY).await;
-                    if self.path == Path::Kafka {
+                    if self.path == WritePath::Kafka {
                         // Another broker is the leader, and brokers do not forward Kafka protocol requests.
                         turn += 1;
                         broker = addresses.broker(turn);
@@ -182,7 +184,7 @@ impl Producer {
         connection: Connection,
         request: &[u8],
     ) -> io::Result<(Result<RequestOutcome, String>, Option<Connection>)> {
-        if self.path == Path::Kafka {
+        if self.path == WritePath::Kafka {
             let (answer, connection) = kafka::send(connection, request).await?;
             return Ok((judge_partition(&answer), Some(connection)));
         }
@@ -198,7 +200,7 @@ impl Producer {
 
 /// Classifies an HTTP response according to the table in the module documentation. A fatal error is returned as its
 /// message.
-pub(in crate::bench) fn judge(answer: &Answer) -> Result<RequestOutcome, String> {
+pub(in crate::bench) fn judge(answer: &BrokerResponse) -> Result<RequestOutcome, String> {
     match answer.status {
         200 | 202 => return Ok(RequestOutcome::Acknowledged),
         207 => return Ok(RequestOutcome::Unknown),

@@ -1,6 +1,6 @@
 //! The timing of a run: the warm-up, the measurement window, and the scheduled time of each request.
 
-use crate::bench::options::{Load, SpanArgs};
+use crate::bench::options::{DurationArgs, Load};
 use crate::cli::size::rounded;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,7 +30,7 @@ pub(in crate::bench) enum Pace {
 
 impl Schedule {
     /// Creates a schedule that starts now.
-    pub(in crate::bench) fn begin(span: &SpanArgs) -> Self {
+    pub(in crate::bench) fn begin(span: &DurationArgs) -> Self {
         let began = Instant::now();
         let from = began + span.warm_up;
         Self { began, from, until: from + span.duration }

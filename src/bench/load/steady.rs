@@ -3,7 +3,7 @@
 
 use super::producer::{RequestOutcome, judge};
 use super::recorder::Recorder;
-use crate::bench::options::{Path, RECORD_BYTES};
+use crate::bench::options::{RECORD_BYTES, WritePath};
 use crate::bench::wire::connection::Connection;
 use crate::bench::wire::record::RecordWriter;
 use crate::bench::wire::request;
@@ -26,37 +26,37 @@ const NEXT_BROKER: Duration = Duration::from_millis(2);
 
 /// The configuration and state of the producer.
 #[derive(Debug)]
-pub(in crate::bench) struct Writing {
+pub(in crate::bench) struct SteadyProducer {
     pub(in crate::bench) target: Target,
     /// The producer ID and epoch.
     pub(in crate::bench) identity: (i64, i16),
     /// The broker to write to, until it fails.
     pub(in crate::bench) targets: watch::Receiver<String>,
     pub(in crate::bench) stopped: watch::Receiver<bool>,
-    pub(in crate::bench) acknowledged: Arc<Acknowledged>,
+    pub(in crate::bench) acknowledged: Arc<AckTimes>,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 
 /// The times of the acknowledgements since the list was last cleared.
 #[derive(Debug, Default)]
-pub(in crate::bench) struct Acknowledged {
+pub(in crate::bench) struct AckTimes {
     times: Mutex<Vec<Instant>>,
     more: Notify,
 }
 
 /// The broker that the producer currently writes to, and the connection to it.
-struct Line {
+struct BrokerConnection {
     broker: String,
     connection: Option<Connection>,
     turn: usize,
 }
 
-impl Writing {
+impl SteadyProducer {
     /// Writes records until it is stopped. Returns the number of acknowledged records.
     pub(in crate::bench) async fn run(mut self) -> Result<u64, Failure> {
         let mut pen = RecordWriter::new(0, RECORD_BYTES, RecordWriter::filler(RECORD_BYTES));
         let broker = self.targets.borrow_and_update().clone();
-        let mut line = Line { broker, connection: None, turn: 0 };
+        let mut line = BrokerConnection { broker, connection: None, turn: 0 };
         let mut sent = 0;
         while !*self.stopped.borrow() {
             let request = self.request(&mut pen, sent);
@@ -81,7 +81,12 @@ impl Writing {
         request::post(&target, request::BATCHES, &batch, &self.target.login.header())
     }
 
-    async fn send(&mut self, request: &[u8], line: &mut Line, number: u64) -> Result<(), Failure> {
+    async fn send(
+        &mut self,
+        request: &[u8],
+        line: &mut BrokerConnection,
+        number: u64,
+    ) -> Result<(), Failure> {
         let deadline = Instant::now() + self.target.client.timeout();
         while Instant::now() < deadline {
             if self.targets.has_changed().unwrap_or(false) {
@@ -91,7 +96,8 @@ impl Writing {
             let opened = match line.connection.take() {
                 Some(connection) => Ok(Ok(connection)),
                 None => {
-                    timeout(ATTEMPT_TIMEOUT, self.target.connect(&line.broker, Path::Raw)).await
+                    timeout(ATTEMPT_TIMEOUT, self.target.connect(&line.broker, WritePath::Raw))
+                        .await
                 }
             };
             let Ok(Ok(connection)) = opened else {
@@ -119,14 +125,14 @@ impl Writing {
         Err(Failure::new(Exit::Unavailable, why))
     }
 
-    async fn next_broker(&self, line: &mut Line) {
+    async fn next_broker(&self, line: &mut BrokerConnection) {
         line.turn += 1;
         self.target.http.broker(line.turn).clone_into(&mut line.broker);
         sleep(NEXT_BROKER).await;
     }
 }
 
-impl Acknowledged {
+impl AckTimes {
     fn push(&self, at: Instant) {
         self.times().push(at);
         self.more.notify_waiters();
@@ -180,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_gap_is_the_longest_that_reaches_into_the_span() {
-        let (log, zero) = (Acknowledged::default(), Instant::now());
+        let (log, zero) = (AckTimes::default(), Instant::now());
         let at = |ms| zero + Duration::from_millis(ms);
         for ms in [0, 90, 100, 150, 155, 300] {
             log.push(at(ms));

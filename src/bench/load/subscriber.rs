@@ -1,6 +1,6 @@
 //! A subscriber that receives every record of the topic as a server-sent event, over one long-lived connection.
 
-use super::consumer::Ends;
+use super::consumer::FinalEndOffsets;
 use super::recorder::Recorder;
 use super::schedule::Schedule;
 use crate::bench::wire::connection::Connection;
@@ -29,7 +29,7 @@ pub(in crate::bench) struct Subscriber {
     pub(in crate::bench) target: Arc<Target>,
     pub(in crate::bench) record_bytes: usize,
     pub(in crate::bench) schedule: Schedule,
-    pub(in crate::bench) ends: Ends,
+    pub(in crate::bench) ends: FinalEndOffsets,
     pub(in crate::bench) recorder: Arc<Recorder>,
 }
 

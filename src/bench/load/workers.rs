@@ -1,16 +1,16 @@
 //! Starts and joins the producer and consumer tasks of a run.
 
 use super::auditor::Auditor;
-use super::consumer::{Ends, Scan, Scanned, Tail};
-use super::producer::{Goal, Producer};
+use super::consumer::{FinalEndOffsets, ScanConsumer, ScanTotals, TailConsumer};
+use super::producer::{Producer, ProducerStopCondition};
 use super::recorder::Recorder;
 use super::schedule::{Pace, Schedule};
 use super::subscriber::Subscriber;
-use crate::bench::options::{Load, Path};
-use crate::bench::verify::ledger::{Consumed, Ledger};
+use crate::bench::options::{Load, WritePath};
+use crate::bench::verify::ledger::{ConsumedTallies, WriteOutcomeTracker};
 use crate::bench::verify::readback::PartitionDigest;
 use crate::bench::wire::record::{RecordWriter, Tally};
-use crate::bench::wire::request::Writer;
+use crate::bench::wire::request::RequestEncoder;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -26,28 +26,28 @@ pub(in crate::bench) struct Workers {
     target: Arc<Target>,
     load: Arc<Load>,
     schedule: Schedule,
-    tasks: JoinSet<Result<Ended, Failure>>,
+    tasks: JoinSet<Result<WorkerOutcome, Failure>>,
     producing: u32,
     /// The combined results of the tasks that have finished.
-    pub(in crate::bench) came_to: CameTo,
+    pub(in crate::bench) came_to: WorkerTotals,
 }
 
 /// The combined results of a run's tasks.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::bench) struct CameTo {
+pub(in crate::bench) struct WorkerTotals {
     /// The number of records that were scheduled but not sent.
     pub(in crate::bench) unsent: u64,
     pub(in crate::bench) tailed: Tally,
-    pub(in crate::bench) scanned: Scanned,
-    pub(in crate::bench) audited: Consumed,
+    pub(in crate::bench) scanned: ScanTotals,
+    pub(in crate::bench) audited: ConsumedTallies,
 }
 
 #[derive(Debug)]
-enum Ended {
+enum WorkerOutcome {
     Produced { unsent: u64 },
     Tailed(Tally),
-    Scanned(Scanned),
-    Audited(Consumed),
+    Scanned(ScanTotals),
+    Audited(ConsumedTallies),
 }
 
 impl Workers {
@@ -64,15 +64,15 @@ impl Workers {
             schedule,
             tasks: JoinSet::new(),
             producing: 0,
-            came_to: CameTo::default(),
+            came_to: WorkerTotals::default(),
         }
     }
 
     /// Starts the producers. Their record numbers use producer numbers starting at `first`.
     pub(in crate::bench) fn produce(
         &mut self,
-        (first, goal, ahead_bytes_max): (u32, Goal, Option<u64>),
-        ledger: &Arc<Ledger>,
+        (first, goal, ahead_bytes_max): (u32, ProducerStopCondition, Option<u64>),
+        ledger: &Arc<WriteOutcomeTracker>,
         recorder: &Arc<Recorder>,
     ) {
         let Self { target, load, schedule, .. } = self;
@@ -80,10 +80,10 @@ impl Workers {
         for number in 0..load.producers {
             let pen = RecordWriter::new(first + number, load.record_bytes, Arc::clone(&filler));
             let timeout = Producer::broker_timeout(target.client.timeout());
-            let writer = Writer::new(Arc::clone(load), target, pen, timeout);
+            let writer = RequestEncoder::new(Arc::clone(load), target, pen, timeout);
             let pace = match goal {
-                Goal::Time => Pace::new(load, number),
-                Goal::Requests(_) => Pace::Closed,
+                ProducerStopCondition::Time => Pace::new(load, number),
+                ProducerStopCondition::Requests(_) => Pace::Closed,
             };
             let producer = Producer {
                 number,
@@ -99,12 +99,18 @@ impl Workers {
                 recorder: Arc::clone(recorder),
             };
             self.producing += 1;
-            self.tasks.spawn(async { Ok(Ended::Produced { unsent: producer.run().await? }) });
+            self.tasks
+                .spawn(async { Ok(WorkerOutcome::Produced { unsent: producer.run().await? }) });
         }
     }
 
     /// Starts the tasks that verify records during the run. They retain `keep_bytes` across all partitions.
-    pub(in crate::bench) fn audit(&mut self, keep_bytes: u64, ends: &Ends, ledger: &Arc<Ledger>) {
+    pub(in crate::bench) fn audit(
+        &mut self,
+        keep_bytes: u64,
+        ends: &FinalEndOffsets,
+        ledger: &Arc<WriteOutcomeTracker>,
+    ) {
         let partitions = self.load.partitions;
         for number in 0..AUDITORS.min(partitions) {
             let auditor = Auditor {
@@ -114,14 +120,19 @@ impl Workers {
                 ends: ends.clone(),
                 ledger: Arc::clone(ledger),
             };
-            self.tasks.spawn(async { Ok(Ended::Audited(auditor.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Audited(auditor.run().await?)) });
         }
     }
 
     /// Starts consumers that read records as they arrive.
-    pub(in crate::bench) fn tail(&mut self, consumers: u32, ends: &Ends, recorder: &Arc<Recorder>) {
+    pub(in crate::bench) fn tail(
+        &mut self,
+        consumers: u32,
+        ends: &FinalEndOffsets,
+        recorder: &Arc<Recorder>,
+    ) {
         for number in 0..consumers.min(self.load.partitions) {
-            let tail = Tail {
+            let tail = TailConsumer {
                 target: Arc::clone(&self.target),
                 partitions: share(number, consumers, self.load.partitions),
                 path: self.load.path,
@@ -129,7 +140,7 @@ impl Workers {
                 ends: ends.clone(),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(Ended::Tailed(tail.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(tail.run().await?)) });
         }
     }
 
@@ -137,7 +148,7 @@ impl Workers {
     pub(in crate::bench) fn subscribe(
         &mut self,
         subscribers: u32,
-        ends: &Ends,
+        ends: &FinalEndOffsets,
         recorder: &Arc<Recorder>,
     ) {
         for number in 0..subscribers {
@@ -149,7 +160,7 @@ impl Workers {
                 ends: ends.clone(),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(Ended::Tailed(subscriber.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Tailed(subscriber.run().await?)) });
         }
     }
 
@@ -161,7 +172,7 @@ impl Workers {
         recorder: &Arc<Recorder>,
     ) {
         for number in 0..consumers {
-            let scan = Scan {
+            let scan = ScanConsumer {
                 target: Arc::clone(&self.target),
                 partitions: share(number, consumers, self.load.partitions),
                 path: self.load.path,
@@ -169,7 +180,7 @@ impl Workers {
                 shelves: Arc::clone(shelves),
                 recorder: Arc::clone(recorder),
             };
-            self.tasks.spawn(async { Ok(Ended::Scanned(scan.run().await?)) });
+            self.tasks.spawn(async { Ok(WorkerOutcome::Scanned(scan.run().await?)) });
         }
     }
 
@@ -195,33 +206,36 @@ impl Workers {
     }
 
     /// Waits until all tasks have finished, and returns their combined results.
-    pub(in crate::bench) async fn ended(mut self) -> Result<CameTo, Failure> {
+    pub(in crate::bench) async fn ended(mut self) -> Result<WorkerTotals, Failure> {
         while let Some(ended) = self.tasks.join_next().await {
             self.end(ended)?;
         }
         Ok(self.came_to)
     }
 
-    fn end(&mut self, ended: Result<Result<Ended, Failure>, JoinError>) -> Result<(), Failure> {
+    fn end(
+        &mut self,
+        ended: Result<Result<WorkerOutcome, Failure>, JoinError>,
+    ) -> Result<(), Failure> {
         let broken = |error| Failure::new(Exit::Failed, format!("a task ended: {error}"));
         match ended.map_err(broken)?? {
-            Ended::Produced { unsent } => {
+            WorkerOutcome::Produced { unsent } => {
                 self.producing -= 1;
                 self.came_to.unsent += unsent;
             }
-            Ended::Tailed(tally) => self.came_to.tailed += tally,
-            Ended::Scanned(scanned) => self.came_to.scanned.add(scanned),
-            Ended::Audited(consumed) => self.came_to.audited.add(consumed),
+            WorkerOutcome::Tailed(tally) => self.came_to.tailed += tally,
+            WorkerOutcome::Scanned(scanned) => self.came_to.scanned.add(scanned),
+            WorkerOutcome::Audited(consumed) => self.came_to.audited.add(consumed),
         }
         Ok(())
     }
 }
 
-/// Returns the partitions that a producer cycles through. With `Path::Single`, each producer uses all of them, from a
+/// Returns the partitions that a producer cycles through. With `WritePath::Single`, each producer uses all of them, from a
 /// staggered start.
 fn turns_of(number: u32, load: &Load) -> Vec<u32> {
     let Load { path, producers, partitions, .. } = *load;
-    if path != Path::Single {
+    if path != WritePath::Single {
         return share(number, producers, partitions);
     }
     let first = number * partitions.div_ceil(producers) % partitions;

@@ -1,14 +1,14 @@
 //! Measures the machine without Ottla during the same run, using a plain file and a bare HTTP server. Results are also
 //! reported as fractions of these baselines, because machines differ.
 
-use super::flow::Flow;
+use super::flow::TrafficStats;
 use crate::bench::load::producer::Producer;
 use crate::bench::options::{self, Load};
 use crate::bench::verify::readback::PAGE_BYTES_MAX;
 use crate::bench::wire::connection::Connection;
 use crate::bench::wire::login::Login;
 use crate::bench::wire::record::RecordWriter;
-use crate::bench::wire::request::{self, Writer};
+use crate::bench::wire::request::{self, RequestEncoder};
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -44,14 +44,14 @@ pub(in crate::bench) struct Baseline {
     /// run reads.
     pub(in crate::bench) pages_megabytes_per_second: Option<f64>,
     /// The write throughput as a fraction of each baseline.
-    pub(in crate::bench) written_as_fraction_of: Option<FractionOf>,
+    pub(in crate::bench) written_as_fraction_of: Option<BaselineFractions>,
     /// The read throughput as a fraction of each baseline.
-    pub(in crate::bench) read_as_fraction_of: Option<FractionOf>,
+    pub(in crate::bench) read_as_fraction_of: Option<BaselineFractions>,
 }
 
 /// A result as a fraction of the baselines.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub(in crate::bench) struct FractionOf {
+pub(in crate::bench) struct BaselineFractions {
     pub(in crate::bench) file: f64,
     pub(in crate::bench) file_each_copy: f64,
     /// The fraction of the bare HTTP server's throughput, measured in records for writes and in bytes for reads.
@@ -60,7 +60,7 @@ pub(in crate::bench) struct FractionOf {
 
 /// The run that baselines are measured for.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::bench) struct Under<'a> {
+pub(in crate::bench) struct BaselineWorkload<'a> {
     pub(in crate::bench) target: &'a Target,
     pub(in crate::bench) load: &'a Arc<Load>,
     pub(in crate::bench) writes: bool,
@@ -71,11 +71,11 @@ pub(in crate::bench) struct Under<'a> {
 impl Baseline {
     /// Measures the baselines, using a temporary file in `directory`.
     pub(in crate::bench) async fn measure(
-        under: Under<'_>,
+        under: BaselineWorkload<'_>,
         directory: &Path,
     ) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::new(Exit::Failed, format!("baseline: {error}"));
-        let Under { target, load, writes, consumers } = under;
+        let BaselineWorkload { target, load, writes, consumers } = under;
         let producers = usize::try_from(load.producers).expect("at most 1024");
         let (bytes, directory) = (load.request_bytes() * producers, directory.to_owned());
         let file = tokio::task::spawn_blocking(move || file(bytes, &directory)).await;
@@ -96,15 +96,21 @@ impl Baseline {
     }
 
     /// Adds the run's write and read throughput as fractions of the baselines.
-    pub(in crate::bench) fn with(self, written: Option<&Flow>, read: Option<&Flow>) -> Self {
-        let of = |flow: &Flow, http| FractionOf {
+    pub(in crate::bench) fn with(
+        self,
+        written: Option<&TrafficStats>,
+        read: Option<&TrafficStats>,
+    ) -> Self {
+        let of = |flow: &TrafficStats, http| BaselineFractions {
             file: flow.megabytes_per_second / self.file_megabytes_per_second,
             file_each_copy: flow.megabytes_per_second / self.file_megabytes_per_second_each_copy,
             http,
         };
-        let of_echo = |flow: &Flow| Some(flow.records_per_second / self.echo_records_per_second?);
-        let of_pages =
-            |flow: &Flow| Some(flow.megabytes_per_second / self.pages_megabytes_per_second?);
+        let of_echo =
+            |flow: &TrafficStats| Some(flow.records_per_second / self.echo_records_per_second?);
+        let of_pages = |flow: &TrafficStats| {
+            Some(flow.megabytes_per_second / self.pages_megabytes_per_second?)
+        };
         let written_as_fraction_of = written.map(|flow| of(flow, of_echo(flow)));
         let read_as_fraction_of = read.map(|flow| of(flow, of_pages(flow)));
         Self { written_as_fraction_of, read_as_fraction_of, ..self }
@@ -141,14 +147,15 @@ async fn echo(target: &Target, load: &Arc<Load>) -> io::Result<f64> {
     let (_server, address) = serve(Bytes::new()).await?;
     let filler = RecordWriter::filler(load.record_bytes);
     // The echo server supports only HTTP, so batches for the Kafka protocol are sent as raw batches.
-    let path = if load.path == options::Path::Kafka { options::Path::Raw } else { load.path };
+    let path =
+        if load.path == options::WritePath::Kafka { options::WritePath::Raw } else { load.path };
     let load = Arc::new(Load { path, ..Load::clone(load) });
     let (from, until) = window();
     let mut clients = JoinSet::new();
     for number in 0..load.producers {
         let pen = RecordWriter::new(number, load.record_bytes, Arc::clone(&filler));
         let timeout = Producer::broker_timeout(target.client.timeout());
-        let writer = Writer::new(Arc::clone(&load), target, pen, timeout);
+        let writer = RequestEncoder::new(Arc::clone(&load), target, pen, timeout);
         clients.spawn(echoed(writer, address.clone(), from, until));
     }
     each_second(clients).await
@@ -205,7 +212,7 @@ async fn drained(address: String, from: Instant, until: Instant) -> io::Result<u
 
 /// Sends requests in a loop and returns the number of records echoed within the measurement window.
 async fn echoed(
-    mut writer: Writer,
+    mut writer: RequestEncoder,
     address: String,
     from: Instant,
     until: Instant,
@@ -235,8 +242,11 @@ mod tests {
             echo_records_per_second: Some(1000.0),
             ..Baseline::default()
         };
-        let flow =
-            Flow { megabytes_per_second: 50.0, records_per_second: 100.0, ..Flow::default() };
+        let flow = TrafficStats {
+            megabytes_per_second: 50.0,
+            records_per_second: 100.0,
+            ..TrafficStats::default()
+        };
         let baseline = baseline.with(Some(&flow), None);
         let written = baseline.written_as_fraction_of.unwrap();
         assert!((written.file * 6.0 - 1.0).abs() < 1e-9);

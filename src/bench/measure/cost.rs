@@ -6,7 +6,7 @@
 
 use super::counts::{FLUSHES, counters};
 use crate::bench::load::recorder::Interval;
-use crate::bench::nodes::Nodes;
+use crate::bench::nodes::TemporaryCluster;
 use crate::bench::wire::target::Target;
 use crate::cli::size::rounded;
 use serde::Serialize;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A snapshot of the resource counters.
 #[derive(Debug, Clone)]
-pub(in crate::bench) struct Reading {
+pub(in crate::bench) struct ResourceSnapshot {
     usage: Usage,
     flushes: Option<u64>,
 }
@@ -23,13 +23,13 @@ pub(in crate::bench) struct Reading {
 /// The cumulative resource usage of the processes, which is cheap to read.
 #[derive(Debug, Clone)]
 pub(in crate::bench) struct Usage {
-    own: Option<Own>,
+    own: Option<LocalNodesUsage>,
     client_cpu: Duration,
 }
 
 /// The combined usage of the nodes that the benchmark started.
 #[derive(Debug, Clone, Copy)]
-struct Own {
+struct LocalNodesUsage {
     cpu: Duration,
     written: u64,
 }
@@ -51,7 +51,7 @@ pub(in crate::bench) struct Sample {
 
 /// The resources used between two readings. Values that cannot be measured are `null`.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(in crate::bench) struct Cost {
+pub(in crate::bench) struct ResourceCost {
     /// The CPU seconds of all brokers combined per million records.
     pub(in crate::bench) broker_cpu_seconds_per_million: Option<f64>,
     pub(in crate::bench) client_cpu_seconds_per_million: Option<f64>,
@@ -68,9 +68,9 @@ pub(in crate::bench) struct Cost {
     pub(in crate::bench) timeline: Vec<Sample>,
 }
 
-impl Reading {
+impl ResourceSnapshot {
     /// Reads the counters now.
-    pub(in crate::bench) async fn take(target: &Target, nodes: Option<&Nodes>) -> Self {
+    pub(in crate::bench) async fn take(target: &Target, nodes: Option<&TemporaryCluster>) -> Self {
         let flushes = counters(target, [FLUSHES]).await.map(|[flushes]| flushes);
         Self { usage: Usage::take(nodes), flushes }
     }
@@ -85,9 +85,9 @@ impl Reading {
         &self,
         before: &Self,
         (done, window, replicas): (&Interval, Duration, u32),
-        nodes: Option<&Nodes>,
+        nodes: Option<&TemporaryCluster>,
         timeline: Vec<Sample>,
-    ) -> Cost {
+    ) -> ResourceCost {
         let millions = (done.records > 0).then(|| rounded(done.records) / 1e6);
         let own = self.usage.own.zip(before.usage.own);
         let client_cpu = self.usage.client_cpu.saturating_sub(before.usage.client_cpu);
@@ -97,13 +97,13 @@ impl Reading {
             .filter(|_| done.bytes > 0)
             .map(|written| rounded(written) / rounded(done.bytes));
         let flushes = self.flushes.zip(before.flushes);
-        let pids = nodes.map(Nodes::pids).unwrap_or_default();
+        let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
         // The kernel's peak value can lag slightly behind the current values that it reports.
         let most = |at: usize, pid| {
             let seen = timeline.iter().filter_map(|sample| sample.broker_resident_bytes.get(at));
             seen.copied().max().unwrap_or(0).max(process::resident_bytes_max(pid))
         };
-        Cost {
+        ResourceCost {
             broker_cpu_seconds_per_million: own
                 .and_then(|(now, before)| per_million(now.cpu.saturating_sub(before.cpu))),
             client_cpu_seconds_per_million: per_million(client_cpu),
@@ -120,11 +120,14 @@ impl Reading {
 
 impl Usage {
     /// Reads the usage now.
-    pub(in crate::bench) fn take(nodes: Option<&Nodes>) -> Self {
+    pub(in crate::bench) fn take(nodes: Option<&TemporaryCluster>) -> Self {
         let own = nodes.map(|nodes| {
             let pids = nodes.pids();
             let cpu = pids.iter().map(|&id| process::cpu(id)).sum();
-            Own { cpu, written: pids.iter().map(|&id| process::written_bytes(id)).sum() }
+            LocalNodesUsage {
+                cpu,
+                written: pids.iter().map(|&id| process::written_bytes(id)).sum(),
+            }
         });
         Self { own, client_cpu: process::cpu(std::process::id()) }
     }
@@ -134,7 +137,7 @@ impl Usage {
         &self,
         before: &Self,
         (second, took): (Duration, Duration),
-        nodes: Option<&Nodes>,
+        nodes: Option<&TemporaryCluster>,
     ) -> Sample {
         let seconds = took.as_secs_f64().max(1e-6);
         let percent = |now: Duration, before: Duration| {
@@ -142,7 +145,7 @@ impl Usage {
         };
         let own = self.own.zip(before.own);
         let megabytes = |bytes: u64| rounded(bytes) / 1e6 / seconds;
-        let pids = nodes.map(Nodes::pids).unwrap_or_default();
+        let pids = nodes.map(TemporaryCluster::pids).unwrap_or_default();
         Sample {
             second: second.as_secs_f64(),
             broker_cpu_percent: own.map(|(now, before)| percent(now.cpu, before.cpu)),
@@ -155,7 +158,7 @@ impl Usage {
     }
 }
 
-impl Cost {
+impl ResourceCost {
     /// Removes the write amplification figures, which are meaningless for a read-only run.
     pub(in crate::bench) fn of_reading(self) -> Self {
         Self { disk_bytes_per_payload_byte: None, disk_bytes_per_copied_byte: None, ..self }
@@ -184,8 +187,8 @@ mod tests {
             client_resident_bytes: 1,
         };
         let timeline = vec![sample(&[9, 5, 5]), sample(&[8, 8, 8]), sample(&[7, 6, 12])];
-        let cost = Cost { timeline, ..Cost::default() };
+        let cost = ResourceCost { timeline, ..ResourceCost::default() };
         assert_eq!(cost.resident_bytes(), Some((5, 12)));
-        assert_eq!(Cost::default().resident_bytes(), None);
+        assert_eq!(ResourceCost::default().resident_bytes(), None);
     }
 }

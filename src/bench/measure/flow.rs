@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The statistics of either the writes or the reads within the measurement window.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(in crate::bench) struct Flow {
+pub(in crate::bench) struct TrafficStats {
     pub(in crate::bench) records: u64,
     pub(in crate::bench) bytes: u64,
     pub(in crate::bench) requests: u64,
@@ -23,7 +23,7 @@ pub(in crate::bench) struct Flow {
     pub(in crate::bench) timeline: Vec<Tick>,
 }
 
-impl Flow {
+impl TrafficStats {
     /// Summarizes a meter's counts over the measurement window.
     pub(in crate::bench) fn of(meter: Meter, window: Duration) -> Self {
         let Meter { total, ticks, .. } = meter;

@@ -1,9 +1,9 @@
 //! The progress meter of a run: each second it reads the counters, prints them, and keeps them for the plots.
 
-use super::cost::{Cost, Reading, Usage};
+use super::cost::{ResourceCost, ResourceSnapshot, Usage};
 use crate::bench::load::recorder::{Interval, Latency, Recorder};
 use crate::bench::load::schedule::Schedule;
-use crate::bench::nodes::{Nodes, check_disk};
+use crate::bench::nodes::{TemporaryCluster, check_disk};
 use crate::bench::wire::target::Target;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The counters of either the producers or the consumers.
 #[derive(Debug)]
 pub(in crate::bench) struct Meter {
-    pub(in crate::bench) side: Side,
+    pub(in crate::bench) side: MeterDirection,
     pub(in crate::bench) recorder: Arc<Recorder>,
     /// The totals within the measurement window.
     pub(in crate::bench) total: Interval,
@@ -28,7 +28,7 @@ pub(in crate::bench) struct Meter {
 
 /// Whether a meter counts writes or reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::bench) enum Side {
+pub(in crate::bench) enum MeterDirection {
     /// Records that producers wrote.
     Written,
     /// Records that consumers read.
@@ -47,7 +47,7 @@ pub(in crate::bench) struct Tick {
 
 impl Meter {
     /// Creates a meter with all counters at zero.
-    pub(in crate::bench) fn new(side: Side) -> Self {
+    pub(in crate::bench) fn new(side: MeterDirection) -> Self {
         let (recorder, total) = (Arc::default(), Interval::default());
         Self { side, recorder, total, ticks: Vec::new() }
     }
@@ -58,8 +58,8 @@ impl Meter {
         let megabytes = rounded(interval.bytes) / 1e6 / took.as_secs_f64().max(1e-6);
         let latency = interval.latency().map_or_else(String::new, |latency| latency.shown());
         let side = match self.side {
-            Side::Written => "written",
-            Side::Read => "read",
+            MeterDirection::Written => "written",
+            MeterDirection::Read => "read",
         };
         format!("{side:7} {rate:>11} records/s {megabytes:>8.1} MB/s  {latency}")
     }
@@ -81,10 +81,10 @@ impl Meter {
 /// Samples the meters and resource usage throughout a run. The returned cost is relative to the first meter's records.
 pub(in crate::bench) async fn watch(
     schedule: &Schedule,
-    (target, nodes): (&Target, Option<&Nodes>),
+    (target, nodes): (&Target, Option<&TemporaryCluster>),
     meters: &mut [&mut Meter],
     output: &Output,
-) -> Result<Cost, Failure> {
+) -> Result<ResourceCost, Failure> {
     let mut at = schedule.began;
     while at < schedule.from {
         let next = (at + TICK).min(schedule.from);
@@ -95,7 +95,7 @@ pub(in crate::bench) async fn watch(
         }
         at = next;
     }
-    let before = Reading::take(target, nodes).await;
+    let before = ResourceSnapshot::take(target, nodes).await;
     let (mut usage, mut samples) = (before.usage(), Vec::new());
     for meter in &*meters {
         drop(meter.recorder.take());
@@ -119,9 +119,9 @@ pub(in crate::bench) async fn watch(
         }
     }
     let window = at.saturating_duration_since(from);
-    let after = Reading::take(target, nodes).await;
+    let after = ResourceSnapshot::take(target, nodes).await;
     let done = meters.first().map_or_else(Interval::default, |meter| meter.total.clone());
     let cost = after.since(&before, (&done, window, target.replicas), nodes, samples);
-    let writes = meters.iter().any(|meter| meter.side == Side::Written);
+    let writes = meters.iter().any(|meter| meter.side == MeterDirection::Written);
     Ok(if writes { cost } else { cost.of_reading() })
 }

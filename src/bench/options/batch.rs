@@ -7,14 +7,14 @@ use std::str::FromStr;
 
 /// The size of a request, such as `1000` records or `64KiB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::bench) enum Batch {
+pub(in crate::bench) enum RequestSize {
     /// A fixed number of records.
     Records(usize),
     /// As many records as fit in this many bytes, but at least one.
     Bytes(usize),
 }
 
-impl Batch {
+impl RequestSize {
     /// Returns the number of records per request for the given record size.
     pub(in crate::bench) fn records(self, record_bytes: usize) -> usize {
         match self {
@@ -24,7 +24,7 @@ impl Batch {
     }
 }
 
-impl FromStr for Batch {
+impl FromStr for RequestSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -63,7 +63,7 @@ fn in_units(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
-impl fmt::Display for Batch {
+impl fmt::Display for RequestSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Records(records) => write!(f, "{records}"),
@@ -78,11 +78,11 @@ mod tests {
 
     #[test]
     fn a_unit_makes_it_a_size() {
-        assert_eq!("1000".parse(), Ok(Batch::Records(1000)));
-        assert_eq!("64KiB".parse(), Ok(Batch::Bytes(65_536)));
-        assert_eq!("1MiB".parse(), Ok(Batch::Bytes(1 << 20)));
+        assert_eq!("1000".parse(), Ok(RequestSize::Records(1000)));
+        assert_eq!("64KiB".parse(), Ok(RequestSize::Bytes(65_536)));
+        assert_eq!("1MiB".parse(), Ok(RequestSize::Bytes(1 << 20)));
         for wrong in ["", "0", "0B", "KiB", "64kb", "1.5MiB", "-1"] {
-            assert!(wrong.parse::<Batch>().is_err(), "{wrong}");
+            assert!(wrong.parse::<RequestSize>().is_err(), "{wrong}");
         }
         assert_eq!((size("4GiB"), size("7B")), (Ok(4 << 30), Ok(7)));
         for wrong in ["", "4", "4GB", "99999999TiB", "GiB"] {

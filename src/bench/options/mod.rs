@@ -3,12 +3,12 @@
 pub(super) mod batch;
 pub(super) mod rate;
 
-use super::nodes::{Closed, NodesArgs};
+use super::nodes::{BenchSecureFlag, NodesArgs};
 use crate::cli::acks::AcksArg;
 use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use batch::{self, Batch};
+use batch::{self, RequestSize};
 use clap::{Args, ValueEnum};
 use client::Acks;
 use protocol::batch::Compression;
@@ -60,7 +60,7 @@ pub(super) struct LoadArgs {
     /// Size of each request, as a record count (1000) or in bytes (64KiB)
     /// [default: 64KiB; with --path single: 1]
     #[arg(long, value_name = "RECORDS|SIZE")]
-    batch: Option<Batch>,
+    batch: Option<RequestSize>,
     /// Number of partitions (1 to 1000); with a list (1,16,256), each count is measured in a separate run
     #[arg(long, short, value_name = "N", value_delimiter = ',', default_value = "16")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -89,13 +89,13 @@ pub(super) struct LoadArgs {
     pub(super) rate: Option<Rate>,
     /// Request format and route used to write records
     #[arg(long, value_enum, default_value = "raw")]
-    pub(super) path: Path,
+    pub(super) path: WritePath,
 }
 
 /// The options that set the length of a run.
 #[derive(Debug, Clone, Copy, Args)]
 #[command(next_help_heading = "Run")]
-pub(super) struct SpanArgs {
+pub(super) struct DurationArgs {
     /// Length of the measurement (1s to 24h)
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse)]
     pub(super) duration: Duration,
@@ -136,7 +136,7 @@ pub(crate) struct WriteArgs {
     #[command(flatten)]
     pub(super) load: LoadArgs,
     #[command(flatten)]
-    pub(super) span: SpanArgs,
+    pub(super) span: DurationArgs,
     #[command(flatten)]
     pub(super) result: ResultArgs,
 }
@@ -253,7 +253,7 @@ pub(crate) struct IdleArgs {
 /// The state of the node when it is decommissioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Leaver {
+pub(super) enum DecommissionedNodeState {
     /// The node is running; it transfers its leaderships and deletes its files
     Alive,
     /// The node is killed first, as if its disk were lost
@@ -270,8 +270,8 @@ pub(crate) struct DecommissionArgs {
     #[arg(long, value_name = "ENGINE", value_parser = ["segment", "sled"])]
     pub(super) engine: Option<String>,
     /// State of the node when it is decommissioned
-    #[arg(long, value_enum, default_value_t = Leaver::Alive)]
-    pub(super) node: Leaver,
+    #[arg(long, value_enum, default_value_t = DecommissionedNodeState::Alive)]
+    pub(super) node: DecommissionedNodeState,
     /// Amount of data on the node; the disk needs three times as much, and some more during the move
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = batch::size)]
     pub(super) size: u64,
@@ -322,7 +322,7 @@ pub(crate) struct ConnectionsArgs {
     #[arg(long, required = true)]
     demo: bool,
     #[command(flatten)]
-    pub(super) closed: Closed,
+    pub(super) closed: BenchSecureFlag,
     /// Number of idle connections to open to one node (1 to 6000)
     #[arg(long, value_name = "N", default_value_t = 2000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=6000))]
@@ -358,7 +358,7 @@ pub(super) enum Flush {
 /// The request format and route used to write records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Path {
+pub(super) enum WritePath {
     /// An encoded `RecordBatch` over HTTP, sent to the partition's leader
     Raw,
     /// An encoded `RecordBatch` over the Kafka protocol, sent to the partition's leader
@@ -376,7 +376,7 @@ pub(super) enum Path {
 /// A validated write load.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Load {
-    pub(super) path: Path,
+    pub(super) path: WritePath,
     pub(super) record_bytes: usize,
     pub(super) records_per_request: usize,
     pub(super) partitions: u32,
@@ -414,16 +414,16 @@ impl LoadArgs {
             ));
         }
         let batch = match (self.path, self.batch) {
-            (Path::Single | Path::Keyless, None) => Batch::Records(1),
-            (Path::Single | Path::Keyless, Some(batch)) if batch.records(size) != 1 => {
+            (WritePath::Single | WritePath::Keyless, None) => RequestSize::Records(1),
+            (WritePath::Single | WritePath::Keyless, Some(batch)) if batch.records(size) != 1 => {
                 let path = self.path.name();
                 return refuse(format!(
                     "--batch {batch}: --path {path} sends one record per request"
                 ));
             }
             (_, Some(batch)) => batch,
-            (Path::Raw | Path::Kafka | Path::Json | Path::Ndjson, None) => {
-                Batch::Bytes(BATCH_BYTES)
+            (WritePath::Raw | WritePath::Kafka | WritePath::Json | WritePath::Ndjson, None) => {
+                RequestSize::Bytes(BATCH_BYTES)
             }
         };
         let records = batch.records(size);
@@ -439,7 +439,7 @@ impl LoadArgs {
                 "--producers {producers} × {bytes} B per request: must be at most {REQUESTS_BYTES_MAX} B in total"
             ));
         }
-        if self.path == Path::Kafka && self.acks.acks() == Acks::None {
+        if self.path == WritePath::Kafka && self.acks.acks() == Acks::None {
             return refuse(
                 "--acks none: there are no responses to measure with --path kafka".into(),
             );
@@ -469,7 +469,7 @@ impl Load {
     /// Returns a load of one producer that writes one record at a time to one partition.
     pub(super) fn one_record() -> Self {
         Self {
-            path: Path::Raw,
+            path: WritePath::Raw,
             record_bytes: RECORD_BYTES,
             records_per_request: 1,
             partitions: 1,
@@ -485,7 +485,7 @@ impl Load {
     /// Returns a load of single-record JSON requests at a fixed rate.
     pub(super) fn single(records_per_second: u64) -> Self {
         Self {
-            path: Path::Single,
+            path: WritePath::Single,
             partitions: 16,
             producers: 16,
             records_per_second: Some(records_per_second),
@@ -501,7 +501,7 @@ impl Load {
     /// Returns the topic settings that this load needs.
     pub(super) fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![("flush.policy", self.flush.name().to_owned())];
-        let by_broker = !matches!(self.path, Path::Raw | Path::Kafka);
+        let by_broker = !matches!(self.path, WritePath::Raw | WritePath::Kafka);
         if self.compression != Compression::None && by_broker {
             settings.push(("compression.type", self.compression.name().to_owned()));
         }
@@ -512,7 +512,7 @@ impl Load {
     }
 }
 
-impl SpanArgs {
+impl DurationArgs {
     /// Rejects a duration or warm-up that is out of bounds.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let seconds = self.duration.as_secs();
@@ -534,7 +534,7 @@ impl Flush {
     }
 }
 
-impl Path {
+impl WritePath {
     /// Returns the value of `--path` that selects this variant.
     pub(super) const fn name(self) -> &'static str {
         match self {

@@ -26,31 +26,31 @@ pub(in crate::bench) trait Comparable: Serialize {
 }
 
 /// The destination of a command's result, and the earlier result to compare it with.
-pub(in crate::bench) struct Results<'a> {
+pub(in crate::bench) struct ResultSink<'a> {
     pub(in crate::bench) output: &'a mut Output,
-    pub(in crate::bench) earlier: Option<Earlier>,
+    pub(in crate::bench) earlier: Option<PreviousResult>,
 }
 
 /// A result of an earlier run.
 #[derive(Debug)]
-pub(in crate::bench) struct Earlier {
+pub(in crate::bench) struct PreviousResult {
     file: String,
     report: Value,
 }
 
 /// The differences between the current result and an earlier one.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Changes {
+struct ResultDiff {
     file: String,
     /// The Ottla version that produced the earlier result.
     version: Value,
-    different_settings: Vec<Setting>,
-    figures: Vec<Figure>,
+    different_settings: Vec<SettingDiff>,
+    figures: Vec<MetricDiff>,
 }
 
 /// A setting that differs between the two results.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Setting {
+struct SettingDiff {
     name: String,
     before: Value,
     after: Value,
@@ -58,7 +58,7 @@ struct Setting {
 
 /// A number from the earlier and the current result. A value is `None` if only the other result has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Figure {
+struct MetricDiff {
     name: String,
     before: Option<f64>,
     after: Option<f64>,
@@ -68,13 +68,13 @@ struct Figure {
 
 /// A report together with its differences from an earlier one.
 #[derive(Serialize)]
-struct Compared<'a, T> {
+struct ReportWithDiff<'a, T> {
     #[serde(flatten)]
     report: &'a T,
-    compared: &'a Changes,
+    compared: &'a ResultDiff,
 }
 
-impl Results<'_> {
+impl ResultSink<'_> {
     /// Writes a report, and how it differs from the earlier one if there is one.
     pub(in crate::bench) fn tell<T: Comparable>(&mut self, report: &T) -> Result<(), Failure> {
         let Some(earlier) = &self.earlier else {
@@ -82,7 +82,7 @@ impl Results<'_> {
         };
         let compared = &earlier.changes(report);
         match self.output.format() {
-            Format::Json => self.output.json(&Compared { report, compared })?,
+            Format::Json => self.output.json(&ReportWithDiff { report, compared })?,
             Format::Text => {
                 self.output.line(format!("{}\n\n{}", report.shown(), compared.shown()))?;
             }
@@ -91,7 +91,7 @@ impl Results<'_> {
     }
 }
 
-impl Earlier {
+impl PreviousResult {
     /// Reads the result of an earlier run of the same command.
     pub(in crate::bench) fn read(path: &Path, bench: &str) -> Result<Self, Failure> {
         let text = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
@@ -127,7 +127,7 @@ impl Earlier {
         Err(Failure::new(Exit::Usage, why).hint("both need the same --partitions and --rate"))
     }
 
-    fn changes<T: Comparable>(&self, report: &T) -> Changes {
+    fn changes<T: Comparable>(&self, report: &T) -> ResultDiff {
         let now = serde_json::to_value(report).expect("a report is plain data");
         let settings = both(&self.report, &now, T::SETTINGS).into_iter();
         let settings = settings.filter(|(_, before, after)| before != after);
@@ -136,30 +136,35 @@ impl Earlier {
             both(&self.report, &now, T::FIGURES).into_iter().map(|(name, before, after)| {
                 let (before, after) = (number(&before), number(&after));
                 let ratio = before.zip(after).filter(|(before, _)| *before > 0.0);
-                Figure { name, before, after, ratio: ratio.map(|(before, after)| after / before) }
+                MetricDiff {
+                    name,
+                    before,
+                    after,
+                    ratio: ratio.map(|(before, after)| after / before),
+                }
             });
-        Changes {
+        ResultDiff {
             file: self.file.clone(),
             version: self.report.get("version").cloned().unwrap_or_default(),
             different_settings: settings
-                .map(|(name, before, after)| Setting { name, before, after })
+                .map(|(name, before, after)| SettingDiff { name, before, after })
                 .collect(),
             figures: figures.filter(|it| it.before.is_some() || it.after.is_some()).collect(),
         }
     }
 }
 
-impl Changes {
+impl ResultDiff {
     fn shown(&self) -> String {
         let version = self.version.as_str().unwrap_or("of an unknown version");
         let mut text = format!("Compared with {} (ottla {version}):\n", self.file);
-        for Setting { name, before, after } in &self.different_settings {
+        for SettingDiff { name, before, after } in &self.different_settings {
             writeln!(text, "  setting differs: {name} was {before}, and is now {after}")
                 .expect("writing to a string cannot fail");
         }
         let shown = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), digits);
         let mut table = Table::new(["FIGURE", "BEFORE", "AFTER", "RATIO"]).numbers([1, 2, 3]);
-        for Figure { name, before, after, ratio } in &self.figures {
+        for MetricDiff { name, before, after, ratio } in &self.figures {
             let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
             table.row([name.clone(), shown(*before), shown(*after), ratio]);
         }
@@ -226,8 +231,8 @@ mod tests {
         }
     }
 
-    fn earlier(report: Value) -> Earlier {
-        Earlier { file: "old.json".to_owned(), report }
+    fn earlier(report: Value) -> PreviousResult {
+        PreviousResult { file: "old.json".to_owned(), report }
     }
 
     #[test]
@@ -247,8 +252,12 @@ mod tests {
             (settings[0].name.as_str(), &settings[0].before),
             ("load.partitions", &json!(4))
         );
-        let figure =
-            |name: &str, before, after, ratio| Figure { name: name.into(), before, after, ratio };
+        let figure = |name: &str, before, after, ratio| MetricDiff {
+            name: name.into(),
+            before,
+            after,
+            ratio,
+        };
         assert_eq!(
             changes.figures,
             [
@@ -273,11 +282,11 @@ mod tests {
             (r#"{"bench":"idle"}"#, "a result of `bench idle`, not of `produce`"),
         ] {
             std::fs::write(file.path(), text).unwrap();
-            let failure = Earlier::read(file.path(), "produce").unwrap_err();
+            let failure = PreviousResult::read(file.path(), "produce").unwrap_err();
             assert!(failure.message.contains(told), "{}", failure.message);
             assert_eq!(failure.exit, Exit::Usage);
         }
-        let missing = Earlier::read(Path::new("/nowhere/at/all"), "produce").unwrap_err();
+        let missing = PreviousResult::read(Path::new("/nowhere/at/all"), "produce").unwrap_err();
         assert_eq!(missing.exit, Exit::NotFound);
         let series = earlier(json!({"bench": "produce", "runs": []}));
         assert!(series.check_runs(true).is_ok());

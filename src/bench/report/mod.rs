@@ -4,9 +4,9 @@ pub(super) mod compare;
 pub(super) mod series;
 
 use super::load::recorder::Latency;
-use super::measure::baseline::{Baseline, FractionOf};
-use super::measure::cost::Cost;
-use super::measure::flow::Flow;
+use super::measure::baseline::{Baseline, BaselineFractions};
+use super::measure::cost::ResourceCost;
+use super::measure::flow::TrafficStats;
 use super::options::Load;
 use super::verify::ledger::Comparison;
 use crate::cli::exit::Exit;
@@ -37,23 +37,23 @@ pub(super) struct Report {
     /// The length of the measurement window.
     pub(super) seconds: f64,
     /// The acknowledged writes. Latency is measured from the scheduled time of each request.
-    pub(super) written: Option<Flow>,
+    pub(super) written: Option<TrafficStats>,
     /// The reads. Latency is measured per record from its scheduled send time, or per page for preloaded records.
-    pub(super) read: Option<Flow>,
+    pub(super) read: Option<TrafficStats>,
     /// The number of requests with an unknown outcome during the entire run.
     pub(super) unknown_requests: usize,
     /// The number of records that were scheduled but not sent, because the cluster was too slow.
     pub(super) unsent_records: u64,
     pub(super) comparison: Comparison,
     /// The verification result for the consumers that ran during the measurement.
-    pub(super) delivered: Option<Delivered>,
-    pub(super) cost: Cost,
+    pub(super) delivered: Option<ConsumerDeliveryStats>,
+    pub(super) cost: ResourceCost,
     pub(super) baseline: Option<Baseline>,
 }
 
 /// The records received by the consumers that ran during the measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(super) struct Delivered {
+pub(super) struct ConsumerDeliveryStats {
     pub(super) records: u64,
     /// Whether the records match those that were read back for verification.
     pub(super) equal: bool,
@@ -160,7 +160,7 @@ impl Report {
     pub(super) fn check(&self) -> Result<(), Failure> {
         self.comparison.check()?;
         match self.delivered {
-            Some(Delivered { records, equal: false }) => {
+            Some(ConsumerDeliveryStats { records, equal: false }) => {
                 let why = format!(
                     "the {records} records that the consumers received do not match the log"
                 );
@@ -181,7 +181,7 @@ impl Report {
                 Count(self.unsent_records)
             ));
         }
-        if let Some(Delivered { records, equal }) = self.delivered {
+        if let Some(ConsumerDeliveryStats { records, equal }) = self.delivered {
             let word = if equal { "match" } else { "do not match" };
             parts.push(format!(
                 "the consumers received {} records, which {word} the records read back",
@@ -252,7 +252,8 @@ impl Report {
         let titles = ["BASELINE", "RECORDS/S", "MB/S", "WRITTEN / BASELINE", "READ / BASELINE"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
         let megabytes = |value: f64| format!("{value:.1}");
-        let part = |of: &Option<FractionOf>, value: fn(&FractionOf) -> Option<f64>| {
+        let part = |of: &Option<BaselineFractions>,
+                    value: fn(&BaselineFractions) -> Option<f64>| {
             of.as_ref().and_then(value).map_or_else(dash, |part| format!("{part:.3}"))
         };
         let mut row = |name: String, each: [String; 4]| {

@@ -1,7 +1,7 @@
 //! `ottla bench churn`: checks whether node memory levels off while topics, groups, producers and idempotency keys are
 //! continually created and discarded.
 
-use crate::bench::nodes::Nodes;
+use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::ChurnArgs;
 use crate::bench::report::compare::Comparable;
 use crate::cli::failure::Failure;
@@ -31,14 +31,14 @@ pub(in crate::bench) struct ChurnReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
-    looks: Vec<Look>,
+    looks: Vec<ChurnMemorySample>,
     /// The largest memory growth of any node during the second half of the run, in percent.
     grown_percent: f64,
 }
 
 /// One sample of the nodes' memory, with the cumulative churn at that time.
 #[derive(Debug, Clone, Serialize)]
-struct Look {
+struct ChurnMemorySample {
     seconds: u64,
     /// The number of topics created and deleted, which is also the number of groups and of producers.
     topics: u64,
@@ -49,7 +49,7 @@ struct Look {
 /// Creates and deletes topics, groups and producers for the configured duration, and samples memory.
 pub(in crate::bench) async fn run(
     args: &ChurnArgs,
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<ChurnReport, Failure> {
@@ -75,7 +75,7 @@ pub(in crate::bench) async fn run(
             "{seconds} s: {topics} topics created and deleted, the largest node uses {most}"
         ));
         let idempotency_keys = topics * KEYS_A_TOPIC;
-        looks.push(Look { seconds, topics, idempotency_keys, resident_bytes });
+        looks.push(ChurnMemorySample { seconds, topics, idempotency_keys, resident_bytes });
     }
     Ok(ChurnReport {
         bench: "churn",
@@ -124,7 +124,7 @@ async fn remember(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn grown_percent(looks: &[Look]) -> f64 {
+fn grown_percent(looks: &[ChurnMemorySample]) -> f64 {
     let (Some(middle), Some(last)) = (looks.get(looks.len() / 2), looks.last()) else { return 0.0 };
     let nodes = middle.resident_bytes.iter().zip(&last.resident_bytes);
     let grown =
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn growth_is_that_of_the_second_half_where_it_was_most() {
-        let look = |resident_bytes: &[u64]| Look {
+        let look = |resident_bytes: &[u64]| ChurnMemorySample {
             seconds: 0,
             topics: 0,
             idempotency_keys: 0,

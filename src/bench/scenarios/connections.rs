@@ -1,14 +1,14 @@
 //! `ottla bench connections`: measures the memory cost of idle connections, and the latency of producers while many new
 //! connections are being opened.
 
-use crate::bench::load::producer::Goal;
+use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::recorder::{Latency, Recorder};
 use crate::bench::load::schedule::Schedule;
 use crate::bench::load::workers::Workers;
-use crate::bench::nodes::{Access, Nodes};
+use crate::bench::nodes::{ClusterAuthMode, TemporaryCluster};
 use crate::bench::options::{ConnectionsArgs, Handshakes, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::Ledger;
+use crate::bench::verify::ledger::WriteOutcomeTracker;
 use crate::bench::wire::connection::Connection;
 use crate::bench::wire::request;
 use crate::bench::wire::target::{self, Target};
@@ -66,7 +66,7 @@ struct Round {
 /// Measures the memory of idle connections, then producer latency alternately without and with new connections.
 pub(in crate::bench) async fn run(
     args: &ConnectionsArgs,
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<ConnectionsReport, Failure> {
@@ -98,7 +98,7 @@ pub(in crate::bench) async fn run(
     Ok(ConnectionsReport {
         bench: "connections",
         version: env!("CARGO_PKG_VERSION"),
-        encrypted: args.closed.access() == Access::Closed,
+        encrypted: args.closed.access() == ClusterAuthMode::Closed,
         handshakes: args.handshakes,
         idle_connections: count,
         resident_bytes,
@@ -127,9 +127,9 @@ async fn round(
     let began = Instant::now();
     let schedule =
         Schedule { began, from: began + WARM_UP, until: began + WARM_UP + args.duration };
-    let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<Ledger>::default());
+    let (recorder, ledger) = (Arc::<Recorder>::default(), Arc::<WriteOutcomeTracker>::default());
     let mut workers = Workers::new(target, load, schedule);
-    workers.produce((0, Goal::Time, None), &ledger, &recorder);
+    workers.produce((0, ProducerStopCondition::Time, None), &ledger, &recorder);
     let opened = Arc::<AtomicU64>::default();
     // These tasks simulate other machines, so the producers must not wait for the client side of their handshakes.
     let mut opening = Vec::new();

@@ -4,15 +4,15 @@
 //!   nodes 1, 2 and 3 hold the data, node 4 is empty ── decommission node 3 ──> node 4 receives its replicas
 //! ```
 
-use crate::bench::load::producer::Goal;
+use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::recorder::{Interval, Latency, Recorder};
 use crate::bench::load::schedule::Schedule;
 use crate::bench::load::workers::Workers;
 use crate::bench::measure::baseline;
-use crate::bench::nodes::{Nodes, check_disk};
-use crate::bench::options::{DecommissionArgs, Leaver, Load};
+use crate::bench::nodes::{TemporaryCluster, check_disk};
+use crate::bench::options::{DecommissionArgs, DecommissionedNodeState, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::{Comparison, Ledger};
+use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback;
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
@@ -54,7 +54,7 @@ pub(in crate::bench) struct DecommissionReport {
     bench: &'static str,
     version: &'static str,
     engine: String,
-    node: Leaver,
+    node: DecommissionedNodeState,
     /// The total size of the record values on the decommissioned node.
     bytes: u64,
     /// The time from the decommission request until the node is removed and the cluster is healthy.
@@ -73,7 +73,7 @@ pub(in crate::bench) struct DecommissionReport {
 /// Preloads three nodes, decommissions one of them, and reads all records back.
 pub(in crate::bench) async fn run(
     args: &DecommissionArgs,
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<DecommissionReport, Failure> {
@@ -87,10 +87,10 @@ pub(in crate::bench) async fn run(
     client.set_cluster_config(&BTreeMap::from(settings)).await?;
 
     client.set_broker_state(EMPTY, "draining").await?;
-    let ledger: Arc<Ledger> = Arc::default();
+    let ledger: Arc<WriteOutcomeTracker> = Arc::default();
     let filled = fill((args.size, args.partitions), &ledger, (nodes, client), output).await?;
     client.set_broker_state(EMPTY, "active").await?;
-    if args.node == Leaver::Dead {
+    if args.node == DecommissionedNodeState::Dead {
         nodes.signal(LEAVES, Signal::KILL);
         sleep(SETTLE).await;
     }
@@ -122,8 +122,8 @@ pub(in crate::bench) async fn run(
 /// Writes `bytes` of values to a new topic whose partitions are replicated on all three nodes.
 async fn fill(
     (bytes, partitions): (u64, u32),
-    ledger: &Arc<Ledger>,
-    (nodes, client): (&Nodes, &Client),
+    ledger: &Arc<WriteOutcomeTracker>,
+    (nodes, client): (&TemporaryCluster, &Client),
     output: &Output,
 ) -> Result<Target, Failure> {
     output.note(format!("writing {} to each of three nodes", Size(bytes)));
@@ -141,7 +141,7 @@ async fn fill(
     let requests = bytes.div_ceil(request * u64::from(PRODUCERS));
     let mut workers = Workers::new(&target, &Arc::new(load), Schedule::now());
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, Goal::Requests(requests), None), ledger, &recorder);
+    workers.produce((0, ProducerStopCondition::Requests(requests), None), ledger, &recorder);
     let mut ended = pin!(workers.ended());
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     loop {
@@ -156,7 +156,7 @@ async fn fill(
 }
 
 /// The duration of the decommission, and the write statistics before and during it.
-struct Measured {
+struct DecommissionStats {
     took: Duration,
     before: Interval,
     meanwhile: Interval,
@@ -165,10 +165,10 @@ struct Measured {
 /// Measures single-record writes, first on an otherwise idle cluster and then during the decommission.
 async fn measure(
     args: &DecommissionArgs,
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
-) -> Result<Measured, Failure> {
+) -> Result<DecommissionStats, Failure> {
     let load = Load {
         partitions: LIVE_PARTITIONS,
         producers: LIVE_PRODUCERS,
@@ -182,7 +182,7 @@ async fn measure(
     let schedule = Schedule { began, from: began, until: began + FAR };
     let mut workers = Workers::new(&target, &Arc::new(load), schedule);
     let recorder: Arc<Recorder> = Arc::default();
-    workers.produce((0, Goal::Time, None), &Arc::default(), &recorder);
+    workers.produce((0, ProducerStopCondition::Time, None), &Arc::default(), &recorder);
     let leaving = async {
         sleep(SETTLE).await;
         drop(recorder.take());
@@ -203,7 +203,7 @@ async fn measure(
             let seconds = began.elapsed().as_secs();
             output.note(format!("{seconds:>6} s {has:>3} replicas remaining  {shown}"));
             if brokers.iter().all(|view| view.id != LEAVES) && client.health().await?.healthy {
-                return Ok(Measured { took: began.elapsed(), before, meanwhile });
+                return Ok(DecommissionStats { took: began.elapsed(), before, meanwhile });
             }
             check_disk(nodes)?;
         }

@@ -5,11 +5,11 @@
 //! leadership back to it. The gap of this planned transfer is measured too.
 
 use crate::bench::load::recorder::{Latency, Recorder};
-use crate::bench::load::steady::{Acknowledged, Writing};
-use crate::bench::nodes::Nodes;
+use crate::bench::load::steady::{AckTimes, SteadyProducer};
+use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::{FailoverArgs, Fault, Load};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::readback::{self, Item};
+use crate::bench::verify::readback::{self, ReadbackItem};
 use crate::bench::wire::record;
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
@@ -47,7 +47,7 @@ pub(in crate::bench) struct FailoverReport {
     version: &'static str,
     brokers: usize,
     engine: String,
-    faults: Vec<Distribution>,
+    faults: Vec<AckGapDistribution>,
     /// The latency of all requests of the run.
     steady_ms: Option<Latency>,
     acknowledged: u64,
@@ -59,7 +59,7 @@ pub(in crate::bench) struct FailoverReport {
 
 /// The acknowledgement gaps for one kind of fault, sorted by length.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Distribution {
+struct AckGapDistribution {
     fault: Fault,
     p50_ms: f64,
     p90_ms: f64,
@@ -68,10 +68,10 @@ struct Distribution {
 }
 
 /// The state shared by all rounds.
-struct Rounds<'a> {
-    nodes: &'a mut Nodes,
+struct FailoverRunState<'a> {
+    nodes: &'a mut TemporaryCluster,
     target: &'a Target,
-    acknowledged: &'a Acknowledged,
+    acknowledged: &'a AckTimes,
     /// The broker that the producer should write to.
     aimed_at: watch::Sender<String>,
     gaps: BTreeMap<Fault, Vec<Duration>>,
@@ -80,7 +80,7 @@ struct Rounds<'a> {
 /// Injects leader faults while producing, then counts the lost and duplicated records.
 pub(in crate::bench) async fn run(
     args: &FailoverArgs,
-    nodes: &mut Nodes,
+    nodes: &mut TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<FailoverReport, Failure> {
@@ -88,11 +88,11 @@ pub(in crate::bench) async fn run(
     target::make(client, &topic, &Load::one_record()).await?;
     let target = Target::open(client, topic).await?;
     let recorder = Arc::new(Recorder::default());
-    let acknowledged = Arc::new(Acknowledged::default());
+    let acknowledged = Arc::new(AckTimes::default());
     let (aimed_at, targets) = watch::channel(target.http.leader(0).to_owned());
     let (stop, stopped) = watch::channel(false);
     let identity = client.new_producer().await?;
-    let writing = Writing {
+    let writing = SteadyProducer {
         target: target.clone(),
         identity,
         targets,
@@ -102,7 +102,7 @@ pub(in crate::bench) async fn run(
     };
     let mut producer = JoinSet::new();
     producer.spawn(writing.run());
-    let mut rounds = Rounds {
+    let mut rounds = FailoverRunState {
         nodes,
         target: &target,
         acknowledged: &acknowledged,
@@ -136,7 +136,7 @@ pub(in crate::bench) async fn run(
         version: env!("CARGO_PKG_VERSION"),
         brokers: target.http.brokers.len(),
         engine,
-        faults: gaps.into_iter().map(|(fault, gaps)| Distribution::of(fault, gaps)).collect(),
+        faults: gaps.into_iter().map(|(fault, gaps)| AckGapDistribution::of(fault, gaps)).collect(),
         steady_ms: recorder.take().latency(),
         acknowledged: sent,
         lost,
@@ -153,7 +153,7 @@ fn failed(ended: Result<Result<u64, Failure>, tokio::task::JoinError>) -> Failur
     }
 }
 
-impl Rounds<'_> {
+impl FailoverRunState<'_> {
     /// Injects one fault into the leader, restores the node, and waits for leadership to return. Returns a progress
     /// line.
     async fn round(&mut self, fault: Fault, client: &Client) -> Result<String, Failure> {
@@ -241,7 +241,7 @@ fn no_leader(when: &str) -> Failure {
 async fn count(target: &Target, sent: u64) -> Result<(u64, u64), Failure> {
     let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
     readback::walk(target, 0, |item| {
-        if let Item::Record(value) = item {
+        if let ReadbackItem::Record(value) = item {
             *seen.entry(record::number(value).unwrap_or(u64::MAX)).or_default() += 1;
         }
     })
@@ -270,7 +270,7 @@ impl Fault {
     }
 }
 
-impl Distribution {
+impl AckGapDistribution {
     fn of(fault: Fault, mut gaps: Vec<Duration>) -> Self {
         gaps.sort_unstable();
         let at = |percent: usize| {
@@ -311,7 +311,7 @@ impl FailoverReport {
     pub(in crate::bench) fn figures(&self) -> String {
         let titles = ["THE LEADER GOES BY", "TIMES", "p50 ms", "p90", "max"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4]);
-        for Distribution { fault, p50_ms, p90_ms, max_ms, gaps_ms } in &self.faults {
+        for AckGapDistribution { fault, p50_ms, p90_ms, max_ms, gaps_ms } in &self.faults {
             let times = gaps_ms.len().to_string();
             let [p50, p90, max] = [p50_ms, p90_ms, max_ms].map(|gap| format!("{gap:.0}"));
             table.row([fault.name().to_owned(), times, p50, p90, max]);
@@ -340,7 +340,7 @@ impl FailoverReport {
     }
 
     /// Returns the name and the gaps of each kind of fault, for a bar chart.
-    pub(in crate::bench) fn bars(&self) -> impl Iterator<Item = (&'static str, &[f64])> {
+    pub(in crate::bench) fn bars(&self) -> impl Iterator<ReadbackItem = (&'static str, &[f64])> {
         self.faults.iter().map(|gaps| (gaps.fault.name(), gaps.gaps_ms.as_slice()))
     }
 }
@@ -356,10 +356,10 @@ mod tests {
     #[test]
     fn gaps_are_told_by_rank() {
         let gaps = (1..=10).rev().map(Duration::from_millis).collect();
-        let gaps = Distribution::of(Fault::Kill, gaps);
+        let gaps = AckGapDistribution::of(Fault::Kill, gaps);
         let whole = |ms: f64| format!("{ms:.0}");
         assert_eq!([gaps.p50_ms, gaps.p90_ms, gaps.max_ms].map(whole), ["5", "9", "10"]);
-        let one = Distribution::of(Fault::Pause, vec![Duration::from_millis(7)]);
+        let one = AckGapDistribution::of(Fault::Pause, vec![Duration::from_millis(7)]);
         assert_eq!([one.p50_ms, one.max_ms].map(whole), ["7", "7"]);
     }
 }

@@ -1,7 +1,7 @@
 //! `ottla bench idle`: measures the resource usage of many idle partitions, and how long they have no leader after a
 //! node is killed.
 
-use crate::bench::nodes::Nodes;
+use crate::bench::nodes::TemporaryCluster;
 use crate::bench::options::IdleArgs;
 use crate::bench::report::compare::Comparable;
 use crate::cli::exit::Exit;
@@ -36,7 +36,7 @@ pub(in crate::bench) struct IdleReport {
     /// The time from the create request until every partition has a leader, and until every replica is in sync.
     all_led_seconds: f64,
     all_in_sync_seconds: f64,
-    nodes: Vec<Node>,
+    nodes: Vec<IdleNodeUsage>,
     /// The number of partitions that the killed node led, and the time from the kill until all have a new leader.
     killed_node_led: usize,
     all_led_again_seconds: f64,
@@ -44,7 +44,7 @@ pub(in crate::bench) struct IdleReport {
 
 /// The resource usage of one node. CPU usage is in percent of one core.
 #[derive(Debug, Clone, Serialize)]
-struct Node {
+struct IdleNodeUsage {
     id: u64,
     empty_cpu_percent: f64,
     empty_resident_bytes: u64,
@@ -56,7 +56,7 @@ struct Node {
 /// Measures the nodes without and with partitions, then kills one node.
 pub(in crate::bench) async fn run(
     args: &IdleArgs,
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<IdleReport, Failure> {
@@ -72,9 +72,9 @@ pub(in crate::bench) async fn run(
         let new = NewTopic { partitions: Some(*partitions), ..NewTopic::default() };
         client.create(topic, &new).await?;
     }
-    until(client, &topics, Wanted::Led).await?;
+    until(client, &topics, PartitionCondition::Led).await?;
     let all_led = began.elapsed();
-    until(client, &topics, Wanted::InSync).await?;
+    until(client, &topics, PartitionCondition::InSync).await?;
     let all_in_sync = began.elapsed();
     output.note(format!("measuring the nodes for {:?}", args.duration));
     sleep(SETTLE).await;
@@ -82,13 +82,15 @@ pub(in crate::bench) async fn run(
     let (now, threads) = (resident(), pids.iter().map(|&pid| process::threads(pid)));
     let measured = threads.zip(empty_cpu).zip(empty_resident).zip(cpu).zip(now).zip(1..);
     let of_nodes = measured.map(
-        |(((((threads, empty_cpu_percent), empty_resident_bytes), cpu_percent), bytes), id)| Node {
-            id,
-            empty_cpu_percent,
-            empty_resident_bytes,
-            cpu_percent,
-            resident_bytes: bytes,
-            threads,
+        |(((((threads, empty_cpu_percent), empty_resident_bytes), cpu_percent), bytes), id)| {
+            IdleNodeUsage {
+                id,
+                empty_cpu_percent,
+                empty_resident_bytes,
+                cpu_percent,
+                resident_bytes: bytes,
+                threads,
+            }
         },
     );
     let of_nodes = of_nodes.collect();
@@ -97,7 +99,7 @@ pub(in crate::bench) async fn run(
     output.note(format!("killing node {victim}, which leads {killed_node_led} partitions"));
     let killed = Instant::now();
     nodes.signal(victim, Signal::KILL);
-    until(client, &topics, Wanted::LedWithout(victim)).await?;
+    until(client, &topics, PartitionCondition::LedWithout(victim)).await?;
     Ok(IdleReport {
         bench: "idle",
         version: env!("CARGO_PKG_VERSION"),
@@ -121,7 +123,7 @@ fn topics(partitions: u32) -> Vec<(TopicName, u32)> {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Wanted {
+enum PartitionCondition {
     Led,
     InSync,
     LedWithout(u64),
@@ -131,7 +133,7 @@ enum Wanted {
 async fn until(
     client: &Client,
     topics: &[(TopicName, u32)],
-    wanted: Wanted,
+    wanted: PartitionCondition,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + PATIENCE;
     let mut every = interval(LOOK_EVERY);
@@ -141,9 +143,11 @@ async fn until(
             let view = client.describe(topic).await?;
             let mut partitions = view.partitions.iter();
             let done = partitions.all(|at| match wanted {
-                Wanted::Led => at.leader.is_some(),
-                Wanted::InSync => at.in_sync.len() == at.replicas.len(),
-                Wanted::LedWithout(node) => at.leader.is_some_and(|leader| leader != node),
+                PartitionCondition::Led => at.leader.is_some(),
+                PartitionCondition::InSync => at.in_sync.len() == at.replicas.len(),
+                PartitionCondition::LedWithout(node) => {
+                    at.leader.is_some_and(|leader| leader != node)
+                }
             });
             if done {
                 break;

@@ -1,6 +1,6 @@
 //! Expands a command into its runs: a single run, or a series with one run for each partition count and rate.
 
-use super::run::{Job, Kind};
+use super::run::{Job, WorkloadKind};
 use crate::bench::nodes::NodesArgs;
 use crate::bench::options::rate::Rate;
 use crate::bench::options::{EndToEndArgs, Load, ProduceArgs, ScanArgs, WriteArgs};
@@ -37,24 +37,27 @@ pub(in crate::bench) struct Step {
 impl Plan {
     /// Builds the plan for `produce`.
     pub(in crate::bench) fn produce(args: &ProduceArgs) -> Result<Self, Failure> {
-        Self::of(&args.write, Kind::Produce { keep: args.keep }, 0)
+        Self::of(&args.write, WorkloadKind::Produce { keep: args.keep }, 0)
     }
 
     /// Builds the plan for `e2e`.
     pub(in crate::bench) fn end_to_end(args: &EndToEndArgs) -> Result<Self, Failure> {
         let EndToEndArgs { read, subscribers } = args;
         match subscribers {
-            Some(subscribers) => Self::of(&read.write, Kind::Subscribe, *subscribers),
-            None => Self::of(&read.write, Kind::EndToEnd, read.consumers),
+            Some(subscribers) => Self::of(&read.write, WorkloadKind::Subscribe, *subscribers),
+            None => Self::of(&read.write, WorkloadKind::EndToEnd, read.consumers),
         }
     }
 
     /// Builds the plan for `consume` or `mixed`.
-    pub(in crate::bench) fn scan(args: &ScanArgs, kind: fn(u64) -> Kind) -> Result<Self, Failure> {
+    pub(in crate::bench) fn scan(
+        args: &ScanArgs,
+        kind: fn(u64) -> WorkloadKind,
+    ) -> Result<Self, Failure> {
         Self::of(&args.read.write, kind(args.records), args.read.consumers)
     }
 
-    fn of(args: &WriteArgs, kind: Kind, readers: u32) -> Result<Self, Failure> {
+    fn of(args: &WriteArgs, kind: WorkloadKind, readers: u32) -> Result<Self, Failure> {
         let refuse = |why: &str| Err(Failure::new(Exit::Usage, why));
         let load = args.load.check()?;
         args.span.check()?;
@@ -66,7 +69,7 @@ impl Plan {
             Some(Rate::Percent(percent)) => Some(percent),
             Some(Rate::Records(_)) | None => None,
         };
-        if let (Some(_), Kind::Consume(_) | Kind::Subscribe) = (percent, kind) {
+        if let (Some(_), WorkloadKind::Consume(_) | WorkloadKind::Subscribe) = (percent, kind) {
             return refuse(
                 "--rate N% is not supported by consume or with --subscribers; specify records per second",
             );

@@ -9,18 +9,18 @@
 //! | `e2e --subscribers` | | producers, and subscribers that each receive every record | as for `e2e` |
 //! | `mixed` | records | producers, and consumers that read the preloaded records | per request and per page |
 
-use crate::bench::load::producer::Goal;
+use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::recorder::Recorder;
 use crate::bench::load::schedule::Schedule;
-use crate::bench::load::workers::{CameTo, Workers};
-use crate::bench::measure::baseline::{Baseline, Under};
-use crate::bench::measure::cost::Cost;
-use crate::bench::measure::flow::Flow;
-use crate::bench::measure::meter::{self, Meter, Side};
-use crate::bench::nodes::{Nodes, check_disk};
-use crate::bench::options::{Load, Path, SpanArgs};
-use crate::bench::report::{Delivered, Report};
-use crate::bench::verify::ledger::{Comparison, Ledger};
+use crate::bench::load::workers::{WorkerTotals, Workers};
+use crate::bench::measure::baseline::{Baseline, BaselineWorkload};
+use crate::bench::measure::cost::ResourceCost;
+use crate::bench::measure::flow::TrafficStats;
+use crate::bench::measure::meter::{self, Meter, MeterDirection};
+use crate::bench::nodes::{TemporaryCluster, check_disk};
+use crate::bench::options::{DurationArgs, Load, WritePath};
+use crate::bench::report::{ConsumerDeliveryStats, Report};
+use crate::bench::verify::ledger::{Comparison, WriteOutcomeTracker};
 use crate::bench::verify::readback::{self, PartitionDigest, Readback};
 use crate::bench::wire::record::Tally;
 use crate::bench::wire::target::Target;
@@ -40,16 +40,16 @@ use tokio::time::{Instant, interval_at};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The environment of a run.
-pub(in crate::bench) struct Place<'a> {
+pub(in crate::bench) struct RunEnvironment<'a> {
     pub(in crate::bench) client: &'a Client,
     /// The temporary nodes, or `None` for an existing cluster.
-    pub(in crate::bench) nodes: Option<&'a Nodes>,
+    pub(in crate::bench) nodes: Option<&'a TemporaryCluster>,
     pub(in crate::bench) output: &'a Output,
 }
 
 /// The kind of workload to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::bench) enum Kind {
+pub(in crate::bench) enum WorkloadKind {
     Produce {
         /// If set, records are verified during the run and trimmed except for this many bytes.
         keep: Option<u64>,
@@ -66,25 +66,25 @@ pub(in crate::bench) enum Kind {
 /// One run of a load against a cluster.
 #[derive(Debug, Clone)]
 pub(in crate::bench) struct Job {
-    pub(in crate::bench) kind: Kind,
+    pub(in crate::bench) kind: WorkloadKind,
     pub(in crate::bench) load: Load,
     /// The number of consumers or subscribers.
     pub(in crate::bench) readers: u32,
-    pub(in crate::bench) span: SpanArgs,
+    pub(in crate::bench) span: DurationArgs,
     /// Whether to also measure the machine's baseline without the cluster.
     pub(in crate::bench) baseline: bool,
 }
 
 /// The shared state of a run.
-struct Stage {
+struct SharedRunState {
     target: Arc<Target>,
     load: Arc<Load>,
-    ledger: Arc<Ledger>,
+    ledger: Arc<WriteOutcomeTracker>,
     /// The digest of the preloaded records of each partition.
     shelves: Arc<[PartitionDigest]>,
 }
 
-impl Kind {
+impl WorkloadKind {
     pub(in crate::bench) const fn name(self) -> &'static str {
         match self {
             Self::Produce { .. } => "produce",
@@ -120,22 +120,23 @@ impl Kind {
 pub(in crate::bench) async fn run(
     job: &Job,
     topic: TopicName,
-    place: &Place<'_>,
+    place: &RunEnvironment<'_>,
 ) -> Result<Report, Failure> {
     let load = Arc::new(job.load.clone());
     let target = Arc::new(Target::open(place.client, topic).await?);
-    if load.path == Path::Kafka && target.kafka.is_none() {
+    if load.path == WritePath::Kafka && target.kafka.is_none() {
         let why = "--path kafka: not every broker has a Kafka protocol listener";
         return Err(Failure::new(Exit::Usage, why).hint("start the brokers with --kafka HOST:PORT"));
     }
     let baseline = baseline(job, place, &target, &load).await?;
-    let mut stage = Stage { target, load, ledger: Arc::default(), shelves: Arc::from([]) };
+    let mut stage = SharedRunState { target, load, ledger: Arc::default(), shelves: Arc::from([]) };
     if job.kind.records_before() > 0 {
         stage.fill(job.kind.records_before(), place).await?;
     }
     let schedule = Schedule::begin(&job.span);
-    let mut written = (!matches!(job.kind, Kind::Consume(_))).then(|| Meter::new(Side::Written));
-    let mut read = job.kind.reads().then(|| Meter::new(Side::Read));
+    let mut written = (!matches!(job.kind, WorkloadKind::Consume(_)))
+        .then(|| Meter::new(MeterDirection::Written));
+    let mut read = job.kind.reads().then(|| Meter::new(MeterDirection::Read));
     let meters = [written.as_mut(), read.as_mut()].into_iter().flatten().collect();
     let (came_to, cost) = stage.drive(job, schedule, meters, place).await?;
     let (acknowledged, unknown) = stage.ledger.close();
@@ -146,8 +147,8 @@ pub(in crate::bench) async fn run(
         readback::read(&stage.target, &unknown, place.output).await?
     };
     let comparison = Comparison::new(acknowledged, &unknown, &back.consumed);
-    let written = written.map(|meter| Flow::of(meter, schedule.window()));
-    let read = read.map(|meter| Flow::of(meter, schedule.window()));
+    let written = written.map(|meter| TrafficStats::of(meter, schedule.window()));
+    let read = read.map(|meter| TrafficStats::of(meter, schedule.window()));
     let baseline = baseline.map(|baseline| baseline.with(written.as_ref(), read.as_ref()));
     Ok(Report {
         bench: job.kind.name(),
@@ -156,8 +157,8 @@ pub(in crate::bench) async fn run(
         replicas: stage.target.replicas,
         engine: place.nodes.map(|nodes| nodes.engine().to_owned()),
         load: Load::clone(&stage.load),
-        consumers: if job.kind == Kind::Subscribe { 0 } else { job.readers },
-        subscribers: if job.kind == Kind::Subscribe { job.readers } else { 0 },
+        consumers: if job.kind == WorkloadKind::Subscribe { 0 } else { job.readers },
+        subscribers: if job.kind == WorkloadKind::Subscribe { job.readers } else { 0 },
         records_before: job.kind.records_before(),
         keep_bytes: job.kind.keep(),
         seconds: schedule.window().as_secs_f64(),
@@ -172,14 +173,14 @@ pub(in crate::bench) async fn run(
     })
 }
 
-impl Stage {
+impl SharedRunState {
     /// Preloads records, then reads them back to verify them and compute their digests.
-    async fn fill(&mut self, records: u64, place: &Place<'_>) -> Result<(), Failure> {
+    async fn fill(&mut self, records: u64, place: &RunEnvironment<'_>) -> Result<(), Failure> {
         place.output.note(format!("preloading {} records", Count(records)));
         let each = u64::try_from(self.load.records_per_request).unwrap_or(u64::MAX);
         let requests = records.div_ceil(each * u64::from(self.load.producers));
         let mut workers = Workers::new(&self.target, &self.load, Schedule::now());
-        let goal = (self.load.producers, Goal::Requests(requests), None);
+        let goal = (self.load.producers, ProducerStopCondition::Requests(requests), None);
         let recorder: Arc<Recorder> = Arc::default();
         workers.produce(goal, &self.ledger, &recorder);
         let mut ended = pin!(workers.ended());
@@ -212,8 +213,8 @@ impl Stage {
         job: &Job,
         schedule: Schedule,
         mut meters: Vec<&mut Meter>,
-        place: &Place<'_>,
-    ) -> Result<(CameTo, Cost), Failure> {
+        place: &RunEnvironment<'_>,
+    ) -> Result<(WorkerTotals, ResourceCost), Failure> {
         let mut workers = Workers::new(&self.target, &self.load, schedule);
         let (ends, ended) = watch::channel(None);
         if let Some(bytes) = job.kind.keep() {
@@ -222,14 +223,25 @@ impl Stage {
         for meter in &meters {
             let recorder = &meter.recorder;
             match (job.kind, meter.side) {
-                (_, Side::Written) => {
-                    workers.produce((0, Goal::Time, job.kind.keep()), &self.ledger, recorder);
+                (_, MeterDirection::Written) => {
+                    workers.produce(
+                        (0, ProducerStopCondition::Time, job.kind.keep()),
+                        &self.ledger,
+                        recorder,
+                    );
                 }
-                (Kind::EndToEnd, Side::Read) => workers.tail(job.readers, &ended, recorder),
-                (Kind::Subscribe, Side::Read) => {
+                (WorkloadKind::EndToEnd, MeterDirection::Read) => {
+                    workers.tail(job.readers, &ended, recorder)
+                }
+                (WorkloadKind::Subscribe, MeterDirection::Read) => {
                     workers.subscribe(job.readers, &ended, recorder);
                 }
-                (Kind::Produce { .. } | Kind::Consume(_) | Kind::Mixed(_), Side::Read) => {
+                (
+                    WorkloadKind::Produce { .. }
+                    | WorkloadKind::Consume(_)
+                    | WorkloadKind::Mixed(_),
+                    MeterDirection::Read,
+                ) => {
                     workers.scan(job.readers, &self.shelves, recorder);
                 }
             }
@@ -255,18 +267,21 @@ impl Stage {
 }
 
 /// Compares the records that the run's consumers received with the records read back.
-fn delivered(job: &Job, came_to: &CameTo, back: &Readback) -> Option<Delivered> {
+fn delivered(job: &Job, came_to: &WorkerTotals, back: &Readback) -> Option<ConsumerDeliveryStats> {
     match job.kind {
-        Kind::Produce { .. } => None,
-        Kind::EndToEnd | Kind::Subscribe => {
+        WorkloadKind::Produce { .. } => None,
+        WorkloadKind::EndToEnd | WorkloadKind::Subscribe => {
             let once = back.consumed.expected + back.consumed.unknown;
-            let times = if job.kind == Kind::Subscribe { job.readers } else { 1 };
+            let times = if job.kind == WorkloadKind::Subscribe { job.readers } else { 1 };
             let all = (0..times).fold(Tally::default(), |sum, _| sum + once);
-            Some(Delivered { records: came_to.tailed.records, equal: came_to.tailed == all })
+            Some(ConsumerDeliveryStats {
+                records: came_to.tailed.records,
+                equal: came_to.tailed == all,
+            })
         }
-        Kind::Consume(_) | Kind::Mixed(_) => {
+        WorkloadKind::Consume(_) | WorkloadKind::Mixed(_) => {
             let scanned = came_to.scanned;
-            Some(Delivered { records: scanned.records, equal: scanned.different == 0 })
+            Some(ConsumerDeliveryStats { records: scanned.records, equal: scanned.different == 0 })
         }
     }
 }
@@ -274,7 +289,7 @@ fn delivered(job: &Job, came_to: &CameTo, back: &Readback) -> Option<Delivered> 
 /// Measures the machine's baseline, if the job requires it.
 async fn baseline(
     job: &Job,
-    place: &Place<'_>,
+    place: &RunEnvironment<'_>,
     target: &Target,
     load: &Arc<Load>,
 ) -> Result<Option<Baseline>, Failure> {
@@ -283,8 +298,8 @@ async fn baseline(
     }
     place.output.note("measuring the baseline: a bare file and a bare HTTP server on this machine");
     let elsewhere = std::env::temp_dir();
-    let directory = place.nodes.map_or(elsewhere.as_path(), Nodes::data);
-    let writes = !matches!(job.kind, Kind::Consume(_));
-    let under = Under { target, load, writes, consumers: job.readers };
+    let directory = place.nodes.map_or(elsewhere.as_path(), TemporaryCluster::data);
+    let writes = !matches!(job.kind, WorkloadKind::Consume(_));
+    let under = BaselineWorkload { target, load, writes, consumers: job.readers };
     Baseline::measure(under, directory).await.map(Some)
 }

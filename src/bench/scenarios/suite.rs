@@ -1,8 +1,8 @@
 //! `ottla bench suite`: runs a fixed set of loads, so that machines and versions can be compared.
 
 use super::plan::{Plan, Step};
-use super::run::{Job, Kind};
-use crate::bench::options::{Load, Path, SpanArgs, SuiteArgs};
+use super::run::{Job, WorkloadKind};
+use crate::bench::options::{DurationArgs, Load, SuiteArgs, WritePath};
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
 use std::time::Duration;
@@ -22,13 +22,13 @@ const SUBSCRIBED_PER_SECOND: u64 = 1000;
 
 /// Builds the plan with every load of the suite, in the order of measurement.
 pub(in crate::bench) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
-    let span = SpanArgs { duration: args.duration, warm_up: WARM_UP };
+    let span = DurationArgs { duration: args.duration, warm_up: WARM_UP };
     span.check()?;
     let step = |name: String, kind, (load, readers)| {
         let job = Job { kind, load, readers, span, baseline: false };
         Step { name, job, percent: None }
     };
-    let produce = Kind::Produce { keep: None };
+    let produce = WorkloadKind::Produce { keep: None };
     let mut steps = vec![step("one record after the other".to_owned(), produce, (alone(), 0))];
     for (name, load) in [
         (format!("{CALLERS} callers, a record each"), callers()),
@@ -47,7 +47,7 @@ pub(in crate::bench) fn plan(args: &SuiteArgs) -> Result<Plan, Failure> {
         let name = format!("{SUBSCRIBED_PER_SECOND} records/s to {subscribers} subscribers");
         let rate = Some(SUBSCRIBED_PER_SECOND);
         let load = Load { partitions: 1, records_per_second: rate, ..callers() };
-        steps.push(step(name, Kind::Subscribe, (load, subscribers)));
+        steps.push(step(name, WorkloadKind::Subscribe, (load, subscribers)));
     }
     if let Some(first) = steps.first_mut() {
         first.job.baseline = true;
@@ -62,7 +62,7 @@ fn alone() -> Load {
 
 /// Returns a load of many concurrent single-record requests.
 fn callers() -> Load {
-    Load { path: Path::Single, producers: CALLERS, ..alone() }
+    Load { path: WritePath::Single, producers: CALLERS, ..alone() }
 }
 
 /// Returns a load of records that the producers have already batched.

@@ -4,14 +4,14 @@
 //! Each case sends a fixed number of requests. The nodes' background activity (heartbeats, timers) is measured
 //! beforehand while they are idle, and subtracted.
 
-use crate::bench::load::producer::Goal;
+use crate::bench::load::producer::ProducerStopCondition;
 use crate::bench::load::schedule::Schedule;
 use crate::bench::load::workers::Workers;
 use crate::bench::measure::counts::{FLUSHES, FRAMES, counters};
-use crate::bench::nodes::Nodes;
-use crate::bench::options::{Load, Path};
+use crate::bench::nodes::TemporaryCluster;
+use crate::bench::options::{Load, WritePath};
 use crate::bench::report::compare::Comparable;
-use crate::bench::verify::ledger::Ledger;
+use crate::bench::verify::ledger::WriteOutcomeTracker;
 use crate::bench::wire::target::{self, Target};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -39,12 +39,12 @@ pub(in crate::bench) struct WorkReport {
     version: &'static str,
     engine: String,
     /// The work per request for each case.
-    cases: Vec<Case>,
+    cases: Vec<WorkScenario>,
 }
 
 /// One way of sending records, and the work that it causes.
 #[derive(Debug, Clone, Serialize)]
-struct Case {
+struct WorkScenario {
     name: &'static str,
     #[serde(skip)]
     load: Load,
@@ -54,12 +54,12 @@ struct Case {
     #[serde(skip)]
     is_forwarded: bool,
     #[serde(flatten)]
-    work: Work,
+    work: OperationCounts,
 }
 
 /// Operation counts summed over all nodes, either cumulative or per request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-struct Work {
+struct OperationCounts {
     /// The number of log flushes.
     flushes: f64,
     /// Frames that nodes sent to each other.
@@ -75,7 +75,7 @@ struct Work {
 
 /// Sends the requests of each case to one partition, and counts the resulting work.
 pub(in crate::bench) async fn run(
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     output: &Output,
 ) -> Result<WorkReport, Failure> {
@@ -89,12 +89,12 @@ pub(in crate::bench) async fn run(
         output.note(format!("{}: {} requests", case.name, case.requests));
         let target = Arc::new(if case.is_forwarded { other.clone() } else { leader.clone() });
         send(case, REQUESTS_BEFORE, &target).await?;
-        let (idle, began) = (Work::so_far(&leader, nodes).await?, Instant::now());
+        let (idle, began) = (OperationCounts::so_far(&leader, nodes).await?, Instant::now());
         sleep(IDLE).await;
-        let (before, watched) = (Work::so_far(&leader, nodes).await?, began.elapsed());
+        let (before, watched) = (OperationCounts::so_far(&leader, nodes).await?, began.elapsed());
         let began = Instant::now();
         send(case, case.requests / u64::from(case.load.producers), &target).await?;
-        let (after, took) = (Work::so_far(&leader, nodes).await?, began.elapsed());
+        let (after, took) = (OperationCounts::so_far(&leader, nodes).await?, began.elapsed());
         let meanwhile = took.as_secs_f64() / watched.as_secs_f64();
         let by_itself = before.with(idle, |before, idle| (before - idle) * meanwhile);
         let all = after.with(before, |after, before| after - before);
@@ -105,31 +105,34 @@ pub(in crate::bench) async fn run(
     Ok(WorkReport { bench: "work", version: env!("CARGO_PKG_VERSION"), engine, cases })
 }
 
-fn cases() -> Vec<Case> {
-    let case = |name, requests, load| Case {
+fn cases() -> Vec<WorkScenario> {
+    let case = |name, requests, load| WorkScenario {
         name,
         load,
         requests,
         is_forwarded: false,
-        work: Work::default(),
+        work: OperationCounts::default(),
     };
     let alone = Load::one_record();
     let batch = Load { records_per_request: BATCH_RECORDS, ..alone.clone() };
     let callers = Load { producers: 64, ..alone.clone() };
-    let single = Load { path: Path::Single, ..alone.clone() };
+    let single = Load { path: WritePath::Single, ..alone.clone() };
     vec![
         case("a record alone", 400, alone),
-        Case { is_forwarded: true, ..case("a record alone, by another broker", 400, single) },
+        WorkScenario {
+            is_forwarded: true,
+            ..case("a record alone, by another broker", 400, single)
+        },
         case("a batch of 64 KiB alone", 200, batch),
         case("a record of 64 callers", 6400, callers),
     ]
 }
 
 /// Sends `requests` requests from each producer.
-async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
+async fn send(case: &WorkScenario, requests: u64, target: &Arc<Target>) -> Result<(), Failure> {
     let mut workers = Workers::new(target, &Arc::new(case.load.clone()), Schedule::now());
-    let ledger: Arc<Ledger> = Arc::default();
-    workers.produce((0, Goal::Requests(requests), None), &ledger, &Arc::default());
+    let ledger: Arc<WriteOutcomeTracker> = Arc::default();
+    workers.produce((0, ProducerStopCondition::Requests(requests), None), &ledger, &Arc::default());
     workers.ended().await?;
     let (_, unknown) = ledger.close();
     match unknown.requests() {
@@ -144,8 +147,8 @@ async fn send(case: &Case, requests: u64, target: &Arc<Target>) -> Result<(), Fa
     }
 }
 
-impl Work {
-    async fn so_far(target: &Target, nodes: &Nodes) -> Result<Self, Failure> {
+impl OperationCounts {
+    async fn so_far(target: &Target, nodes: &TemporaryCluster) -> Result<Self, Failure> {
         let counted = counters(target, [FLUSHES, FRAMES]).await;
         let [flushes, frames] = counted.ok_or_else(|| {
             Failure::new(Exit::Unavailable, "not every node reports its metrics".to_owned())
@@ -188,7 +191,7 @@ impl Comparable for WorkReport {
     fn shown(&self) -> String {
         let titles = ["REQUEST", "FLUSHES", "FRAMES", "DISK BYTES", "READS", "WRITES", "WAITS"];
         let mut table = Table::new(titles).numbers([1, 2, 3, 4, 5, 6]);
-        for Case { name, work, .. } in &self.cases {
+        for WorkScenario { name, work, .. } in &self.cases {
             table.row([
                 (*name).to_owned(),
                 format!("{:.2}", work.flushes),

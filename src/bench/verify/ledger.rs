@@ -18,10 +18,10 @@ const UNKNOWN_MAX: usize = 100_000;
 
 /// The request outcomes of a run, shared by all its producers.
 #[derive(Debug, Default)]
-pub(in crate::bench) struct Ledger(Mutex<Pages>);
+pub(in crate::bench) struct WriteOutcomeTracker(Mutex<WriteOutcomeState>);
 
 #[derive(Debug, Default)]
-struct Pages {
+struct WriteOutcomeState {
     acknowledged: Tally,
     /// The record numbers of each request with an unknown outcome, as a map from start to exclusive end.
     unknown: Arc<BTreeMap<u64, u64>>,
@@ -33,18 +33,18 @@ struct Pages {
 
 /// The records whose write outcome is unknown.
 #[derive(Debug, Clone, Default)]
-pub(in crate::bench) struct Unknown(Arc<BTreeMap<u64, u64>>);
+pub(in crate::bench) struct IndeterminateRecords(Arc<BTreeMap<u64, u64>>);
 
 /// A snapshot of the request outcomes while the producers are still running.
 #[derive(Debug, Clone, Default)]
-pub(in crate::bench) struct SoFar {
-    unknown: Unknown,
+pub(in crate::bench) struct WriteOutcomeSnapshot {
+    unknown: IndeterminateRecords,
     settled: Vec<u64>,
 }
 
 /// The tallies of the records read, split by the outcome of their write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-pub(in crate::bench) struct Consumed {
+pub(in crate::bench) struct ConsumedTallies {
     /// The records that must exactly match the acknowledged records.
     pub(in crate::bench) expected: Tally,
     /// The records that were read although their write outcome was unknown.
@@ -63,7 +63,7 @@ pub(in crate::bench) struct Comparison {
     pub(in crate::bench) equal: bool,
 }
 
-impl Ledger {
+impl WriteOutcomeTracker {
     /// Records an acknowledged request.
     pub(in crate::bench) fn acknowledged(&self, tally: Tally, numbers: &Range<u64>) {
         let mut pages = self.pages();
@@ -87,15 +87,18 @@ impl Ledger {
     }
 
     /// Returns the tally of the acknowledged records, and the requests whose outcome is unknown.
-    pub(in crate::bench) fn close(&self) -> (Tally, Unknown) {
+    pub(in crate::bench) fn close(&self) -> (Tally, IndeterminateRecords) {
         let pages = self.pages();
-        (pages.acknowledged, Unknown(Arc::clone(&pages.unknown)))
+        (pages.acknowledged, IndeterminateRecords(Arc::clone(&pages.unknown)))
     }
 
     /// Returns a snapshot of the outcomes known so far.
-    pub(in crate::bench) fn so_far(&self) -> SoFar {
+    pub(in crate::bench) fn so_far(&self) -> WriteOutcomeSnapshot {
         let pages = self.pages();
-        SoFar { unknown: Unknown(Arc::clone(&pages.unknown)), settled: pages.settled.clone() }
+        WriteOutcomeSnapshot {
+            unknown: IndeterminateRecords(Arc::clone(&pages.unknown)),
+            settled: pages.settled.clone(),
+        }
     }
 
     /// Adds to the number of verified value bytes.
@@ -109,12 +112,12 @@ impl Ledger {
         pages.acknowledged.bytes.saturating_sub(pages.compared_bytes)
     }
 
-    fn pages(&self) -> MutexGuard<'_, Pages> {
+    fn pages(&self) -> MutexGuard<'_, WriteOutcomeState> {
         self.0.lock()
     }
 }
 
-impl Pages {
+impl WriteOutcomeState {
     fn settle(&mut self, numbers: &Range<u64>) {
         let producer = record::producer(numbers.start);
         if self.settled.len() <= producer {
@@ -126,19 +129,19 @@ impl Pages {
     }
 }
 
-impl SoFar {
+impl WriteOutcomeSnapshot {
     /// Returns whether the request that contained this record has completed.
     pub(in crate::bench) fn is_settled(&self, number: u64) -> bool {
         self.settled.get(record::producer(number)).is_some_and(|&settled| number < settled)
     }
 
     /// Returns the records whose outcome is unknown.
-    pub(in crate::bench) fn unknown(&self) -> &Unknown {
+    pub(in crate::bench) fn unknown(&self) -> &IndeterminateRecords {
         &self.unknown
     }
 }
 
-impl Unknown {
+impl IndeterminateRecords {
     fn contains(&self, number: u64) -> bool {
         self.0.range(..=number).next_back().is_some_and(|(_, &end)| number < end)
     }
@@ -153,14 +156,19 @@ impl Unknown {
     }
 }
 
-impl Consumed {
+impl ConsumedTallies {
     /// Counts one record, given its value.
-    pub(in crate::bench) fn take(&mut self, value: &[u8], unknown: &Unknown) {
+    pub(in crate::bench) fn take(&mut self, value: &[u8], unknown: &IndeterminateRecords) {
         self.count(record::number(value), Tally::of(value), unknown);
     }
 
     /// Counts one record, given its tally and its number, if it has a valid one.
-    pub(in crate::bench) fn count(&mut self, number: Option<u64>, tally: Tally, unknown: &Unknown) {
+    pub(in crate::bench) fn count(
+        &mut self,
+        number: Option<u64>,
+        tally: Tally,
+        unknown: &IndeterminateRecords,
+    ) {
         let is_unknown = number.is_some_and(|number| unknown.contains(number));
         let column = if is_unknown { &mut self.unknown } else { &mut self.expected };
         *column += tally;
@@ -177,8 +185,8 @@ impl Comparison {
     /// Compares the acknowledged records with the records read.
     pub(in crate::bench) fn new(
         acknowledged: Tally,
-        unknown: &Unknown,
-        consumed: &Consumed,
+        unknown: &IndeterminateRecords,
+        consumed: &ConsumedTallies,
     ) -> Self {
         Self {
             acknowledged,
@@ -236,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_record_is_settled_once_its_request_is() {
-        let ledger = Ledger::default();
+        let ledger = WriteOutcomeTracker::default();
         let number = |count| RecordWriter::new(3, 64, RecordWriter::filler(64)).next() + count;
         assert!(!ledger.so_far().is_settled(number(0)));
         ledger.acknowledged(Tally::default(), &(number(0)..number(10)));
@@ -259,7 +267,7 @@ mod tests {
             })
             .collect();
         let first = record::number(&values[0]).unwrap();
-        let ledger = Ledger::default();
+        let ledger = WriteOutcomeTracker::default();
         ledger.acknowledged(Tally::of(&values[0]) + Tally::of(&values[1]), &(first..first + 2));
         ledger.unknown(&(first + 2..first + 4)).unwrap();
         let (acknowledged, unknown) = ledger.close();
@@ -271,7 +279,7 @@ mod tests {
             (&[0, 0, 2], false),
             (&[0, 1, 2, 2, 3], false),
         ] {
-            let mut consumed = Consumed::default();
+            let mut consumed = ConsumedTallies::default();
             for &at in read {
                 let value: &Vec<u8> = &values[at];
                 consumed.take(value, &unknown);

@@ -1,6 +1,6 @@
 //! Reads an entire topic back, record by record, for comparison with the acknowledged records.
 
-use super::ledger::{Consumed, Unknown};
+use super::ledger::{ConsumedTallies, IndeterminateRecords};
 use crate::bench::wire::fetcher::Fetcher;
 use crate::bench::wire::target::Target;
 use crate::cli::exit::Exit;
@@ -32,15 +32,15 @@ pub(in crate::bench) struct PartitionDigest {
     /// The offset after the partition's last record.
     pub(in crate::bench) end: u64,
     /// The combined checksum of all batches before `end`.
-    pub(in crate::bench) sum: Sum,
+    pub(in crate::bench) sum: BatchChecksum,
 }
 
 /// A checksum over batches, derived from their CRCs, so that a later read can be verified without decoding records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::bench) struct Sum(u64);
+pub(in crate::bench) struct BatchChecksum(u64);
 
 /// An item that `walk` passes to its visitor.
-pub(in crate::bench) enum Item<'a> {
+pub(in crate::bench) enum ReadbackItem<'a> {
     /// A batch, which is followed by its records.
     Batch(&'a RecordBatch),
     /// A record's value.
@@ -50,12 +50,12 @@ pub(in crate::bench) enum Item<'a> {
 /// The result of reading an entire topic.
 #[derive(Debug, Clone, Default)]
 pub(in crate::bench) struct Readback {
-    pub(in crate::bench) consumed: Consumed,
+    pub(in crate::bench) consumed: ConsumedTallies,
     /// The digest of each partition.
     pub(in crate::bench) shelves: Vec<PartitionDigest>,
 }
 
-impl Sum {
+impl BatchChecksum {
     /// Adds a batch's CRC and base offset to the checksum.
     pub(in crate::bench) fn add(&mut self, batch: &RecordBatch) {
         let crc =
@@ -68,7 +68,7 @@ impl Sum {
 /// Reads every partition from its start to its current end, and periodically prints the progress.
 pub(in crate::bench) async fn read(
     target: &Target,
-    unknown: &Unknown,
+    unknown: &IndeterminateRecords,
     output: &Output,
 ) -> Result<Readback, Failure> {
     let partitions = u32::try_from(target.http.leaders.len()).expect("at most 1000 partitions");
@@ -76,7 +76,7 @@ pub(in crate::bench) async fn read(
     let reads = (0..partitions).map(|partition| partition_of(target, partition, unknown, &records));
     let mut reads = pin!(futures::stream::iter(reads).buffered(AT_ONCE).try_collect());
     let mut tell = interval_at(began + TELL_EVERY, TELL_EVERY);
-    let shelves: Vec<(Consumed, PartitionDigest)> = loop {
+    let shelves: Vec<(ConsumedTallies, PartitionDigest)> = loop {
         tokio::select! {
             shelves = &mut reads => break shelves?,
             now = tell.tick() => {
@@ -96,16 +96,16 @@ pub(in crate::bench) async fn read(
 async fn partition_of(
     target: &Target,
     partition: u32,
-    unknown: &Unknown,
+    unknown: &IndeterminateRecords,
     records: &AtomicU64,
-) -> Result<(Consumed, PartitionDigest), Failure> {
-    let (mut consumed, mut sum) = (Consumed::default(), Sum::default());
+) -> Result<(ConsumedTallies, PartitionDigest), Failure> {
+    let (mut consumed, mut sum) = (ConsumedTallies::default(), BatchChecksum::default());
     let end = walk(target, partition, |item| match item {
-        Item::Batch(batch) => {
+        ReadbackItem::Batch(batch) => {
             sum.add(batch);
             records.fetch_add(u64::from(batch.record_count()), Ordering::Relaxed);
         }
-        Item::Record(value) => consumed.take(value, unknown),
+        ReadbackItem::Record(value) => consumed.take(value, unknown),
     })
     .await?;
     Ok((consumed, PartitionDigest { end, sum }))
@@ -115,7 +115,7 @@ async fn partition_of(
 pub(in crate::bench) async fn walk(
     target: &Target,
     partition: u32,
-    mut visit: impl FnMut(Item<'_>),
+    mut visit: impl FnMut(ReadbackItem<'_>),
 ) -> Result<u64, Failure> {
     let end = target.client.ends(&target.topic, PartitionId(partition)).await?.high_watermark;
     let (mut fetcher, mut next) = (Fetcher::new(target, PAGE_BYTES_MAX), 0);
@@ -127,10 +127,10 @@ pub(in crate::bench) async fn walk(
             if batch.base_offset() >= end.cast_signed() {
                 break;
             }
-            visit(Item::Batch(&batch));
+            visit(ReadbackItem::Batch(&batch));
             let records = batch.decode(INFLATED_BYTES_MAX).map_err(damaged)?;
             for record in &records {
-                visit(Item::Record(record.map_err(damaged)?.value.unwrap_or_default()));
+                visit(ReadbackItem::Record(record.map_err(damaged)?.value.unwrap_or_default()));
             }
         }
         if log_start > 0 || got <= next {

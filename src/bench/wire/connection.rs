@@ -28,7 +28,7 @@ pub(in crate::bench) struct Connection {
 
 /// An HTTP response from a broker.
 #[derive(Debug)]
-pub(in crate::bench) struct Answer {
+pub(in crate::bench) struct BrokerResponse {
     pub(in crate::bench) status: u16,
     /// The next offset to fetch and the log start offset, if this is a fetch response.
     pub(in crate::bench) next_offset: Option<u64>,
@@ -38,9 +38,9 @@ pub(in crate::bench) struct Answer {
 
 /// The fields parsed from a response's status line and headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Head {
+struct ResponseHead {
     status: u16,
-    body: Length,
+    body: BodyFraming,
     next_offset: Option<u64>,
     log_start: Option<u64>,
     /// Whether the broker closes the connection after this response.
@@ -49,7 +49,7 @@ struct Head {
 
 /// How the end of a response body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Length {
+enum BodyFraming {
     Bytes(usize),
     Chunked,
 }
@@ -64,27 +64,28 @@ impl Connection {
     pub(in crate::bench) async fn exchange(
         mut self,
         request: &[u8],
-    ) -> io::Result<(Answer, Option<Self>)> {
+    ) -> io::Result<(BrokerResponse, Option<Self>)> {
         self.send(request).await?;
         let head = self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?;
-        let Head { status, body, next_offset, log_start, is_last } = Head::read(&head)?;
+        let ResponseHead { status, body, next_offset, log_start, is_last } =
+            ResponseHead::read(&head)?;
         drop(head);
         let body = match body {
-            Length::Bytes(bytes) => self.bytes(bytes).await?,
-            Length::Chunked => self.chunks().await?,
+            BodyFraming::Bytes(bytes) => self.bytes(bytes).await?,
+            BodyFraming::Chunked => self.chunks().await?,
         };
-        let answer = Answer { status, next_offset, log_start, body };
+        let answer = BrokerResponse { status, next_offset, log_start, body };
         Ok((answer, (!is_last).then_some(self)))
     }
 
     /// Sends a request for an endless streaming response, which the caller reads [chunk by chunk](Self::chunk).
     pub(in crate::bench) async fn subscribe(&mut self, request: &[u8]) -> io::Result<()> {
         self.send(request).await?;
-        let head = Head::read(&self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?)?;
+        let head = ResponseHead::read(&self.until(b"\r\n\r\n", HEAD_BYTES_MAX).await?)?;
         match (head.status, head.body) {
-            (200, Length::Chunked) => Ok(()),
-            (status, Length::Chunked) => Err(io::Error::other(format!("HTTP {status}"))),
-            (status, Length::Bytes(bytes)) => {
+            (200, BodyFraming::Chunked) => Ok(()),
+            (status, BodyFraming::Chunked) => Err(io::Error::other(format!("HTTP {status}"))),
+            (status, BodyFraming::Bytes(bytes)) => {
                 let why = self.bytes(bytes).await?;
                 let why = String::from_utf8_lossy(&why);
                 Err(io::Error::other(format!("HTTP {status}: {why}")))
@@ -169,15 +170,15 @@ impl Connection {
     }
 }
 
-impl Head {
+impl ResponseHead {
     fn read(head: &[u8]) -> io::Result<Self> {
         let text = str::from_utf8(head).map_err(io::Error::other)?;
         let status = text.get(9..12).and_then(|status| status.parse().ok());
         let status = status.ok_or_else(|| strange("the response has no status code"))?;
-        let mut body = matches!(status, 204 | 304).then_some(Length::Bytes(0));
+        let mut body = matches!(status, 204 | 304).then_some(BodyFraming::Bytes(0));
         let mut head = Self {
             status,
-            body: Length::Chunked,
+            body: BodyFraming::Chunked,
             next_offset: None,
             log_start: None,
             is_last: false,
@@ -185,9 +186,9 @@ impl Head {
         for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let (is, value) = (|wanted| name.eq_ignore_ascii_case(wanted), value.trim());
             if is("content-length") {
-                body = value.parse().ok().map(Length::Bytes);
+                body = value.parse().ok().map(BodyFraming::Bytes);
             } else if is("transfer-encoding") && value.eq_ignore_ascii_case("chunked") {
-                body = Some(Length::Chunked);
+                body = Some(BodyFraming::Chunked);
             } else if is("next-offset") {
                 head.next_offset = value.parse().ok();
             } else if is("log-start-offset") {
@@ -217,9 +218,10 @@ mod tests {
 
     #[test]
     fn a_head_tells_the_status_and_where_the_body_ends() {
-        let head =
-            |text: &str| Head::read(text.as_bytes()).ok().map(|head| (head.status, head.body));
-        let (bytes, chunked) = (|bytes| Length::Bytes(bytes), Length::Chunked);
+        let head = |text: &str| {
+            ResponseHead::read(text.as_bytes()).ok().map(|head| (head.status, head.body))
+        };
+        let (bytes, chunked) = (|bytes| BodyFraming::Bytes(bytes), BodyFraming::Chunked);
         assert_eq!(head("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n"), Some((200, bytes(12))));
         assert_eq!(head("HTTP/1.1 204 No Content\r\n\r\n"), Some((204, bytes(0))));
         assert_eq!(
@@ -234,7 +236,7 @@ mod tests {
     fn a_head_tells_the_offsets_and_whether_it_is_the_last() {
         let text = "HTTP/1.1 200 OK\r\nNext-Offset: 7\r\nLog-Start-Offset: 3\r\n\
                     Connection: close\r\ncontent-length: 0\r\n\r\n";
-        let head = Head::read(text.as_bytes()).unwrap();
+        let head = ResponseHead::read(text.as_bytes()).unwrap();
         assert_eq!((head.next_offset, head.log_start, head.is_last), (Some(7), Some(3), true));
     }
 

@@ -1,11 +1,11 @@
 //! Fetches pages of record batches in their stored format. It uses the benchmark's minimal connections, so that reads
 //! measure the cluster rather than the client.
 
-use super::connection::{Answer, Connection};
+use super::connection::{BrokerResponse, Connection};
 use super::kafka;
 use super::request::{self, BATCHES};
 use super::target::Target;
-use crate::bench::options::Path;
+use crate::bench::options::WritePath;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use bytes::{Buf, Bytes};
@@ -26,7 +26,7 @@ const LENGTH: std::ops::Range<usize> = 8..12;
 #[derive(Debug)]
 pub(in crate::bench) struct Fetcher<'a> {
     target: &'a Target,
-    path: Path,
+    path: WritePath,
     /// The maximum size of a page.
     bytes_max: u64,
     connections: HashMap<String, Connection>,
@@ -45,7 +45,7 @@ pub(in crate::bench) struct Page {
 
 /// The reason why a fetch returned no page.
 #[derive(Debug, PartialEq, Eq)]
-enum Refusal {
+enum FetchFailure {
     /// A retriable error.
     Again(String),
     Never(String),
@@ -54,11 +54,11 @@ enum Refusal {
 impl<'a> Fetcher<'a> {
     /// Creates an HTTP fetcher for pages of at most `bytes_max` bytes.
     pub(in crate::bench) fn new(target: &'a Target, bytes_max: u64) -> Self {
-        Self { target, path: Path::Raw, bytes_max, connections: HashMap::new() }
+        Self { target, path: WritePath::Raw, bytes_max, connections: HashMap::new() }
     }
 
     /// Makes the fetcher use the Kafka protocol if the producers use it.
-    pub(in crate::bench) fn like_writers(self, path: Path) -> Self {
+    pub(in crate::bench) fn like_writers(self, path: WritePath) -> Self {
         Self { path, ..self }
     }
 
@@ -82,8 +82,10 @@ impl<'a> Fetcher<'a> {
             let answered = timeout_at(deadline, self.ask(broker, (partition, offset), wait)).await;
             let why = match answered {
                 Ok(Ok(Ok(page))) => return Ok(page),
-                Ok(Ok(Err(Refusal::Again(why)))) => why,
-                Ok(Ok(Err(Refusal::Never(why)))) => return Err(failed(Exit::Failed, broker, &why)),
+                Ok(Ok(Err(FetchFailure::Again(why)))) => why,
+                Ok(Ok(Err(FetchFailure::Never(why)))) => {
+                    return Err(failed(Exit::Failed, broker, &why));
+                }
                 Ok(Err(error)) => error.to_string(),
                 Err(_elapsed) => "the request timed out".to_owned(),
             };
@@ -102,13 +104,13 @@ impl<'a> Fetcher<'a> {
         broker: &str,
         (partition, offset): (u32, u64),
         wait: Duration,
-    ) -> io::Result<Result<Page, Refusal>> {
+    ) -> io::Result<Result<Page, FetchFailure>> {
         let connection = match self.connections.remove(broker) {
             Some(kept) => kept,
             None => self.target.connect(broker, self.path).await?,
         };
         let (topic, bytes_max) = (&self.target.topic, self.bytes_max);
-        let (page, connection) = if self.path == Path::Kafka {
+        let (page, connection) = if self.path == WritePath::Kafka {
             let limits = (bytes_max, wait);
             let (answer, kept) =
                 kafka::fetch(connection, topic, (partition, offset), limits).await?;
@@ -142,23 +144,24 @@ impl<'a> Fetcher<'a> {
 }
 
 impl Page {
-    fn of(answer: Answer) -> Result<Self, Refusal> {
-        let Answer { status, next_offset, log_start, body } = answer;
+    fn of(answer: BrokerResponse) -> Result<Self, FetchFailure> {
+        let BrokerResponse { status, next_offset, log_start, body } = answer;
         if status == 200 {
             let offsets = next_offset.zip(log_start);
-            let (next, log_start) = offsets
-                .ok_or_else(|| Refusal::Never("the response has no offset headers".to_owned()))?;
+            let (next, log_start) = offsets.ok_or_else(|| {
+                FetchFailure::Never("the response has no offset headers".to_owned())
+            })?;
             return Ok(Self { log_start, next, batches: body });
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
-            Ok(error) if error.retriable => Err(Refusal::Again(error.message)),
-            Ok(error) => Err(Refusal::Never(format!("HTTP {status}: {}", error.message))),
-            Err(_unreadable) => Err(Refusal::Again(format!("HTTP {status}"))),
+            Ok(error) if error.retriable => Err(FetchFailure::Again(error.message)),
+            Ok(error) => Err(FetchFailure::Never(format!("HTTP {status}: {}", error.message))),
+            Err(_unreadable) => Err(FetchFailure::Again(format!("HTTP {status}"))),
         }
     }
 
     /// Converts the Kafka protocol response to a fetch from `offset` into a page.
-    fn of_partition(answer: &PartitionData, offset: u64) -> Result<Self, Refusal> {
+    fn of_partition(answer: &PartitionData, offset: u64) -> Result<Self, FetchFailure> {
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {
                 let batches = match answer.records.0.as_slice() {
@@ -172,9 +175,11 @@ impl Page {
                 Ok(Self { next: next.unwrap_or(offset), ..page })
             }
             ErrorCode::NOT_LEADER_OR_FOLLOWER => {
-                Err(Refusal::Again("the broker is not the leader".to_owned()))
+                Err(FetchFailure::Again("the broker is not the leader".to_owned()))
             }
-            error => Err(Refusal::Never(error.name().unwrap_or("an unknown error").to_owned())),
+            error => {
+                Err(FetchFailure::Never(error.name().unwrap_or("an unknown error").to_owned()))
+            }
         }
     }
 
@@ -205,9 +210,9 @@ mod tests {
     use super::*;
     use protocol::batch::{BatchBuilder, Compression};
 
-    fn answer(status: u16, body: &[u8]) -> Answer {
+    fn answer(status: u16, body: &[u8]) -> BrokerResponse {
         let body = Bytes::copy_from_slice(body);
-        Answer { status, next_offset: Some(9), log_start: Some(2), body }
+        BrokerResponse { status, next_offset: Some(9), log_start: Some(2), body }
     }
 
     #[test]
@@ -218,13 +223,13 @@ mod tests {
             format!(r#"{{"error_code":1,"message":"m","retriable":{retriable}}}"#).into_bytes()
         };
         for (status, body, refusal) in [
-            (503, error(true), Refusal::Again("m".to_owned())),
-            (404, error(false), Refusal::Never("HTTP 404: m".to_owned())),
-            (502, b"<html>".to_vec(), Refusal::Again("HTTP 502".to_owned())),
+            (503, error(true), FetchFailure::Again("m".to_owned())),
+            (404, error(false), FetchFailure::Never("HTTP 404: m".to_owned())),
+            (502, b"<html>".to_vec(), FetchFailure::Again("HTTP 502".to_owned())),
         ] {
             assert_eq!(Page::of(answer(status, &body)).unwrap_err(), refusal);
         }
-        let without = Answer { next_offset: None, ..answer(200, b"") };
+        let without = BrokerResponse { next_offset: None, ..answer(200, b"") };
         Page::of(without).unwrap_err();
     }
 

@@ -3,7 +3,7 @@
 use super::kafka;
 use super::record::{RecordWriter, Tally};
 use super::target::Target;
-use crate::bench::options::{Load, Path};
+use crate::bench::options::{Load, WritePath};
 use crate::cli::clock;
 use bytes::Bytes;
 use protocol::TopicName;
@@ -29,7 +29,7 @@ pub(in crate::bench) struct Request {
 
 /// An encoder for the requests of one producer.
 #[derive(Debug)]
-pub(in crate::bench) struct Writer {
+pub(in crate::bench) struct RequestEncoder {
     load: Arc<Load>,
     topic: TopicName,
     query: String,
@@ -41,7 +41,7 @@ pub(in crate::bench) struct Writer {
     value: Vec<u8>,
 }
 
-impl Writer {
+impl RequestEncoder {
     /// Creates the encoder for one producer. `timeout` is the request timeout to pass to the broker.
     pub(in crate::bench) fn new(
         load: Arc<Load>,
@@ -59,22 +59,24 @@ impl Writer {
     pub(in crate::bench) fn request(&mut self, partition: u32, due_us: u64) -> Request {
         let first = self.pen.next();
         let (media, body, tally) = match self.load.path {
-            Path::Raw => self.batch(due_us),
-            Path::Kafka => {
+            WritePath::Raw => self.batch(due_us),
+            WritePath::Kafka => {
                 let (_, batch, tally) = self.batch(due_us);
                 let terms = (self.load.acks, self.timeout);
                 let bytes = kafka::produce(&self.topic, partition, batch, terms);
                 return Request { bytes, tally, numbers: first..self.pen.next() };
             }
-            Path::Json | Path::Single | Path::Keyless => self.json(due_us),
-            Path::Ndjson => self.lines(due_us),
+            WritePath::Json | WritePath::Single | WritePath::Keyless => self.json(due_us),
+            WritePath::Ndjson => self.lines(due_us),
         };
         let topic = &self.topic;
         let target = match self.load.path {
-            Path::Raw | Path::Kafka | Path::Single => {
+            WritePath::Raw | WritePath::Kafka | WritePath::Single => {
                 format!("/v1/topics/{topic}/partitions/{partition}/records")
             }
-            Path::Json | Path::Keyless | Path::Ndjson => format!("/v1/topics/{topic}/records"),
+            WritePath::Json | WritePath::Keyless | WritePath::Ndjson => {
+                format!("/v1/topics/{topic}/records")
+            }
         };
         let bytes = post(&format!("{target}?{}", self.query), media, &body, &self.login);
         Request { bytes, tally, numbers: first..self.pen.next() }

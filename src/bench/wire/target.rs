@@ -6,10 +6,10 @@
 use super::connection::Connection;
 use super::kafka;
 use super::login::Login;
-use crate::bench::options::{Load, Path};
+use crate::bench::options::{Load, WritePath};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
-use crate::cli::stop::Stop;
+use crate::cli::stop::ShutdownSignals;
 use client::{Client, Error, NewTopic};
 use protocol::TopicName;
 use protocol::api::BrokerView;
@@ -72,7 +72,7 @@ pub(in crate::bench) async fn make(
 pub(in crate::bench) async fn remove(
     client: &Client,
     topic: &TopicName,
-    stop: &mut Stop,
+    stop: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let deleted = stop.unless(async {
         match client.delete(topic).await {
@@ -128,21 +128,26 @@ impl Target {
     pub(in crate::bench) async fn connect(
         &self,
         broker: &str,
-        path: Path,
+        path: WritePath,
     ) -> io::Result<Connection> {
         let connection = Connection::open(broker, &self.login).await?;
         match self.login.user() {
-            Some(user) if path == Path::Kafka => kafka::log_in(connection, user).await,
+            Some(user) if path == WritePath::Kafka => kafka::log_in(connection, user).await,
             Some(_) | None => Ok(connection),
         }
     }
 
     /// Returns the addresses for the protocol that `path` uses.
-    pub(in crate::bench) fn addresses(&self, path: Path) -> &Addresses {
+    pub(in crate::bench) fn addresses(&self, path: WritePath) -> &Addresses {
         match (path, &self.kafka) {
-            (Path::Kafka, Some(kafka)) => kafka,
+            (WritePath::Kafka, Some(kafka)) => kafka,
             (
-                Path::Kafka | Path::Raw | Path::Json | Path::Ndjson | Path::Single | Path::Keyless,
+                WritePath::Kafka
+                | WritePath::Raw
+                | WritePath::Json
+                | WritePath::Ndjson
+                | WritePath::Single
+                | WritePath::Keyless,
                 _,
             ) => &self.http,
         }
@@ -169,7 +174,7 @@ mod tests {
     #[tokio::test]
     async fn what_cannot_be_deleted_is_named_with_what_to_do() {
         let client = Client::new(&["127.0.0.1:1".to_owned()], Duration::from_millis(1));
-        let (topic, mut stop) = (name(), Stop::listen().unwrap());
+        let (topic, mut stop) = (name(), ShutdownSignals::listen().unwrap());
         let failure = remove(&client, &topic, &mut stop).await.unwrap_err();
         assert_eq!(failure.exit, Exit::Unavailable);
         let said = format!("topic {topic} is left behind: no broker is reachable");

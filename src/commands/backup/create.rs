@@ -1,17 +1,17 @@
 //! `ottla backup create`: saves a cluster, and reports everything that it had to leave out.
 
 use super::prune::prune;
-use super::save::{NotSaved, Saver, Work};
+use super::save::{BackupWriter, PartitionSaveError, PartitionSaveJob};
 use super::snapshot::{self, RECORDS, SavedPartition, SavedTopic, Snapshot};
 use super::storage::{Listing, Location, Storage};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, counted};
-use crate::commands::copy::access::{Access, Part};
+use crate::commands::copy::access::{ClusterStateKind, ClusterWideState};
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets::{self, Offsets};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote, is_deleted};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster, is_deleted};
 use crate::commands::copy::source::{SourceTopic, TopicPattern};
 use clap::{Args, ValueEnum};
 use client::Client;
@@ -45,7 +45,7 @@ pub(crate) struct CreateArgs {
     topics: Option<TopicPattern>,
     /// Also back up this
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    include: Vec<Optional>,
+    include: Vec<OptionalBackupContent>,
     /// Read and write every file again, which replaces damaged ones
     #[arg(long)]
     full: bool,
@@ -53,14 +53,14 @@ pub(crate) struct CreateArgs {
 
 /// What a backup has only on request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Optional {
+enum OptionalBackupContent {
     /// The password verifiers and token hashes of all users
     Users,
 }
 
 /// The result of a complete backup.
 #[derive(Debug, Serialize)]
-struct Created {
+struct BackupSummary {
     snapshot: String,
     topics: usize,
     /// The size of all its files.
@@ -76,7 +76,7 @@ struct Backup<'a> {
     storage: &'a Storage,
     snapshot: Snapshot,
     /// The id and the partitions of each topic.
-    topics: BTreeMap<String, (Uuid, Vec<Work<'a>>)>,
+    topics: BTreeMap<String, (Uuid, Vec<PartitionSaveJob<'a>>)>,
     /// The exit code of the first omission.
     exit: Option<Exit>,
 }
@@ -88,7 +88,7 @@ pub(super) async fn run(
     output: &mut Output,
 ) -> Result<Exit, Failure> {
     let storage = args.location.open(true)?;
-    let cluster = Remote::connect(client).await?;
+    let cluster = RemoteCluster::connect(client).await?;
     let names = Snapshot::names(&storage).await?;
     let mut earlier = earlier_topics(&storage, &names, cluster.cluster_id(), output).await?;
     let existing = if args.full { Listing::new() } else { storage.list(RECORDS).await? };
@@ -99,7 +99,7 @@ pub(super) async fn run(
     backup.snapshot = backup.current();
     backup.snapshot.reserve_name(&storage, names.last().map(String::as_str)).await?;
 
-    let saver = Saver::new(&storage, &existing);
+    let saver = BackupWriter::new(&storage, &existing);
     let result = backup.save(&saver, output).await;
     let mut snapshot = backup.current();
     if let Err(failure) = result {
@@ -126,7 +126,8 @@ pub(super) async fn run(
     };
     let (topics, bytes, bytes_written) =
         (snapshot.topics.len(), snapshot.bytes(), saver.bytes_written());
-    let created = Created { snapshot: snapshot.name(), topics, bytes, bytes_written, removed };
+    let created =
+        BackupSummary { snapshot: snapshot.name(), topics, bytes, bytes_written, removed };
     output.done(&created, |it| {
         let (name, topics) = (&it.snapshot, counted(it.topics, "topic"));
         let (all, new) = (Size(it.bytes), Size(it.bytes_written));
@@ -179,7 +180,7 @@ impl<'a> Backup<'a> {
     /// Reads everything but the records.
     async fn plan(
         args: &CreateArgs,
-        (cluster, storage): (&'a Remote, &'a Storage),
+        (cluster, storage): (&'a RemoteCluster, &'a Storage),
         mut earlier: BTreeMap<Uuid, SavedTopic>,
         output: &Output,
     ) -> Result<Self, Failure> {
@@ -189,8 +190,9 @@ impl<'a> Backup<'a> {
         if args.topics.is_none() {
             backup.snapshot.cluster.read_cluster_wide(cluster.client()).await?;
         }
-        if args.include.contains(&Optional::Users) {
-            backup.snapshot.credentials = Some(Access::read(cluster, &[Part::Users]).await?.users);
+        if args.include.contains(&OptionalBackupContent::Users) {
+            backup.snapshot.credentials =
+                Some(ClusterWideState::read(cluster, &[ClusterStateKind::Users]).await?.users);
         }
         // The offsets are read before the ends of the partitions, so that no group is ahead of the backup.
         let committed = offsets::read(cluster).await.unwrap_or_else(|failure| {
@@ -249,7 +251,7 @@ impl<'a> Backup<'a> {
 
     /// Returns the snapshot with everything that is saved so far.
     fn current(&self) -> Snapshot {
-        let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<Work<'_>>))| {
+        let topic = |(name, (id, partitions)): (&String, &(Uuid, Vec<PartitionSaveJob<'_>>))| {
             let partitions = partitions.iter().map(|work| work.saved.lock().clone()).collect();
             (name.clone(), SavedTopic { id: *id, partitions })
         };
@@ -257,7 +259,7 @@ impl<'a> Backup<'a> {
     }
 
     /// Saves all partitions. A topic that cannot be read is recorded as an omission, and one that was deleted is dropped.
-    async fn save(&mut self, saver: &Saver<'_>, output: &Output) -> Result<(), Failure> {
+    async fn save(&mut self, saver: &BackupWriter<'_>, output: &Output) -> Result<(), Failure> {
         let bar = output.spinner("reading");
         let failed = {
             let all = self
@@ -273,7 +275,7 @@ impl<'a> Backup<'a> {
             loop {
                 tokio::select! {
                     next = saving.next() => match next {
-                        Some((_, _, Err(NotSaved::Storage(failure)))) => return Err(failure),
+                        Some((_, _, Err(PartitionSaveError::Storage(failure)))) => return Err(failure),
                         Some((topic, name, Err(why))) => failed.push((topic, name, why)),
                         Some((_, _, Ok(()))) => {}
                         None => break failed,
@@ -286,7 +288,7 @@ impl<'a> Backup<'a> {
         bar.finish_and_clear();
         saver.take_warnings().into_iter().for_each(|warning| output.warn(warning));
         for (topic, _, why) in &failed {
-            if matches!(why, NotSaved::Source(it) if is_deleted(it))
+            if matches!(why, PartitionSaveError::Source(it) if is_deleted(it))
                 && self.topics.remove(topic).is_some()
             {
                 self.snapshot.cluster.remove_topic(topic);
@@ -297,8 +299,8 @@ impl<'a> Backup<'a> {
         for (topic, name, why) in failed {
             match why {
                 _ if !self.topics.contains_key(&topic) => {}
-                NotSaved::Source(it) | NotSaved::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
-                NotSaved::Stale => self.omit(
+                PartitionSaveError::Source(it) | PartitionSaveError::Storage(it) => self.omit(it.exit, format!("{name}: {}", it.message)),
+                PartitionSaveError::Stale => self.omit(
                     Exit::Unavailable,
                     format!("{name}: tombstones expire faster than it is read; raise delete.retention.ms"),
                 ),
@@ -319,10 +321,14 @@ impl<'a> Backup<'a> {
 }
 
 /// Returns the partitions of a topic, each beginning with what an earlier backup has saved of it.
-fn work<'a>(cluster: &'a Remote, topic: &SourceTopic, saved: Vec<SavedPartition>) -> Vec<Work<'a>> {
+fn work<'a>(
+    cluster: &'a RemoteCluster,
+    topic: &SourceTopic,
+    saved: Vec<SavedPartition>,
+) -> Vec<PartitionSaveJob<'a>> {
     let mut saved = saved.into_iter();
     let partitions = (0..).zip(RemoteLog::all(cluster, topic)).zip(&topic.partitions);
-    let all = partitions.map(|((number, log), ends)| Work {
+    let all = partitions.map(|((number, log), ends)| PartitionSaveJob {
         log,
         directory: snapshot::directory(topic.name.as_str(), topic.id, number),
         goal: ends.map(|ends| ends.high_watermark),

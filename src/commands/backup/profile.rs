@@ -94,7 +94,7 @@ pub(super) struct CredentialProcess {
 /// The output of a credential process.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Issued {
+struct ProcessCredentials {
     access_key_id: String,
     secret_access_key: String,
     session_token: Option<String>,
@@ -122,7 +122,7 @@ impl CredentialProcess {
             return Err(format!("it failed with {}", output.status));
         }
         // The parser's error could quote a secret.
-        let issued: Issued = serde_json::from_slice(&output.stdout)
+        let issued: ProcessCredentials = serde_json::from_slice(&output.stdout)
             .map_err(|_secret| "it printed no JSON object with AccessKeyId and SecretAccessKey")?;
         let expires = issued.expiration.map(|text| text.parse::<Timestamp>()).transpose();
         let expires = expires.map_err(|error| format!("Expiration: {error}"))?;

@@ -8,13 +8,15 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Size, counted};
-use crate::commands::copy::access::{Access, AccessPlan, Part, by_owner, left_out};
+use crate::commands::copy::access::{
+    ClusterStateKind, ClusterWideState, ClusterWideStatePlan, by_owner, left_out,
+};
 use crate::commands::copy::lineage::{self, Lineage};
 use crate::commands::copy::log::{Log, RemoteLog};
-use crate::commands::copy::offsets::{self, Key, Position};
+use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey};
 use crate::commands::copy::partition::PartitionCopy;
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster};
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{SourceTopic, naming};
 use crate::commands::topic;
@@ -52,7 +54,7 @@ pub(crate) struct RestoreArgs {
     until: Option<i64>,
     /// Also restore these. A new cluster without topics gets all but users by default
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    include: Vec<Part>,
+    include: Vec<ClusterStateKind>,
     /// Give groups the offsets of the backup even if they have committed later ones
     #[arg(long)]
     rewind_groups: bool,
@@ -71,7 +73,7 @@ pub(crate) struct RestoreArgs {
 
 /// The result of a restore.
 #[derive(Debug, Serialize)]
-struct Restored {
+struct RestoreSummary {
     snapshot: String,
     topics: usize,
     partitions: usize,
@@ -81,7 +83,7 @@ struct Restored {
 
 /// The result of a dry run.
 #[derive(Debug, Serialize)]
-struct Planned {
+struct RestoreDryRun {
     snapshot: String,
     dry_run: bool,
     /// The size of the files that have records which the target lacks.
@@ -98,10 +100,10 @@ struct Restore<'a> {
 
 /// Everything that a restore will do.
 struct Plan<'a> {
-    access: AccessPlan,
+    access: ClusterWideStatePlan,
     topics: Vec<(TopicPlan, Vec<SavedLog<'a>>)>,
     /// The offsets to commit, under the topic ids of the backup.
-    offsets: BTreeMap<Key, Position>,
+    offsets: BTreeMap<GroupPartitionKey, CommittedPosition>,
     /// The ids in the target of the topics that exist there, by their ids in the backup.
     ids: BTreeMap<Uuid, Uuid>,
     lines: Vec<String>,
@@ -115,7 +117,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let storage = args.location.open(false)?;
     let snapshot = choose(&storage, args.snapshot.as_deref(), &args.topic, output).await?;
-    let target = Remote::connect(client).await?;
+    let target = RemoteCluster::connect(client).await?;
     let session = Session::new(&target, CopyKind::Restore, &args.session);
     let restore = Restore {
         args,
@@ -128,7 +130,7 @@ pub(super) async fn run(
         plan::print(&plan.lines, output)?;
         if args.dry_run {
             let bytes_max = plan.missing_files().map(|(_, file)| file.bytes).sum();
-            let planned = Planned { snapshot: snapshot.name(), dry_run: true, bytes_max };
+            let planned = RestoreDryRun { snapshot: snapshot.name(), dry_run: true, bytes_max };
             return Ok(output.result(&planned, planned_text)?);
         }
         let restored = restore.apply(plan, output).await?;
@@ -138,7 +140,7 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-fn planned_text(Planned { snapshot, bytes_max, .. }: &Planned) -> String {
+fn planned_text(RestoreDryRun { snapshot, bytes_max, .. }: &RestoreDryRun) -> String {
     match bytes_max {
         0 => format!("the target has all records of {snapshot}; nothing was changed"),
         _ => format!(
@@ -148,7 +150,7 @@ fn planned_text(Planned { snapshot, bytes_max, .. }: &Planned) -> String {
     }
 }
 
-fn restored_text(restored: &Restored) -> String {
+fn restored_text(restored: &RestoreSummary) -> String {
     let (records, size) = (counted(restored.records, "record"), Size(restored.bytes));
     let (topics, partitions) =
         (counted(restored.topics, "topic"), counted(restored.partitions, "partition"));
@@ -205,25 +207,31 @@ impl<'a> Restore<'a> {
     }
 
     /// Plans the users, ACLs, quotas and broker settings. A cluster that is in use gets only those that the user asks for.
-    async fn plan_access(&self) -> Result<(AccessPlan, Vec<String>), Failure> {
+    async fn plan_access(&self) -> Result<(ClusterWideStatePlan, Vec<String>), Failure> {
         let (args, snapshot, target) = (self.args, self.snapshot, &self.inventory);
-        if args.include.contains(&Part::Users) && snapshot.credentials.is_none() {
+        if args.include.contains(&ClusterStateKind::Users) && snapshot.credentials.is_none() {
             let message = format!("backup {} was made without --include users", snapshot.name());
             return Err(Failure::new(Exit::NotFound, message));
         }
-        let mut wanted = Access {
+        let mut wanted = ClusterWideState {
             users: snapshot.credentials.clone().unwrap_or_default(),
             rules: snapshot.cluster.access_rules.iter().cloned().collect(),
             quotas: by_owner(snapshot.cluster.quotas.clone()),
             settings: snapshot.cluster.settings.clone(),
         };
-        let mut parts = vec![Part::Users, Part::Acls, Part::Quotas, Part::Settings];
-        let is_read = |part: &Part| {
-            args.include.contains(part) || (args.topic.is_empty() && *part != Part::Users)
+        let mut parts = vec![
+            ClusterStateKind::Users,
+            ClusterStateKind::Acls,
+            ClusterStateKind::Quotas,
+            ClusterStateKind::Settings,
+        ];
+        let is_read = |part: &ClusterStateKind| {
+            args.include.contains(part)
+                || (args.topic.is_empty() && *part != ClusterStateKind::Users)
         };
         parts.extract_if(.., |part| !is_read(part)).for_each(|part| wanted.clear(part));
         parts.retain(|part| wanted.len(*part) > 0);
-        let found = Access::read(self.session.target(), &parts).await?;
+        let found = ClusterWideState::read(self.session.target(), &parts).await?;
         let mut lines = Vec::new();
         let existing = wanted.users.extract_if(.., |name, _| found.users.contains_key(name));
         let differing = existing.filter(|(name, user)| found.users.get(name) != Some(user));
@@ -235,7 +243,7 @@ impl<'a> Restore<'a> {
             && target.hidden_topics.unwrap_or(0) == 0;
         let lacking = wanted.differing_from(&found);
         for part in parts.into_iter().filter(|part| !args.include.contains(part)) {
-            let why = if part == Part::Acls && target.user.is_none() {
+            let why = if part == ClusterStateKind::Acls && target.user.is_none() {
                 "the target has no access control".to_owned()
             } else if is_new {
                 continue;
@@ -247,16 +255,17 @@ impl<'a> Restore<'a> {
         }
         if is_new
             && args.topic.is_empty()
-            && !args.include.contains(&Part::Users)
+            && !args.include.contains(&ClusterStateKind::Users)
             && !snapshot.cluster.users.is_empty()
         {
             let why = match snapshot.credentials {
                 Some(_) => "--include users restores them",
                 None => "the backup has no credentials; create them with `ottla user create`",
             };
-            lines.push(left_out(Part::Users, snapshot.cluster.users.len(), why));
+            lines.push(left_out(ClusterStateKind::Users, snapshot.cluster.users.len(), why));
         }
-        let plan = AccessPlan::new(target, (&found, &Access::default()), &wanted)?;
+        let plan =
+            ClusterWideStatePlan::new(target, (&found, &ClusterWideState::default()), &wanted)?;
         lines.splice(..0, plan.lines.clone());
         Ok((plan, lines))
     }
@@ -394,7 +403,7 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    async fn apply(&self, mut plan: Plan<'_>, output: &Output) -> Result<Restored, Failure> {
+    async fn apply(&self, mut plan: Plan<'_>, output: &Output) -> Result<RestoreSummary, Failure> {
         let (session, target) = (self.session, self.session.target());
         // These go first: once a topic exists, a restore that is started again takes the cluster to be in use.
         plan.access.apply(target).await?;
@@ -437,7 +446,7 @@ impl<'a> Restore<'a> {
             ));
         }
         let (records, bytes) = (records.into_inner(), bytes.into_inner());
-        Ok(Restored {
+        Ok(RestoreSummary {
             snapshot: self.snapshot.name(),
             topics: plan.topics.len(),
             partitions,

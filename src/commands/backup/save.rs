@@ -10,7 +10,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::commands::copy::batch::{self, is_whole, span};
 use crate::commands::copy::lineage::{self, Lineage};
-use crate::commands::copy::log::{Horizon, Log, RemoteLog, read_with_history};
+use crate::commands::copy::log::{Log, RemoteLog, TombstoneHorizon, read_with_history};
 use crate::commands::copy::partition::{COMPACTION_CHECK, COMPACTION_WAIT_MAX, compaction_stuck};
 use crate::commands::copy::remote::UNKNOWN_COMPACTION;
 use bytes::Bytes;
@@ -37,7 +37,7 @@ const ATTEMPTS_MAX: usize = 5;
 const UNCHECKED_BYTES: usize = 21;
 
 /// Writes the partitions of one backup.
-pub(super) struct Saver<'a> {
+pub(super) struct BackupWriter<'a> {
     storage: &'a Storage,
     /// The files that need not be written again.
     existing: &'a Listing,
@@ -47,7 +47,7 @@ pub(super) struct Saver<'a> {
 }
 
 /// One partition to save.
-pub(super) struct Work<'a> {
+pub(super) struct PartitionSaveJob<'a> {
     pub(super) log: RemoteLog<'a>,
     pub(super) directory: String,
     /// The end of the partition when the backup began.
@@ -59,7 +59,7 @@ pub(super) struct Work<'a> {
 
 /// The reason why a partition was not saved.
 #[derive(Debug)]
-pub(super) enum NotSaved {
+pub(super) enum PartitionSaveError {
     /// The cluster did not serve it. Other partitions may still be saved.
     Source(Failure),
     /// The backup's location failed.
@@ -70,7 +70,7 @@ pub(super) enum NotSaved {
 
 /// Reads a partition file by file.
 struct Reader<'a> {
-    work: &'a Work<'a>,
+    work: &'a PartitionSaveJob<'a>,
     /// The partition up to the last file that was read, without its files.
     state: SavedPartition,
     end: u64,
@@ -78,11 +78,11 @@ struct Reader<'a> {
     fetched: u64,
     /// The batches of that page that are in no file yet.
     batches: VecDeque<RecordBatch>,
-    horizon: Option<Horizon>,
+    horizon: Option<TombstoneHorizon>,
 }
 
 /// A file that is not written yet.
-struct Unwritten<'a> {
+struct PendingBackupFile<'a> {
     first: u64,
     batches: Vec<RecordBatch>,
     /// The partition with this file as its last.
@@ -90,7 +90,7 @@ struct Unwritten<'a> {
     _memory: SemaphorePermit<'a>,
 }
 
-impl<'a> Saver<'a> {
+impl<'a> BackupWriter<'a> {
     /// Returns a saver for a location that has the files `existing`.
     pub(super) fn new(storage: &'a Storage, existing: &'a Listing) -> Self {
         let (files, bytes_written) = (Semaphore::new(FILES_AT_ONCE), AtomicU64::default());
@@ -108,31 +108,36 @@ impl<'a> Saver<'a> {
     }
 
     /// Saves a partition up to its end.
-    pub(super) async fn save(&self, work: &Work<'_>) -> Result<(), NotSaved> {
+    pub(super) async fn save(&self, work: &PartitionSaveJob<'_>) -> Result<(), PartitionSaveError> {
         for _attempt in 0..ATTEMPTS_MAX {
             match self.attempt(work).await {
-                Err(NotSaved::Stale) => {}
+                Err(PartitionSaveError::Stale) => {}
                 result => return result,
             }
             let deadline = Instant::now() + COMPACTION_WAIT_MAX;
-            while Horizon::of(&work.log.history().await.map_err(NotSaved::Source)?).is_none() {
+            while TombstoneHorizon::of(
+                &work.log.history().await.map_err(PartitionSaveError::Source)?,
+            )
+            .is_none()
+            {
                 if Instant::now() >= deadline {
-                    return Err(NotSaved::Source(compaction_stuck(&work.log.name())));
+                    return Err(PartitionSaveError::Source(compaction_stuck(&work.log.name())));
                 }
                 sleep(COMPACTION_CHECK).await;
             }
         }
-        Err(NotSaved::Stale)
+        Err(PartitionSaveError::Stale)
     }
 
-    async fn attempt(&self, work: &Work<'_>) -> Result<(), NotSaved> {
-        let history = work.log.history().await.map_err(NotSaved::Source)?;
+    async fn attempt(&self, work: &PartitionSaveJob<'_>) -> Result<(), PartitionSaveError> {
+        let history = work.log.history().await.map_err(PartitionSaveError::Source)?;
         let earlier = work.saved.lock().clone();
-        let mut state = self.reusable(work, earlier, &history).await.map_err(NotSaved::Source)?;
+        let mut state =
+            self.reusable(work, earlier, &history).await.map_err(PartitionSaveError::Source)?;
         *work.saved.lock() = state.clone();
         state.files.clear();
         let end = history.ends.high_watermark.min(work.goal.unwrap_or(u64::MAX));
-        let (fetched, horizon) = (state.next, Horizon::of(&history));
+        let (fetched, horizon) = (state.next, TombstoneHorizon::of(&history));
         let mut reader = Reader { work, state, end, fetched, batches: VecDeque::new(), horizon };
         reader.extend_past_compaction(&history);
         let files = stream::try_unfold(reader, |mut reader| async {
@@ -154,7 +159,7 @@ impl<'a> Saver<'a> {
     /// Returns the part of an earlier backup that the partition still has, ready to be continued.
     async fn reusable(
         &self,
-        work: &Work<'_>,
+        work: &PartitionSaveJob<'_>,
         mut saved: SavedPartition,
         history: &PartitionHistory,
     ) -> Result<SavedPartition, Failure> {
@@ -205,21 +210,24 @@ impl<'a> Saver<'a> {
 
     async fn write(
         &self,
-        work: &Work<'_>,
-        file: Unwritten<'_>,
-    ) -> Result<(SavedFile, SavedPartition), NotSaved> {
+        work: &PartitionSaveJob<'_>,
+        file: PendingBackupFile<'_>,
+    ) -> Result<(SavedFile, SavedPartition), PartitionSaveError> {
         let bytes = batch::bytes_of(&file.batches);
         let pieces: Vec<Bytes> = file.batches.into_iter().map(RecordBatch::into_bytes).collect();
         let hashed = blocking(move || {
             let sum = pieces.iter().fold(Sha256::new(), Digest::chain_update).finalize();
             (format!("{sum:x}"), pieces)
         });
-        let failed = |error: String| NotSaved::Storage(Failure::new(Exit::Failed, error));
+        let failed = |error: String| PartitionSaveError::Storage(Failure::new(Exit::Failed, error));
         let (sha256, pieces) = hashed.await.map_err(|error| failed(error.to_string()))?;
         let saved = SavedFile::new(file.first, file.state.next, bytes, sha256);
         let path = saved.path(&work.directory);
         if !saved.is_in(self.existing, &path) {
-            self.storage.write(&path, join_small(pieces)).await.map_err(NotSaved::Storage)?;
+            self.storage
+                .write(&path, join_small(pieces))
+                .await
+                .map_err(PartitionSaveError::Storage)?;
             self.bytes_written.fetch_add(bytes, Ordering::Relaxed);
         }
         Ok((saved, file.state))
@@ -237,7 +245,7 @@ impl Reader<'_> {
     async fn next_file<'s>(
         &mut self,
         files: &'s Semaphore,
-    ) -> Result<Option<Unwritten<'s>>, NotSaved> {
+    ) -> Result<Option<PendingBackupFile<'s>>, PartitionSaveError> {
         if self.state.next >= self.end {
             return Ok(None);
         }
@@ -263,13 +271,13 @@ impl Reader<'_> {
         if batches.is_empty() {
             batches.push(batch::hole_before(self.state.next));
         }
-        Ok(Some(Unwritten { first, batches, state: self.state.clone(), _memory: memory }))
+        Ok(Some(PendingBackupFile { first, batches, state: self.state.clone(), _memory: memory }))
     }
 
-    async fn fetch(&mut self) -> Result<(), NotSaved> {
+    async fn fetch(&mut self) -> Result<(), PartitionSaveError> {
         let from = self.fetched;
         let (page, history) =
-            read_with_history(&self.work.log, from).await.map_err(NotSaved::Source)?;
+            read_with_history(&self.work.log, from).await.map_err(PartitionSaveError::Source)?;
         let lineage = lineage::compare(&self.state.epochs, &history, from);
         let has_records = from > self.state.log_start;
         if (has_records
@@ -277,7 +285,7 @@ impl Reader<'_> {
             || page.may_lack_tombstones(from, self.horizon, &history)
             || page.next == from
         {
-            return Err(NotSaved::Stale);
+            return Err(PartitionSaveError::Stale);
         }
         if self.state.compaction != Some(history.compaction_decided) {
             self.state.compaction = None;

@@ -37,7 +37,7 @@ pub(super) struct SavedLog<'a> {
 
 /// What checking a file has found.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Checked {
+pub(super) struct FileCheckResult {
     pub(super) records: u64,
     /// The offset of the first record that is as late as the given time.
     pub(super) cut: Option<u64>,
@@ -147,10 +147,10 @@ impl<'a> SavedLog<'a> {
         &self,
         file: &SavedFile,
         until: Option<i64>,
-    ) -> Result<Checked, Failure> {
+    ) -> Result<FileCheckResult, Failure> {
         let (batches, log_start) = (self.load(file).await?, self.saved.log_start);
         let checked = blocking(move || {
-            batches.into_iter().try_fold(Checked::default(), |mut checked, batch| {
+            batches.into_iter().try_fold(FileCheckResult::default(), |mut checked, batch| {
                 checked.records += u64::from(batch.record_count());
                 batch.validate_records(INFLATED_BATCH_BYTES_MAX)?;
                 if let (None, Some(until)) = (checked.cut, until) {

@@ -40,14 +40,14 @@ pub(super) struct Storage {
 
 /// A file in a listing.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Listed {
+pub(super) struct ListedFile {
     pub(super) bytes: u64,
     /// When it was written, in milliseconds since the Unix epoch.
     pub(super) written_ms: i64,
 }
 
 /// Files by path.
-pub(super) type Listing = BTreeMap<String, Listed>;
+pub(super) type Listing = BTreeMap<String, ListedFile>;
 
 impl Location {
     /// Opens the location. A missing directory is created if `create` is set.
@@ -145,7 +145,7 @@ impl Storage {
         while let Some(file) = self.answer(directory, found.try_next()).await? {
             let ObjectMeta { location, size: bytes, last_modified, .. } = file;
             let written_ms = last_modified.timestamp_millis();
-            files.insert(location.to_string(), Listed { bytes, written_ms });
+            files.insert(location.to_string(), ListedFile { bytes, written_ms });
         }
         Ok(files)
     }

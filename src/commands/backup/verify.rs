@@ -1,6 +1,6 @@
 //! `ottla backup list` and `verify`, and the choice of a backup that `verify` and `restore` share.
 
-use super::saved::{Checked, SavedLog, open_topic};
+use super::saved::{FileCheckResult, SavedLog, open_topic};
 use super::snapshot::{RECORDS, SavedFile, Snapshot};
 use super::storage::{Location, Storage};
 use crate::cli::exit::Exit;
@@ -35,7 +35,7 @@ pub(crate) struct VerifyArgs {
 
 /// A backup in the list.
 #[derive(Debug, Default, Serialize)]
-struct Listed {
+struct BackupListEntry {
     snapshot: String,
     is_complete: bool,
     topics: usize,
@@ -49,7 +49,7 @@ struct Listed {
 
 /// The result of a successful check.
 #[derive(Debug, Serialize)]
-struct Verified {
+struct VerifySummary {
     snapshot: String,
     files: usize,
     bytes: u64,
@@ -62,14 +62,24 @@ pub(super) async fn list(args: &ListArgs, output: &mut Output) -> Result<Exit, F
     let mut all = Vec::new();
     for snapshot in Snapshot::names(&from).await? {
         all.push(match Snapshot::read(&from, &snapshot).await {
-            Err(failure) if failure.exit == Exit::DiskFailed => {
-                Listed { snapshot, error: Some(failure.message), ..Listed::default() }
-            }
+            Err(failure) if failure.exit == Exit::DiskFailed => BackupListEntry {
+                snapshot,
+                error: Some(failure.message),
+                ..BackupListEntry::default()
+            },
             read => {
                 let read = read?;
                 let (topics, bytes) = (read.topics.len(), read.bytes());
                 let Snapshot { is_complete, selection, omitted, .. } = read;
-                Listed { snapshot, is_complete, topics, bytes, selection, omitted, error: None }
+                BackupListEntry {
+                    snapshot,
+                    is_complete,
+                    topics,
+                    bytes,
+                    selection,
+                    omitted,
+                    error: None,
+                }
             }
         });
     }
@@ -106,7 +116,7 @@ pub(super) async fn run(args: &VerifyArgs, output: &mut Output) -> Result<Exit, 
     let files: Vec<_> =
         logs.iter().flat_map(|log| log.saved().files.iter().map(move |it| (log, it))).collect();
     let records = check_files(&files, None, output).await?.iter().map(|it| it.records).sum();
-    let read = Verified {
+    let read = VerifySummary {
         snapshot: snapshot.name(),
         files: files.len(),
         bytes: snapshot.bytes(),
@@ -133,7 +143,7 @@ pub(super) async fn check_files(
     files: &[(&SavedLog<'_>, &SavedFile)],
     until: Option<i64>,
     output: &Output,
-) -> Result<Vec<Checked>, Failure> {
+) -> Result<Vec<FileCheckResult>, Failure> {
     let (all, mut read) = (files.iter().map(|(_, file)| file.bytes).sum(), 0);
     let bar = output.spinner("checking");
     let checks = stream::iter(files).map(|(log, file)| async move {

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 /// The end offset up to which a member reads each of its partitions.
 #[derive(Debug, Default)]
-pub(super) struct Drained {
+pub(super) struct DrainEndOffsets {
     ends: BTreeMap<Arc<TopicPartition>, u64>,
 }
 
-impl Drained {
+impl DrainEndOffsets {
     /// Returns whether the consumer has reached the end offset of every assigned partition and the group is stable.
     pub(super) async fn is_all(&mut self, consumer: &Consumer, group: &str) -> Result<bool, Error> {
         let ours = consumer.partitions();

@@ -3,13 +3,13 @@
 //! The offsets of printed records are committed every second and on exit. The member then leaves the group, so that
 //! other members take over its partitions immediately. Records that could not be printed are not committed.
 
-use super::drained::Drained;
-use super::{ConsumeArgs, Shape};
+use super::drained::DrainEndOffsets;
+use super::{ConsumeArgs, OutputTemplate};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
 use crate::cli::position::Position;
-use crate::cli::record::Object;
+use crate::cli::record::RecordAsJson;
 use crate::commands::topic;
 use client::consumer::{Begin, Delay, Place, Record};
 use client::{Client, Consumer, Security};
@@ -43,7 +43,7 @@ pub(super) async fn run(
     if let Some(topic) = &args.topic {
         topic::found(client, topic).await?;
     }
-    let mut drained = args.no_follow.then(Drained::default);
+    let mut drained = args.no_follow.then(DrainEndOffsets::default);
     let stop = stopped()?;
     tokio::pin!(stop);
     let mut left = args.num.unwrap_or(u64::MAX);
@@ -158,10 +158,10 @@ async fn next(consumer: &mut Consumer, left: u64) -> Result<Vec<Record>, client:
     consumer.poll(POLL).await
 }
 
-fn print(records: &[Record], shape: &Shape, output: &mut Output) -> io::Result<()> {
+fn print(records: &[Record], shape: &OutputTemplate, output: &mut Output) -> io::Result<()> {
     for record in records {
         match output.format() {
-            Format::Json => output.json(&Object(record))?,
+            Format::Json => output.json(&RecordAsJson(record))?,
             Format::Text => shape.print(record, output)?,
         }
     }

@@ -19,8 +19,8 @@ use crate::cli::clock;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output};
-use crate::cli::position::{self, Choice, Position};
-use crate::cli::record::{InBatch, Object};
+use crate::cli::position::{self, PartitionChoice, Position};
+use crate::cli::record::{BorrowedRecord, RecordAsJson};
 use crate::cli::size::Count;
 use crate::or_interrupt;
 use clap::Args;
@@ -29,9 +29,9 @@ use indicatif::ProgressBar;
 use protocol::batch::RecordRef;
 use protocol::{PartitionId, TopicName};
 use server::coordinator::GroupName;
-use shape::Shape;
+use shape::OutputTemplate;
 use std::collections::BTreeSet;
-use tail::{Event, Page, Tail, Until};
+use tail::{Event, Page, PartitionTailer, ReadStopCondition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -88,13 +88,13 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, short, visible_alias = "partition", value_name = "P,P…", value_delimiter = ',')]
     #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
     #[arg(conflicts_with = "group")]
-    partitions: Vec<Choice>,
+    partitions: Vec<PartitionChoice>,
     /// Exit after this many records
     #[arg(long, short, value_name = "COUNT")]
     num: Option<u64>,
     /// Format string for each record in text output [default: %v\n]
     #[arg(long = "output", short = 'f', value_name = "FORMAT")]
-    shape: Option<Shape>,
+    shape: Option<OutputTemplate>,
     /// Exit at the current end of the partitions instead of waiting for new records
     #[arg(long)]
     no_follow: bool,
@@ -134,19 +134,23 @@ async fn read(
     let mut tails = JoinSet::new();
     let share = FETCH_BYTES_ALL / u64::try_from(wanted.len().max(1)).unwrap_or(u64::MAX);
     for partition in wanted {
-        let tail = Tail {
+        let tail = PartitionTailer {
             client: client.clone(),
             topic: name.clone(),
             partition: PartitionId(partition),
             start: args.offset,
-            until: if args.no_follow { Until::TheEndNow } else { Until::Dropped },
+            until: if args.no_follow {
+                ReadStopCondition::TheEndNow
+            } else {
+                ReadStopCondition::Dropped
+            },
             bytes_max: share.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX),
             events: pages.clone(),
         };
         tails.spawn(tail.run());
     }
     drop(pages);
-    let mut printing = Printing {
+    let mut printing = PrintLoopState {
         topic: name,
         shape: args.shape.unwrap_or_default(),
         left: args.num,
@@ -174,7 +178,7 @@ fn wanted(
     all: &BTreeSet<u32>,
 ) -> Result<BTreeSet<u32>, Failure> {
     let named: BTreeSet<u32> = args.partitions.iter().filter_map(|choice| choice.one()).collect();
-    if named.is_empty() || args.partitions.contains(&Choice::Any) {
+    if named.is_empty() || args.partitions.contains(&PartitionChoice::Any) {
         return Ok(all.clone());
     }
     match named.difference(all).next() {
@@ -188,9 +192,9 @@ fn wanted(
 }
 
 /// The state of the printing loop.
-struct Printing {
+struct PrintLoopState {
     topic: TopicName,
-    shape: Shape,
+    shape: OutputTemplate,
     left: Option<u64>,
     /// The partitions whose fetches are currently failing.
     troubled: BTreeSet<PartitionId>,
@@ -198,7 +202,7 @@ struct Printing {
     bar: ProgressBar,
 }
 
-impl Printing {
+impl PrintLoopState {
     fn take(&mut self, event: Event, output: &mut Output) -> Result<(), Failure> {
         match event {
             Event::Page(page) => self.print(&page, output),
@@ -253,9 +257,9 @@ impl Printing {
         record: &RecordRef<'_>,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        let record = InBatch { topic: &self.topic, partition, record };
+        let record = BorrowedRecord { topic: &self.topic, partition, record };
         match output.format() {
-            Format::Json => output.json(&Object(&record))?,
+            Format::Json => output.json(&RecordAsJson(&record))?,
             Format::Text => self.shape.print(&record, output)?,
         }
         Ok(())

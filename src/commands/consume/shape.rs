@@ -3,7 +3,7 @@
 use super::clock;
 use crate::cli::escapes;
 use crate::cli::output::Output;
-use crate::cli::record::Printed;
+use crate::cli::record::PrintableRecord;
 use server::security::terminal::{escape_bytes, escape_line, escape_text};
 use std::borrow::Cow;
 use std::io::{self, Write as _};
@@ -11,17 +11,17 @@ use std::str::FromStr;
 
 /// A parsed format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Shape(Vec<Piece>);
+pub(super) struct OutputTemplate(Vec<TemplateToken>);
 
 /// The default format is the value followed by a newline.
-impl Default for Shape {
+impl Default for OutputTemplate {
     fn default() -> Self {
-        Self(vec![Piece::Value, Piece::Char('\n')])
+        Self(vec![TemplateToken::Value, TemplateToken::Char('\n')])
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Piece {
+enum TemplateToken {
     Char(char),
     Topic,
     Partition,
@@ -36,7 +36,7 @@ enum Piece {
     HeaderCount,
 }
 
-impl FromStr for Shape {
+impl FromStr for OutputTemplate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -45,43 +45,47 @@ impl FromStr for Shape {
         while let Some(char) = chars.next() {
             pieces.push(match char {
                 '%' => escape(chars.next())?,
-                '\\' => Piece::Char(escapes::letter(chars.next())?),
-                other => Piece::Char(other),
+                '\\' => TemplateToken::Char(escapes::letter(chars.next())?),
+                other => TemplateToken::Char(other),
             });
         }
         Ok(Self(pieces))
     }
 }
 
-fn escape(letter: Option<char>) -> Result<Piece, String> {
+fn escape(letter: Option<char>) -> Result<TemplateToken, String> {
     Ok(match letter {
-        Some('%') => Piece::Char('%'),
-        Some('t') => Piece::Topic,
-        Some('p') => Piece::Partition,
-        Some('o') => Piece::Offset,
-        Some('k') => Piece::Key,
-        Some('K') => Piece::KeyBytes,
-        Some('v') => Piece::Value,
-        Some('V') => Piece::ValueBytes,
-        Some('T') => Piece::TimestampMs,
-        Some('d') => Piece::Time,
-        Some('h') => Piece::Headers,
-        Some('H') => Piece::HeaderCount,
+        Some('%') => TemplateToken::Char('%'),
+        Some('t') => TemplateToken::Topic,
+        Some('p') => TemplateToken::Partition,
+        Some('o') => TemplateToken::Offset,
+        Some('k') => TemplateToken::Key,
+        Some('K') => TemplateToken::KeyBytes,
+        Some('v') => TemplateToken::Value,
+        Some('V') => TemplateToken::ValueBytes,
+        Some('T') => TemplateToken::TimestampMs,
+        Some('d') => TemplateToken::Time,
+        Some('h') => TemplateToken::Headers,
+        Some('H') => TemplateToken::HeaderCount,
         Some(other) => return Err(format!("unknown escape %{other}")),
         None => return Err("the format ends with a lone %".to_owned()),
     })
 }
 
-impl Shape {
+impl OutputTemplate {
     /// Prints a record: byte for byte into a file or a pipe, and escaped on a terminal.
-    pub(super) fn print(&self, record: &impl Printed, output: &mut Output) -> io::Result<()> {
+    pub(super) fn print(
+        &self,
+        record: &impl PrintableRecord,
+        output: &mut Output,
+    ) -> io::Result<()> {
         let mut bytes = Vec::new();
         self.write(&mut bytes, record, output.is_terminal());
         output.bytes(&bytes)
     }
 
     /// Appends a formatted record to `to`. A null key or value produces no output.
-    fn write(&self, to: &mut Vec<u8>, record: &impl Printed, is_terminal: bool) {
+    fn write(&self, to: &mut Vec<u8>, record: &impl PrintableRecord, is_terminal: bool) {
         let data = |to: &mut Vec<u8>, bytes: &[u8], escape: fn(&str) -> Cow<'_, str>| {
             if is_terminal {
                 to.write_all(escape_bytes(bytes, escape).as_bytes())
@@ -91,18 +95,20 @@ impl Shape {
         };
         for piece in &self.0 {
             let written = match *piece {
-                Piece::Char(char) => write!(to, "{char}"),
-                Piece::Topic => write!(to, "{}", record.topic()),
-                Piece::Partition => write!(to, "{}", record.partition()),
-                Piece::Offset => write!(to, "{}", record.offset()),
-                Piece::Key => data(to, record.key().unwrap_or_default(), escape_line),
-                Piece::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
-                Piece::Value => data(to, record.value().unwrap_or_default(), escape_text),
-                Piece::ValueBytes => write!(to, "{}", record.value().unwrap_or_default().len()),
-                Piece::TimestampMs => write!(to, "{}", record.timestamp()),
-                Piece::Time => write!(to, "{}", clock::shown(record.timestamp())),
-                Piece::Headers => data(to, &headers(record), escape_line),
-                Piece::HeaderCount => write!(to, "{}", record.headers().count()),
+                TemplateToken::Char(char) => write!(to, "{char}"),
+                TemplateToken::Topic => write!(to, "{}", record.topic()),
+                TemplateToken::Partition => write!(to, "{}", record.partition()),
+                TemplateToken::Offset => write!(to, "{}", record.offset()),
+                TemplateToken::Key => data(to, record.key().unwrap_or_default(), escape_line),
+                TemplateToken::KeyBytes => write!(to, "{}", record.key().unwrap_or_default().len()),
+                TemplateToken::Value => data(to, record.value().unwrap_or_default(), escape_text),
+                TemplateToken::ValueBytes => {
+                    write!(to, "{}", record.value().unwrap_or_default().len())
+                }
+                TemplateToken::TimestampMs => write!(to, "{}", record.timestamp()),
+                TemplateToken::Time => write!(to, "{}", clock::shown(record.timestamp())),
+                TemplateToken::Headers => data(to, &headers(record), escape_line),
+                TemplateToken::HeaderCount => write!(to, "{}", record.headers().count()),
             };
             written.expect("writing to a Vec cannot fail");
         }
@@ -110,7 +116,7 @@ impl Shape {
 }
 
 /// Formats the headers of a record as `name=value,name=value`.
-fn headers(record: &impl Printed) -> Vec<u8> {
+fn headers(record: &impl PrintableRecord) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (name, value) in record.headers() {
         if !bytes.is_empty() {
@@ -126,7 +132,7 @@ fn headers(record: &impl Printed) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::record::InBatch;
+    use crate::cli::record::BorrowedRecord;
     use protocol::batch::{BatchBuilder, Compression, RecordRef};
     use protocol::{PartitionId, TopicName};
 
@@ -140,12 +146,13 @@ mod tests {
     }
 
     fn printed(shape: &str, value: Option<&[u8]>) -> String {
-        let (shape, topic) = (shape.parse::<Shape>().unwrap(), TopicName::new("t").unwrap());
+        let (shape, topic) =
+            (shape.parse::<OutputTemplate>().unwrap(), TopicName::new("t").unwrap());
         let mut bytes = Vec::new();
         with_record(value, |record| {
             shape.write(
                 &mut bytes,
-                &InBatch { topic: &topic, partition: PartitionId(4), record },
+                &BorrowedRecord { topic: &topic, partition: PartitionId(4), record },
                 false,
             );
         });
@@ -172,7 +179,7 @@ mod tests {
     #[test]
     fn wrong_escapes_are_named() {
         for (shape, why) in [("%q", "%q"), ("\\q", "\\q"), ("%", "end"), ("\\", "end")] {
-            assert!(shape.parse::<Shape>().unwrap_err().contains(why), "{shape}");
+            assert!(shape.parse::<OutputTemplate>().unwrap_err().contains(why), "{shape}");
         }
     }
 }

@@ -18,7 +18,7 @@ const FETCH_GRACE: Duration = Duration::from_secs(5);
 
 /// The condition that ends the reading of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Until {
+pub(super) enum ReadStopCondition {
     /// Stop at the high watermark that the partition had when reading began.
     TheEndNow,
     /// Keep reading until the task is dropped.
@@ -63,7 +63,7 @@ pub(super) struct Page {
 
 /// A task that reads one partition.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct PartitionTailer {
     /// The client of the cluster.
     pub(super) client: Client,
     /// The topic to read from.
@@ -73,7 +73,7 @@ pub(super) struct Tail {
     /// The position at which reading starts.
     pub(super) start: Position,
     /// The condition that ends reading.
-    pub(super) until: Until,
+    pub(super) until: ReadStopCondition,
     /// The maximum size of one fetch, in bytes.
     pub(super) bytes_max: u64,
     /// The channel that receives the pages and other events.
@@ -81,9 +81,9 @@ pub(super) struct Tail {
 }
 
 /// The error returned when the event receiver has been dropped.
-struct Unheard;
+struct ReceiverDropped;
 
-impl Tail {
+impl PartitionTailer {
     /// Reads until the end condition is met or the event receiver is dropped.
     pub(super) async fn run(self) {
         if let Err(failure) = self.read().await {
@@ -95,12 +95,12 @@ impl Tail {
     async fn read(&self) -> Result<(), Failure> {
         let ends = self.client.ends(&self.topic, self.partition).await?;
         let mut next = self.start.offset(&self.client, &self.topic, self.partition, ends).await?;
-        if next > ends.high_watermark && self.until == Until::TheEndNow {
+        if next > ends.high_watermark && self.until == ReadStopCondition::TheEndNow {
             return Err(self.out_of_range(next, ends.log_start..ends.high_watermark));
         }
         let end = match self.until {
-            Until::TheEndNow => ends.high_watermark,
-            Until::Dropped => u64::MAX,
+            ReadStopCondition::TheEndNow => ends.high_watermark,
+            ReadStopCondition::Dropped => u64::MAX,
         };
         let mut leader = None;
         while next < end {
@@ -218,7 +218,7 @@ impl Tail {
         Ok(Some((Page { partition: self.partition, from, batches }, next)))
     }
 
-    async fn tell(&self, event: Event) -> Result<(), Unheard> {
-        self.events.send(event).await.map_err(|_closed| Unheard)
+    async fn tell(&self, event: Event) -> Result<(), ReceiverDropped> {
+        self.events.send(event).await.map_err(|_closed| ReceiverDropped)
     }
 }

@@ -1,6 +1,6 @@
 //! Plans and applies what belongs to a cluster as a whole: users, ACLs, quotas and the settings of all brokers.
 
-use super::remote::Remote;
+use super::remote::RemoteCluster;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
@@ -17,7 +17,7 @@ const RULES_AT_ONCE: usize = 5000;
 
 /// A kind of cluster-wide state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Part {
+pub(crate) enum ClusterStateKind {
     /// Users with their password verifiers and token hashes
     Users,
     /// Access rules
@@ -33,7 +33,7 @@ type QuotaOwner = (Option<String>, Option<String>, Option<String>);
 
 /// The cluster-wide state of a cluster or a backup. The parts that were not read are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Access {
+pub(crate) struct ClusterWideState {
     pub(crate) users: BTreeMap<String, UserCredentials>,
     pub(crate) rules: BTreeSet<AccessRule>,
     pub(crate) quotas: BTreeMap<QuotaOwner, OwnedQuota>,
@@ -42,9 +42,9 @@ pub(crate) struct Access {
 
 /// The changes that bring a target's cluster-wide state to that of a source.
 #[derive(Debug, Default)]
-pub(crate) struct AccessPlan {
-    set: Access,
-    remove: Access,
+pub(crate) struct ClusterWideStatePlan {
+    set: ClusterWideState,
+    remove: ClusterWideState,
     pub(crate) lines: Vec<String>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn quota_owner(quota: &OwnedQuota) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-impl Part {
+impl ClusterStateKind {
     /// Returns the name that `--include` takes.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -75,13 +75,16 @@ impl Part {
     }
 }
 
-impl Access {
+impl ClusterWideState {
     /// Reads these parts of a cluster.
-    pub(crate) async fn read(remote: &Remote, parts: &[Part]) -> Result<Self, Failure> {
+    pub(crate) async fn read(
+        remote: &RemoteCluster,
+        parts: &[ClusterStateKind],
+    ) -> Result<Self, Failure> {
         let (client, mut access) = (remote.client(), Self::default());
         for part in parts {
             match part {
-                Part::Users => {
+                ClusterStateKind::Users => {
                     access.users = match remote.retry(|| client.export_credentials()).await {
                         Err(error) if error.code() == Some(404) => {
                             let message = "this cluster's release cannot export or import users";
@@ -90,12 +93,14 @@ impl Access {
                         users => users?,
                     };
                 }
-                Part::Acls => {
+                ClusterStateKind::Acls => {
                     access.rules =
                         remote.retry(|| client.access_rules()).await?.into_iter().collect();
                 }
-                Part::Quotas => access.quotas = by_owner(remote.retry(|| client.quotas()).await?),
-                Part::Settings => {
+                ClusterStateKind::Quotas => {
+                    access.quotas = by_owner(remote.retry(|| client.quotas()).await?)
+                }
+                ClusterStateKind::Settings => {
                     let all = remote.retry(|| client.cluster_config()).await?.into_iter();
                     let set = all.filter(|setting| !setting.is_default);
                     access.settings = set.map(|setting| (setting.name, setting.value)).collect();
@@ -106,22 +111,22 @@ impl Access {
     }
 
     /// Returns the number of entries of a part.
-    pub(crate) fn len(&self, part: Part) -> usize {
+    pub(crate) fn len(&self, part: ClusterStateKind) -> usize {
         match part {
-            Part::Users => self.users.len(),
-            Part::Acls => self.rules.len(),
-            Part::Quotas => self.quotas.len(),
-            Part::Settings => self.settings.len(),
+            ClusterStateKind::Users => self.users.len(),
+            ClusterStateKind::Acls => self.rules.len(),
+            ClusterStateKind::Quotas => self.quotas.len(),
+            ClusterStateKind::Settings => self.settings.len(),
         }
     }
 
     /// Removes the entries of a part.
-    pub(crate) fn clear(&mut self, part: Part) {
+    pub(crate) fn clear(&mut self, part: ClusterStateKind) {
         match part {
-            Part::Users => self.users.clear(),
-            Part::Acls => self.rules.clear(),
-            Part::Quotas => self.quotas.clear(),
-            Part::Settings => self.settings.clear(),
+            ClusterStateKind::Users => self.users.clear(),
+            ClusterStateKind::Acls => self.rules.clear(),
+            ClusterStateKind::Quotas => self.quotas.clear(),
+            ClusterStateKind::Settings => self.settings.clear(),
         }
     }
 
@@ -170,15 +175,15 @@ impl Access {
     }
 }
 
-impl AccessPlan {
+impl ClusterWideStatePlan {
     /// Plans to give the target, which has `found`, the entries of `wanted`.
     ///
     /// An entry that `wanted` lacks is removed only if `removable` has it too. The user who runs the command is never changed
     /// and keeps its ACLs, because the command would lock itself out.
     pub(crate) fn new(
         target: &Inventory,
-        (found, removable): (&Access, &Access),
-        wanted: &Access,
+        (found, removable): (&ClusterWideState, &ClusterWideState),
+        wanted: &ClusterWideState,
     ) -> Result<Self, Failure> {
         let (mut set, mut remove) = (wanted.differing_from(found), found.clone());
         remove.retain_by_name(wanted, false);
@@ -203,10 +208,10 @@ impl AccessPlan {
 
     fn check_allowed(&self, target: &Inventory) -> Result<(), Failure> {
         for (part, operation) in [
-            (Part::Users, "alter"),
-            (Part::Acls, "alter"),
-            (Part::Quotas, "alter-configs"),
-            (Part::Settings, "alter-configs"),
+            (ClusterStateKind::Users, "alter"),
+            (ClusterStateKind::Acls, "alter"),
+            (ClusterStateKind::Quotas, "alter-configs"),
+            (ClusterStateKind::Settings, "alter-configs"),
         ] {
             if self.set.len(part) + self.remove.len(part) == 0 {
                 continue;
@@ -224,7 +229,7 @@ impl AccessPlan {
         Ok(())
     }
 
-    fn describe(&self, found: &Access) -> Vec<String> {
+    fn describe(&self, found: &ClusterWideState) -> Vec<String> {
         let (set, remove, mut lines) = (&self.set, &self.remove, Vec::new());
         lines.extend(set.settings.iter().map(|(name, value)| {
             let before = found.settings.get(name).map_or("default", String::as_str);
@@ -244,7 +249,7 @@ impl AccessPlan {
     }
 
     /// Makes the changes.
-    pub(crate) async fn apply(&self, target: &Remote) -> Result<(), Failure> {
+    pub(crate) async fn apply(&self, target: &RemoteCluster) -> Result<(), Failure> {
         let (client, set, remove) = (target.client(), &self.set, &self.remove);
         let settings = set.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let settings: BTreeMap<_, _> =
@@ -284,12 +289,12 @@ impl AccessPlan {
 }
 
 /// Describes entries that are left out although the target lacks them.
-pub(crate) fn left_out(part: Part, count: usize, why: &str) -> String {
+pub(crate) fn left_out(part: ClusterStateKind, count: usize, why: &str) -> String {
     let noun = match part {
-        Part::Users => "user",
-        Part::Acls => "access rule",
-        Part::Quotas => "quota",
-        Part::Settings => "broker setting",
+        ClusterStateKind::Users => "user",
+        ClusterStateKind::Acls => "access rule",
+        ClusterStateKind::Quotas => "quota",
+        ClusterStateKind::Settings => "broker setting",
     };
     format!("! {} left out: {why}", counted(count, noun))
 }

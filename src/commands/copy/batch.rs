@@ -11,7 +11,7 @@ use std::ops::Range;
 const TOMBSTONE_BATCH_BYTES: usize = 512 << 10;
 
 /// A record with its offset.
-pub(crate) type Placed = (u64, Record);
+pub(crate) type RecordWithOffset = (u64, Record);
 
 /// Splits the bytes of a log into batches and checks their checksums. `what` names the log in the error.
 pub(crate) fn split(what: &str, bytes: Bytes) -> Result<Vec<RecordBatch>, Failure> {
@@ -46,7 +46,7 @@ pub(crate) fn hole_before(end: u64) -> RecordBatch {
 }
 
 /// Decodes the records of a batch.
-pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<Placed>, BatchError> {
+pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<RecordWithOffset>, BatchError> {
     let decoded = batch.decode(INFLATED_BATCH_BYTES_MAX)?;
     let placed = decoded.iter().map(|record| {
         record.map(|record| (u64::try_from(record.offset).unwrap_or(0), record.to_record()))
@@ -113,7 +113,7 @@ fn tombstones(mut free: Range<u64>, pending: &mut Vec<Record>) -> Vec<RecordBatc
 }
 
 /// Builds one batch for each run of consecutive offsets.
-fn rebuild(records: Vec<Placed>, compression: Compression) -> Vec<RecordBatch> {
+fn rebuild(records: Vec<RecordWithOffset>, compression: Compression) -> Vec<RecordBatch> {
     let mut runs: Vec<(Range<u64>, Vec<Record>)> = Vec::new();
     for (offset, record) in records {
         match runs.last_mut() {

@@ -23,7 +23,7 @@ static SEARCH: Semaphore = Semaphore::const_new(1);
 
 /// The result of comparing the last records that two logs have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum LogTailComparison {
     /// The logs have different records at this offset.
     Differs(u64),
     /// The source has the last record of the copy.
@@ -39,7 +39,7 @@ pub(super) async fn last_records(
     source: &impl Log,
     copy: &impl Log,
     overlap: Range<u64>,
-) -> Result<Evidence, Failure> {
+) -> Result<LogTailComparison, Failure> {
     let (mut end, mut width, mut last) = (overlap.end, WINDOW, None);
     while end > overlap.start {
         let window = end.saturating_sub(width).max(overlap.start)..end;
@@ -49,21 +49,23 @@ pub(super) async fn last_records(
         while let Some((offset, record)) = ours.next().await? {
             last = last.max(Some(offset));
             match theirs.seek(offset).await? {
-                Some((_, original)) if *original != record => return Ok(Evidence::Differs(offset)),
+                Some((_, original)) if *original != record => {
+                    return Ok(LogTailComparison::Differs(offset));
+                }
                 Some(_) => matched = Some(offset),
                 None => {}
             }
         }
         if matched.is_some() {
             return Ok(if matched == last {
-                Evidence::LastMatches
+                LogTailComparison::LastMatches
             } else {
-                Evidence::EarlierMatches
+                LogTailComparison::EarlierMatches
             });
         }
         (end, width) = (window.start, width.saturating_mul(WINDOW));
     }
-    Ok(Evidence::NothingInCommon)
+    Ok(LogTailComparison::NothingInCommon)
 }
 
 /// Returns the offset of the first record in a range of a log.
@@ -116,12 +118,12 @@ pub(super) async fn missed_tombstones(
 
 /// Keys with the timestamps of their last values.
 #[derive(Default)]
-struct Keys {
+struct KeyTimestamps {
     times: BTreeMap<Bytes, i64>,
     bytes: usize,
 }
 
-impl Keys {
+impl KeyTimestamps {
     fn insert(&mut self, key: &[u8], timestamp: i64) {
         // The key is copied because a slice would keep its whole batch in memory.
         if self.times.insert(Bytes::copy_from_slice(key), timestamp).is_none() {
@@ -142,8 +144,8 @@ async fn deleted_keys(
     copy: &impl Log,
     copied: Range<u64>,
     is_in_part: impl Fn(&[u8]) -> bool,
-) -> Result<Option<Keys>, Failure> {
-    let mut keys = Keys::default();
+) -> Result<Option<KeyTimestamps>, Failure> {
+    let mut keys = KeyTimestamps::default();
     let (mut theirs, mut ours) =
         (Cursor::new(source, copied.clone()), Cursor::new(copy, copied.clone()));
     while let Some((offset, record)) = ours.next().await? {

@@ -10,7 +10,7 @@
 //!
 //! With `--adopt`, only the absence of contradictions is required.
 
-use super::compare::{self, Evidence};
+use super::compare::{self, LogTailComparison};
 use super::lineage::{self, Lineage};
 use super::log::Log;
 use super::source::SourceTopic;
@@ -22,7 +22,7 @@ use storage::planted;
 
 /// What it takes to accept a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Proof {
+pub(super) enum TopicMatchRequirement {
     /// The recorded epochs must not contradict the source.
     Epochs,
     /// The source must have the last record of each partition.
@@ -35,7 +35,7 @@ pub(super) enum Proof {
 
 /// The result of checking one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum PartitionCheckResult {
     /// The partition shares a record with the source.
     Confirmed,
     /// Nothing speaks against the partition.
@@ -45,7 +45,7 @@ pub(super) enum Finding {
 }
 
 /// One partition of an existing topic, with the partition that it is to continue.
-pub(super) struct Pair<'a, S, C> {
+pub(super) struct PartitionPair<'a, S, C> {
     pub(super) source: &'a S,
     pub(super) history: &'a PartitionHistory,
     pub(super) copy: &'a C,
@@ -59,82 +59,105 @@ pub(super) struct Pair<'a, S, C> {
 pub(super) fn required_proof(
     source: &SourceTopic,
     target: &InventoryTopic,
-) -> Result<Proof, Failure> {
+) -> Result<TopicMatchRequirement, Failure> {
     let source_of = |origin: &OriginView| (origin.source_cluster_id, origin.source_topic_id);
     let Some(origin) = &target.origin else {
-        return Ok(if target.id == source.id { Proof::Epochs } else { Proof::AnyRecord });
+        return Ok(if target.id == source.id {
+            TopicMatchRequirement::Epochs
+        } else {
+            TopicMatchRequirement::AnyRecord
+        });
     };
     if source_of(origin) == (source.cluster_id, source.id) {
         return Ok(match origin.state {
-            CopyState::Claimed | CopyState::Released => Proof::Epochs,
-            CopyState::Written | CopyState::Promoted => Proof::LastRecord,
+            CopyState::Claimed | CopyState::Released => TopicMatchRequirement::Epochs,
+            CopyState::Written | CopyState::Promoted => TopicMatchRequirement::LastRecord,
         });
     }
     // A source that was restored from a backup has a new id, but the same records.
     let is_restored = source.origin.as_ref().map(source_of) == Some(source_of(origin));
     if origin.source_cluster_id != source.cluster_id || is_restored {
-        return Ok(Proof::LastRecord);
+        return Ok(TopicMatchRequirement::LastRecord);
     }
     if planted!(CopyJoinsTopics) {
-        return Ok(Proof::Adopted);
+        return Ok(TopicMatchRequirement::Adopted);
     }
     let why = "it is a copy of an earlier topic of that name, which was deleted and created again";
     Err(other_records(source.name.as_str(), why))
 }
 
-impl<S: Log, C: Log> Pair<'_, S, C> {
+impl<S: Log, C: Log> PartitionPair<'_, S, C> {
     /// Refuses a partition whose epochs or records contradict the source. Returns the lineage and the evidence otherwise.
-    pub(super) async fn check_consistent(&self) -> Result<(Lineage, Evidence), Failure> {
+    pub(super) async fn check_consistent(&self) -> Result<(Lineage, LogTailComparison), Failure> {
         let (name, end, ends) = (self.copy.name(), self.copied.end, self.history.ends);
         let lineage = lineage::compare(self.recorded, self.history, end);
         check_lineage(&name, lineage, ends.high_watermark, end)?;
         if planted!(CopyIgnoresRecovery) && !self.recorded.is_empty() {
-            return Ok((Lineage::Same, Evidence::LastMatches));
+            return Ok((Lineage::Same, LogTailComparison::LastMatches));
         }
         let overlap = self.copied.start.max(ends.log_start_offset)..end;
         match compare::last_records(self.source, self.copy, overlap).await? {
-            Evidence::Differs(offset) => {
+            LogTailComparison::Differs(offset) => {
                 Err(other_records(&name, &format!("the source differs at offset {offset}")))
             }
-            evidence @ (Evidence::LastMatches
-            | Evidence::EarlierMatches
-            | Evidence::NothingInCommon) => Ok((lineage, evidence)),
+            evidence @ (LogTailComparison::LastMatches
+            | LogTailComparison::EarlierMatches
+            | LogTailComparison::NothingInCommon) => Ok((lineage, evidence)),
         }
     }
 
     /// Checks a partition that has offsets.
-    pub(super) async fn check(&self, proof: Proof, is_compacted: bool) -> Result<Finding, Failure> {
+    pub(super) async fn check(
+        &self,
+        proof: TopicMatchRequirement,
+        is_compacted: bool,
+    ) -> Result<PartitionCheckResult, Failure> {
         let (lineage, evidence) = self.check_consistent().await?;
-        if evidence == Evidence::LastMatches || proof == Proof::Adopted {
-            return Ok(Finding::Confirmed);
+        if evidence == LogTailComparison::LastMatches || proof == TopicMatchRequirement::Adopted {
+            return Ok(PartitionCheckResult::Confirmed);
         }
         let (name, source_start) = (self.copy.name(), self.history.ends.log_start_offset);
         let is_empty = compare::first_offset(self.copy, self.copied.clone()).await?.is_none();
         match proof {
-            _ if is_empty && self.copied.end <= source_start => Ok(Finding::Plausible),
-            Proof::Epochs if lineage == Lineage::Recovered => Err(recovered(&name)),
-            Proof::LastRecord => Err(unverifiable(
+            _ if is_empty && self.copied.end <= source_start => Ok(PartitionCheckResult::Plausible),
+            TopicMatchRequirement::Epochs if lineage == Lineage::Recovered => Err(recovered(&name)),
+            TopicMatchRequirement::LastRecord => Err(unverifiable(
                 &name,
                 "it has had another writer or source, and the source lacks its last record",
             )),
-            Proof::Epochs | Proof::Adopted => Ok(Finding::Plausible),
-            Proof::AnyRecord if evidence == Evidence::EarlierMatches => Ok(Finding::Confirmed),
-            Proof::AnyRecord if is_empty => Ok(Finding::Plausible),
+            TopicMatchRequirement::Epochs | TopicMatchRequirement::Adopted => {
+                Ok(PartitionCheckResult::Plausible)
+            }
+            TopicMatchRequirement::AnyRecord if evidence == LogTailComparison::EarlierMatches => {
+                Ok(PartitionCheckResult::Confirmed)
+            }
+            TopicMatchRequirement::AnyRecord if is_empty => Ok(PartitionCheckResult::Plausible),
             // The source has overwritten each key of a true copy.
-            Proof::AnyRecord if is_compacted => {
+            TopicMatchRequirement::AnyRecord if is_compacted => {
                 let copied = self.copied.clone();
                 let missing = compare::missed_tombstones(self.source, self.copy, copied).await?;
-                Ok(if missing.is_empty() { Finding::Plausible } else { Finding::Unconfirmed })
+                Ok(if missing.is_empty() {
+                    PartitionCheckResult::Plausible
+                } else {
+                    PartitionCheckResult::Unconfirmed
+                })
             }
-            Proof::AnyRecord if source_start == self.copied.end => Ok(Finding::Plausible),
-            Proof::AnyRecord => Ok(Finding::Unconfirmed),
+            TopicMatchRequirement::AnyRecord if source_start == self.copied.end => {
+                Ok(PartitionCheckResult::Plausible)
+            }
+            TopicMatchRequirement::AnyRecord => Ok(PartitionCheckResult::Unconfirmed),
         }
     }
 }
 
 /// Refuses a topic of which some partition is in doubt and none is confirmed.
-pub(super) fn check_findings(topic: &str, findings: &[Finding]) -> Result<(), Failure> {
-    if findings.contains(&Finding::Unconfirmed) && !findings.contains(&Finding::Confirmed) {
+pub(super) fn check_findings(
+    topic: &str,
+    findings: &[PartitionCheckResult],
+) -> Result<(), Failure> {
+    if findings.contains(&PartitionCheckResult::Unconfirmed)
+        && !findings.contains(&PartitionCheckResult::Confirmed)
+    {
         let why = "it has no recorded origin, and no record in common with the source";
         return Err(unverifiable(topic, why));
     }

@@ -1,8 +1,8 @@
 //! Reads a partition, whether it is in a cluster or in a backup.
 
-use super::batch::{self, Placed, is_whole, span};
+use super::batch::{self, RecordWithOffset, is_whole, span};
 use super::lineage::epoch_at;
-use super::remote::Remote;
+use super::remote::RemoteCluster;
 use super::source::SourceTopic;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -49,7 +49,7 @@ pub(crate) trait Log {
 /// A partition of a cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct RemoteLog<'a> {
-    remote: &'a Remote,
+    remote: &'a RemoteCluster,
     topic: TopicName,
     topic_id: Uuid,
     partition: PartitionId,
@@ -58,7 +58,12 @@ pub(crate) struct RemoteLog<'a> {
 
 impl<'a> RemoteLog<'a> {
     /// Returns a partition of the topic that has this name and id in `remote`. `source` gives the name and the settings.
-    pub(crate) fn new(remote: &'a Remote, source: &SourceTopic, id: Uuid, partition: u32) -> Self {
+    pub(crate) fn new(
+        remote: &'a RemoteCluster,
+        source: &SourceTopic,
+        id: Uuid,
+        partition: u32,
+    ) -> Self {
         Self {
             remote,
             topic: source.name.clone(),
@@ -69,7 +74,7 @@ impl<'a> RemoteLog<'a> {
     }
 
     /// Returns all partitions of a topic of the cluster `remote`.
-    pub(crate) fn all(remote: &'a Remote, topic: &SourceTopic) -> Vec<Self> {
+    pub(crate) fn all(remote: &'a RemoteCluster, topic: &SourceTopic) -> Vec<Self> {
         let numbers = (0..).take(topic.partitions.len());
         numbers.map(|partition| Self::new(remote, topic, topic.id, partition)).collect()
     }
@@ -136,12 +141,12 @@ pub(crate) async fn read_with_history(
 
 /// Identifies which tombstones a leader has removed. While it stays the same, a reader misses no further ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Horizon {
+pub(crate) struct TombstoneHorizon {
     leader_epoch: u64,
     tombstones_removed_below: u64,
 }
 
-impl Horizon {
+impl TombstoneHorizon {
     /// Returns the horizon of a log, or `None` while its leader is removing tombstones.
     pub(crate) fn of(history: &PartitionHistory) -> Option<Self> {
         let tombstones_removed_below = history.compaction_decided.tombstones_removed_below;
@@ -157,7 +162,7 @@ impl Page {
     pub(crate) fn may_lack_tombstones(
         &self,
         from: u64,
-        known: Option<Horizon>,
+        known: Option<TombstoneHorizon>,
         history: &PartitionHistory,
     ) -> bool {
         let mut first_hole = from;
@@ -168,7 +173,7 @@ impl Page {
             first_hole = first_hole.max(span(batch).end);
         }
         first_hole < self.next.min(history.compaction_decided.tombstones_removed_below)
-            && (known.is_none() || known != Horizon::of(history))
+            && (known.is_none() || known != TombstoneHorizon::of(history))
     }
 }
 
@@ -180,7 +185,7 @@ pub(super) struct Cursor<'a, L> {
     wanted: Range<u64>,
     bytes_max: u64,
     batches: VecDeque<RecordBatch>,
-    records: VecDeque<Placed>,
+    records: VecDeque<RecordWithOffset>,
 }
 
 impl<'a, L: Log> Cursor<'a, L> {
@@ -191,13 +196,13 @@ impl<'a, L: Log> Cursor<'a, L> {
     }
 
     /// Returns the next record.
-    pub(super) async fn next(&mut self) -> Result<Option<Placed>, Failure> {
+    pub(super) async fn next(&mut self) -> Result<Option<RecordWithOffset>, Failure> {
         self.load().await?;
         Ok(self.records.pop_front())
     }
 
     /// Skips the records before `offset`, and returns the one at `offset` if the log has it.
-    pub(super) async fn seek(&mut self, offset: u64) -> Result<Option<&Placed>, Failure> {
+    pub(super) async fn seek(&mut self, offset: u64) -> Result<Option<&RecordWithOffset>, Failure> {
         loop {
             self.load().await?;
             if self.records.pop_front_if(|(at, _)| *at < offset).is_none() {

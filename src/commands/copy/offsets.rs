@@ -1,6 +1,6 @@
 //! Reads and commits the offsets of many consumer groups. Below feature level 2 this takes one request for each group.
 
-use super::remote::{REQUESTS_AT_ONCE, Remote};
+use super::remote::{REQUESTS_AT_ONCE, RemoteCluster};
 use super::source::topic_name;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -20,20 +20,20 @@ use uuid::Uuid;
 const PAGES_AT_ONCE: usize = 4;
 
 /// A group, a topic id and a partition.
-pub(crate) type Key = (String, Uuid, u32);
+pub(crate) type GroupPartitionKey = (String, Uuid, u32);
 /// The offset and the metadata of a commit.
-pub(crate) type Position = (u64, String);
+pub(crate) type CommittedPosition = (u64, String);
 
 /// The committed offsets of a cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Offsets {
-    pub(crate) rows: BTreeMap<Key, Position>,
+    pub(crate) rows: BTreeMap<GroupPartitionKey, CommittedPosition>,
     /// The number of groups that the user may not describe, if the cluster reports it.
     pub(crate) hidden_groups: u64,
 }
 
 /// Reads the offsets of all groups.
-pub(crate) async fn read(remote: &Remote) -> Result<Offsets, Failure> {
+pub(crate) async fn read(remote: &RemoteCluster) -> Result<Offsets, Failure> {
     if !remote.supports_copies() {
         return Ok(remote.retry(|| read_by_group(remote)).await?);
     }
@@ -51,7 +51,7 @@ pub(crate) async fn read(remote: &Remote) -> Result<Offsets, Failure> {
     Ok(offsets)
 }
 
-async fn read_by_group(remote: &Remote) -> Result<Offsets, Error> {
+async fn read_by_group(remote: &RemoteCluster) -> Result<Offsets, Error> {
     let client = remote.client();
     // The ids come first. Offsets of a topic that is created again meanwhile get the old id, which nothing matches.
     let ids: BTreeMap<String, Uuid> =
@@ -70,7 +70,7 @@ async fn read_by_group(remote: &Remote) -> Result<Offsets, Error> {
     Ok(offsets)
 }
 
-async fn committed(remote: &Remote, group: &str) -> Result<Vec<CommittedOffset>, Error> {
+async fn committed(remote: &RemoteCluster, group: &str) -> Result<Vec<CommittedOffset>, Error> {
     #[derive(Deserialize)]
     struct Committed {
         offsets: Vec<CommittedOffset>,
@@ -85,15 +85,19 @@ pub(crate) fn mode(rewind: bool) -> ImportMode {
 }
 
 /// Returns whether committing `wanted` would change what a group has.
-pub(crate) fn changes(found: Option<&Position>, wanted: &Position, mode: ImportMode) -> bool {
+pub(crate) fn changes(
+    found: Option<&CommittedPosition>,
+    wanted: &CommittedPosition,
+    mode: ImportMode,
+) -> bool {
     found
         .is_none_or(|found| found != wanted && (found.0 <= wanted.0 || mode == ImportMode::Replace))
 }
 
 /// Commits offsets and returns the groups that were refused.
 pub(crate) async fn commit(
-    target: &Remote,
-    rows: &BTreeMap<Key, Position>,
+    target: &RemoteCluster,
+    rows: &BTreeMap<GroupPartitionKey, CommittedPosition>,
     mode: ImportMode,
 ) -> Result<Vec<RefusedGroup>, Failure> {
     let offsets =
@@ -118,7 +122,7 @@ pub(crate) async fn commit(
 }
 
 async fn commit_by_group(
-    target: &Remote,
+    target: &RemoteCluster,
     offsets: &[GroupOffset],
     mode: ImportMode,
 ) -> Result<Vec<RefusedGroup>, Failure> {

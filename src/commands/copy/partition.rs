@@ -6,9 +6,9 @@
 
 use super::batch::{self, span};
 use super::compare;
-use super::identity::{self, Pair};
+use super::identity::{self, PartitionPair};
 use super::lineage::{self, Lineage};
-use super::log::{Horizon, Log, Page, RemoteLog, read_with_history};
+use super::log::{Log, Page, RemoteLog, TombstoneHorizon, read_with_history};
 use super::plan::{PartitionPlan, TopicPlan};
 use super::session::Session;
 use crate::cli::exit::Exit;
@@ -34,7 +34,7 @@ pub(crate) struct PartitionCopy<'a, L> {
     at: PartitionPlan,
     is_compacted_only: bool,
     /// The source's horizon under which the copy has no deleted keys, apart from those of `tombstones`.
-    horizon: Option<Horizon>,
+    horizon: Option<TombstoneHorizon>,
     /// The tombstones that are still to be written.
     tombstones: Vec<Record>,
     /// Since when the copy has been waiting for the source's compaction.
@@ -43,7 +43,7 @@ pub(crate) struct PartitionCopy<'a, L> {
 
 /// What one step has done.
 #[derive(Debug, Default)]
-pub(crate) struct Step {
+pub(crate) struct CopyStepOutcome {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     /// The offsets that the source removed before they were copied.
@@ -101,14 +101,17 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     }
 
     /// Copies the next page.
-    pub(crate) async fn step(&mut self) -> Result<Step, Failure> {
+    pub(crate) async fn step(&mut self) -> Result<CopyStepOutcome, Failure> {
         let from = self.at.end;
         if from == 0 && self.horizon.is_none() {
-            self.horizon = Horizon::of(&self.source.history().await?);
+            self.horizon = TombstoneHorizon::of(&self.source.history().await?);
         }
         let (page, history) = read_with_history(self.source, from).await?;
         self.check_source(&history).await?;
-        let mut step = Step { source_end: history.ends.high_watermark, ..Step::default() };
+        let mut step = CopyStepOutcome {
+            source_end: history.ends.high_watermark,
+            ..CopyStepOutcome::default()
+        };
         let compacted = history.compaction_decided.compacted_below;
         step.compacted_below = if compacted <= history.ends.high_watermark { compacted } else { 0 };
         if page.may_lack_tombstones(from, self.horizon, &history) && !planted!(CopyKeepsDeleted) {
@@ -145,7 +148,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         }
         if end > 0 && self.at.checked_epoch != Some(ends.leader_epoch) {
             let (source, copy, recorded) = (self.source, &self.copy, self.at.epochs.as_slice());
-            Pair { source, history, copy, copied: self.at.start..end, recorded }
+            PartitionPair { source, history, copy, copied: self.at.start..end, recorded }
                 .check_consistent()
                 .await?;
         }
@@ -158,7 +161,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         &mut self,
         history: &PartitionHistory,
     ) -> Result<bool, Failure> {
-        let Some(horizon) = Horizon::of(history) else {
+        let Some(horizon) = TombstoneHorizon::of(history) else {
             if self.waiting_since.get_or_insert_with(Instant::now).elapsed() > COMPACTION_WAIT_MAX {
                 return Err(compaction_stuck(&self.source.name()));
             }
@@ -177,7 +180,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
         page: Page,
         range: Range<u64>,
         history: &PartitionHistory,
-        step: &mut Step,
+        step: &mut CopyStepOutcome,
     ) -> Result<(), Failure> {
         let (topic, partition) = self.copy.place();
         if !lineage::describes(&self.at.epochs, &history.epochs, &range) {
@@ -204,7 +207,7 @@ impl<'a, L: Log> PartitionCopy<'a, L> {
     }
 }
 
-impl Step {
+impl CopyStepOutcome {
     /// Pauses if the step had to wait for the source's compaction.
     pub(crate) async fn pause(&self) {
         if self.must_wait {

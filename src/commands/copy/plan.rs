@@ -1,10 +1,10 @@
 //! Lists the changes that make a topic a copy of a source. Planning only reads, so a refused topic stays as it is.
 
 use super::compare;
-use super::identity::{self, Finding, Pair, Proof};
+use super::identity::{self, PartitionCheckResult, PartitionPair, TopicMatchRequirement};
 use super::lineage;
 use super::log::{Log, RemoteLog};
-use super::remote::Remote;
+use super::remote::RemoteCluster;
 use super::source::{SourceTopic, visible_config};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -46,7 +46,7 @@ pub(crate) fn print(lines: &[String], output: &mut Output) -> Result<(), Failure
 /// Plans topics for one target cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Planner<'a> {
-    pub(crate) target: &'a Remote,
+    pub(crate) target: &'a RemoteCluster,
     /// The number of brokers of the target.
     pub(crate) brokers: u32,
     pub(crate) kind: CopyKind,
@@ -185,15 +185,19 @@ impl Planner<'_> {
         if ends.iter().all(|ends| ends.high_watermark == 0) {
             return Ok(());
         }
-        let proof =
-            if is_adopted { Proof::Adopted } else { identity::required_proof(source, existing)? };
+        let proof = if is_adopted {
+            TopicMatchRequirement::Adopted
+        } else {
+            identity::required_proof(source, existing)?
+        };
         let partitions = (0..).zip(logs.iter().zip(ends));
         let checks = stream::iter(partitions).map(|(number, (log, ends))| {
             self.check_partition((source, existing), (number, log), ends, proof)
         });
-        let checked: Vec<(PartitionPlan, Finding)> =
+        let checked: Vec<(PartitionPlan, PartitionCheckResult)> =
             checks.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
-        let findings: Vec<Finding> = checked.iter().map(|(_, finding)| *finding).collect();
+        let findings: Vec<PartitionCheckResult> =
+            checked.iter().map(|(_, finding)| *finding).collect();
         identity::check_findings(source.name.as_str(), &findings)?;
         for (planned, (checked, _)) in plan.partitions.iter_mut().zip(checked) {
             *planned = checked;
@@ -224,12 +228,12 @@ impl Planner<'_> {
         (source, existing): (&SourceTopic, &InventoryTopic),
         (number, log): (u32, &impl Log),
         ends: PartitionEnds,
-        proof: Proof,
-    ) -> Result<(PartitionPlan, Finding), Failure> {
+        proof: TopicMatchRequirement,
+    ) -> Result<(PartitionPlan, PartitionCheckResult), Failure> {
         let mut plan = self.empty_partition(source);
         (plan.start, plan.end) = (ends.log_start_offset, ends.high_watermark);
         if plan.end == 0 {
-            return Ok((plan, Finding::Plausible));
+            return Ok((plan, PartitionCheckResult::Plausible));
         }
         let copy = RemoteLog::new(self.target, source, existing.id, number);
         let history = log.history().await?;
@@ -241,8 +245,13 @@ impl Planner<'_> {
             Some(_) | None => None,
         };
         let (recorded, copied) = (recorded.unwrap_or_default(), plan.start..plan.end);
-        let pair =
-            Pair { source: log, history: &history, copy: &copy, copied, recorded: &recorded };
+        let pair = PartitionPair {
+            source: log,
+            history: &history,
+            copy: &copy,
+            copied,
+            recorded: &recorded,
+        };
         let finding = pair.check(proof, source.settings().cleaning().is_some()).await?;
         log.release();
         let source_start = history.ends.log_start_offset;

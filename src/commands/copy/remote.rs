@@ -41,7 +41,7 @@ const RECORD_BATCH: &str = "application/vnd.kafka.recordbatch.v2";
 
 /// A connection to one cluster.
 #[derive(Debug)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteCluster {
     client: Client,
     cluster_id: Uuid,
     feature_level: AtomicU32,
@@ -50,7 +50,7 @@ pub(crate) struct Remote {
     patience: Duration,
 }
 
-impl Remote {
+impl RemoteCluster {
     /// Connects to a cluster and learns its other brokers, so that the one the user named may fail.
     pub(crate) async fn connect(client: &Client) -> Result<Self, Failure> {
         let cluster = client.cluster().await?;

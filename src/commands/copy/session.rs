@@ -2,7 +2,7 @@
 
 use super::log::{Log, RemoteLog};
 use super::plan::{TopicPlan, setting_changes};
-use super::remote::{REQUESTS_AT_ONCE, Remote};
+use super::remote::{REQUESTS_AT_ONCE, RemoteCluster};
 use crate::cli::duration;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
@@ -51,7 +51,7 @@ impl Default for SessionArgs {
 /// The writer of copies in one target cluster.
 #[derive(Debug)]
 pub(crate) struct Session<'a> {
-    target: &'a Remote,
+    target: &'a RemoteCluster,
     /// `None` below feature level 2, where topics cannot be claimed.
     id: Option<Uuid>,
     kind: CopyKind,
@@ -67,12 +67,12 @@ pub(crate) enum Signal {
 
 impl<'a> Session<'a> {
     /// Begins a session. The cluster learns of it with its first claim or heartbeat.
-    pub(crate) fn new(target: &'a Remote, kind: CopyKind, args: &'a SessionArgs) -> Self {
+    pub(crate) fn new(target: &'a RemoteCluster, kind: CopyKind, args: &'a SessionArgs) -> Self {
         Self { target, id: target.supports_copies().then(Uuid::new_v4), kind, args }
     }
 
     /// Returns the cluster that the session writes to.
-    pub(crate) fn target(&self) -> &'a Remote {
+    pub(crate) fn target(&self) -> &'a RemoteCluster {
         self.target
     }
 

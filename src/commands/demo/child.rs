@@ -26,16 +26,16 @@ pub(crate) struct Child {
 
 /// A node process that has exited.
 #[derive(Debug)]
-pub(crate) struct Stopped {
+pub(crate) struct ExitedNode {
     /// The id of the node.
     pub(crate) id: u64,
     /// The exit status of the process.
-    pub(crate) how: How,
+    pub(crate) how: NodeExitStatus,
 }
 
 /// The exit status of a node process.
 #[derive(Debug)]
-pub(crate) enum How {
+pub(crate) enum NodeExitStatus {
     /// The process exited successfully.
     Well,
     /// The process failed. Contains the operating system's description of the status.
@@ -93,13 +93,13 @@ impl Child {
     }
 
     /// Waits for the process to exit.
-    pub(crate) async fn death(&mut self) -> Stopped {
+    pub(crate) async fn death(&mut self) -> ExitedNode {
         let how = match self.process.wait().await {
-            Ok(status) if status.success() => How::Well,
-            Ok(status) => How::Badly(status.to_string()),
-            Err(error) => How::Badly(error.to_string()),
+            Ok(status) if status.success() => NodeExitStatus::Well,
+            Ok(status) => NodeExitStatus::Badly(status.to_string()),
+            Err(error) => NodeExitStatus::Badly(error.to_string()),
         };
-        Stopped { id: self.id, how }
+        ExitedNode { id: self.id, how }
     }
 
     /// Sends SIGTERM to request a graceful shutdown.
@@ -118,13 +118,13 @@ impl Child {
     }
 }
 
-impl Stopped {
+impl ExitedNode {
     /// Returns a failure with the exit status and the last lines of the node's log.
     pub(crate) fn failure(&self, data: &Path) -> Failure {
         let log = plan::log(data, self.id);
         let how = match &self.how {
-            How::Well => "stopped",
-            How::Badly(how) => how.as_str(),
+            NodeExitStatus::Well => "stopped",
+            NodeExitStatus::Badly(how) => how.as_str(),
         };
         let words = last_lines(&log).unwrap_or_else(|error| format!("  ({error})"));
         let message = format!("node {} died: {how}; end of {}:\n{words}", self.id, log.display());
@@ -154,7 +154,8 @@ mod tests {
         let log = plan::log(data.path(), 1);
         let lines: Vec<String> = (0..5000).map(|n| format!("line {n}")).collect();
         fs::write(&log, lines.join("\n")).unwrap();
-        let stopped = Stopped { id: 1, how: How::Badly("signal: 9 (SIGKILL)".to_owned()) };
+        let stopped =
+            ExitedNode { id: 1, how: NodeExitStatus::Badly("signal: 9 (SIGKILL)".to_owned()) };
         let message = stopped.failure(data.path()).message;
         assert!(message.starts_with("node 1 died: signal: 9 (SIGKILL); end of "), "{message}");
         assert!(message.ends_with("  line 4999"), "{message}");

@@ -15,7 +15,7 @@ mod temporary;
 
 pub(crate) use child::Child;
 pub(crate) use plan::{NodePlan, Plan, Ports};
-pub(crate) use temporary::{Access, Nodes, NodesWanted};
+pub(crate) use temporary::{ClusterAuthMode, TemporaryCluster, TemporaryClusterOptions};
 
 use super::security::exports;
 use crate::cli::exit::Exit;
@@ -24,7 +24,7 @@ use crate::cli::output::{Format, Output};
 use crate::cli::stop::interrupt;
 use crate::cli::table::Table;
 use crate::cli::{duration, program};
-use child::Stopped;
+use child::ExitedNode;
 use clap::Args;
 use client::{Client, Security};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -71,9 +71,9 @@ pub(crate) struct DemoArgs {
     #[arg(long)]
     any_port: bool,
     #[command(flatten)]
-    closed: Closed,
+    closed: DemoSecureFlag,
     #[command(flatten)]
-    shown: Shown,
+    shown: OpenBrowserFlag,
     /// Storage engine of the nodes: segment or sled [default: segment]
     #[arg(long, env = "OTTLA_ENGINE", value_name = "ENGINE", value_parser = ["segment", "sled"])]
     engine: Option<String>,
@@ -84,7 +84,7 @@ pub(crate) struct DemoArgs {
 
 /// The `--secure` flag, in its own struct to stay within the lint limit on bool fields.
 #[derive(Debug, Args)]
-struct Closed {
+struct DemoSecureFlag {
     /// Start a secured cluster, with TLS and authentication
     #[arg(long)]
     secure: bool,
@@ -92,7 +92,7 @@ struct Closed {
 
 /// The `--open` flag, in its own struct to stay within the lint limit on bool fields.
 #[derive(Debug, Args)]
-struct Shown {
+struct OpenBrowserFlag {
     /// Open the console in a browser
     #[arg(long)]
     open: bool,
@@ -383,7 +383,7 @@ async fn stop_all(mut children: Vec<Child>, data: &Path, output: &Output) {
     let mut stopping: FuturesUnordered<_> = children.iter_mut().map(Child::death).collect();
     let all = async {
         while let Some(stopped) = stopping.next().await {
-            if let Stopped { how: child::How::Badly(_), .. } = stopped {
+            if let ExitedNode { how: child::NodeExitStatus::Badly(_), .. } = stopped {
                 output.note(stopped.failure(data).message);
             }
         }

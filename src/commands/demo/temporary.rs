@@ -20,7 +20,7 @@ const ENGINE: &str = "segment";
 
 /// Whether the cluster requires authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum ClusterAuthMode {
     /// An unsecured cluster, which any local process can use.
     Open,
     /// A secured cluster, with TLS and authentication.
@@ -29,25 +29,25 @@ pub(crate) enum Access {
 
 /// The options for starting a temporary cluster.
 #[derive(Debug, Clone)]
-pub(crate) struct NodesWanted {
+pub(crate) struct TemporaryClusterOptions {
     /// The number of nodes to start.
     pub(crate) count: u16,
     /// The storage engine, or `None` for the default.
     pub(crate) engine: Option<String>,
     /// Whether the cluster is secured.
-    pub(crate) access: Access,
+    pub(crate) access: ClusterAuthMode,
 }
 
-impl NodesWanted {
+impl TemporaryClusterOptions {
     /// Returns the options for an unsecured cluster of three nodes.
     pub(crate) fn open(engine: Option<String>) -> Self {
-        Self { count: 3, engine, access: Access::Open }
+        Self { count: 3, engine, access: ClusterAuthMode::Open }
     }
 }
 
 /// The nodes of a temporary cluster, which are killed on drop.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct TemporaryCluster {
     plan: Plan,
     /// The node processes, in the order of the plan.
     children: Vec<Child>,
@@ -56,17 +56,17 @@ pub(crate) struct Nodes {
     data: TempDir,
 }
 
-impl Nodes {
+impl TemporaryCluster {
     /// Starts the nodes, waits until the cluster is healthy, and returns them with a client.
     pub(crate) async fn start(
-        wanted: NodesWanted,
+        wanted: TemporaryClusterOptions,
         timeout: Duration,
     ) -> Result<(Self, Client), Failure> {
         let failed = |error| Failure::new(Exit::Failed, format!("temporary directory: {error}"));
         let data = tempfile::Builder::new().prefix("ottla-").tempdir().map_err(failed)?;
-        let NodesWanted { count, engine, access } = wanted;
+        let TemporaryClusterOptions { count, engine, access } = wanted;
         let plan = Plan::load_or_make(data.path(), Some(count), Ports::Any)?;
-        if access == Access::Closed {
+        if access == ClusterAuthMode::Closed {
             close(&plan, data.path())?;
         }
         let client = client_of(&plan, data.path(), timeout)?;

@@ -6,11 +6,11 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::counted;
 use crate::commands::connection::named;
-use crate::commands::copy::access::Part;
+use crate::commands::copy::access::ClusterStateKind;
 use crate::commands::copy::log::{Log, RemoteLog};
-use crate::commands::copy::partition::{PartitionCopy, Step};
+use crate::commands::copy::partition::{CopyStepOutcome, PartitionCopy};
 use crate::commands::copy::plan::{self, Planner, TopicPlan};
-use crate::commands::copy::remote::{REQUESTS_AT_ONCE, Remote};
+use crate::commands::copy::remote::{REQUESTS_AT_ONCE, RemoteCluster};
 use crate::commands::copy::session::Session;
 use crate::commands::copy::source::SourceTopic;
 use client::TopicName;
@@ -35,7 +35,7 @@ pub(super) struct Options<'a> {
     /// The selection in words, if it is not all topics.
     pub(super) pattern: Option<&'a str>,
     pub(super) adopt: &'a [TopicName],
-    pub(super) include: &'a [Part],
+    pub(super) include: &'a [ClusterStateKind],
     /// Whether entries of `include` that only the target has are removed.
     pub(super) prune: bool,
     pub(super) follow_trims: bool,
@@ -53,7 +53,7 @@ pub(super) struct TargetView {
 
 /// One run of a mirror.
 pub(super) struct Mirror<'a> {
-    pub(super) source: &'a Remote,
+    pub(super) source: &'a RemoteCluster,
     pub(super) session: &'a Session<'a>,
     pub(super) options: Options<'a>,
     /// The newest look at the target.
@@ -67,8 +67,11 @@ pub(super) struct Mirror<'a> {
 }
 
 /// Connects to the cluster that `--from` names.
-pub(super) async fn connect_source(from: &str, target: &Remote) -> Result<Remote, Failure> {
-    let connected = Remote::connect(&named(from, target.client().timeout())?).await;
+pub(super) async fn connect_source(
+    from: &str,
+    target: &RemoteCluster,
+) -> Result<RemoteCluster, Failure> {
+    let connected = RemoteCluster::connect(&named(from, target.client().timeout())?).await;
     let source = connected.map_err(|failure| {
         let is_absent = failure.hint.as_ref().is_some_and(|hint| hint.contains("--server"));
         let failure = Failure { message: format!("the source: {}", failure.message), ..failure };
@@ -88,7 +91,7 @@ pub(super) async fn connect_source(from: &str, target: &Remote) -> Result<Remote
 impl<'a> Mirror<'a> {
     /// Returns a mirror that has not looked at either cluster yet.
     pub(super) fn new(
-        source: &'a Remote,
+        source: &'a RemoteCluster,
         session: &'a Session<'a>,
         options: Options<'a>,
         output: &'a mut Output,
@@ -205,7 +208,7 @@ impl<'a> Mirror<'a> {
         &self,
         copy: &mut PartitionCopy<'_, RemoteLog<'_>>,
         is_retry: bool,
-    ) -> Result<Step, Failure> {
+    ) -> Result<CopyStepOutcome, Failure> {
         let turn = if is_retry { &self.retrying } else { &self.copying }.acquire().await;
         let step = Box::pin(copy.step()).await?;
         drop(turn);

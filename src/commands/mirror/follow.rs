@@ -9,7 +9,7 @@ use super::sync::{plan_access, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
-use crate::commands::copy::access::Access;
+use crate::commands::copy::access::ClusterWideState;
 use crate::commands::copy::log::RemoteLog;
 use crate::commands::copy::offsets::{self, Offsets};
 use crate::commands::copy::partition::PartitionCopy;
@@ -40,16 +40,21 @@ const REPORT_EVERY: Duration = Duration::from_secs(30);
 const REPLAN_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 
 /// The newest state of a source topic; `None` once it is deleted.
-type Observed = watch::Receiver<Option<InventoryTopic>>;
+type SourceTopicWatch = watch::Receiver<Option<InventoryTopic>>;
 
-/// The sending sides of [`Observed`], by topic.
-type Senders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>>;
+/// The sending sides of [`SourceTopicWatch`], by topic.
+type SourceTopicSenders = BTreeMap<String, watch::Sender<Option<InventoryTopic>>>;
 
 /// Mirrors until all topics are promoted.
 pub(super) async fn run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     // Mistakes in the command line end the command. From then on, failures are reported and retried.
     let topics = mirror.first_look().await?.topics;
-    plan_access(mirror, &*mirror.look_at_target(Instant::now()).await?, &Access::default()).await?;
+    plan_access(
+        mirror,
+        &*mirror.look_at_target(Instant::now()).await?,
+        &ClusterWideState::default(),
+    )
+    .await?;
     tokio::select! {
         () = follow_topics(mirror, topics) => {}
         never = follow_offsets(mirror) => match never {},
@@ -98,7 +103,7 @@ fn report_topic(mirror: &Mirror<'_>, (name, partition): (&str, Option<usize>), f
 
 /// Polls the source and runs the task of each topic. Returns when all topics are promoted.
 async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
-    let (mut senders, mut tasks) = (Senders::new(), FuturesUnordered::new());
+    let (mut senders, mut tasks) = (SourceTopicSenders::new(), FuturesUnordered::new());
     let later = stream::unfold(Instant::now(), async |began| {
         rest(began, POLL_PAUSE).await;
         let began = Instant::now();
@@ -126,7 +131,10 @@ async fn follow_topics(mirror: &Mirror<'_>, first: Vec<InventoryTopic>) {
 }
 
 /// Tells each topic's task what a look at the source has found. Returns the topics that have no task yet.
-fn publish(senders: &mut Senders, topics: Vec<InventoryTopic>) -> Vec<(String, Observed)> {
+fn publish(
+    senders: &mut SourceTopicSenders,
+    topics: Vec<InventoryTopic>,
+) -> Vec<(String, SourceTopicWatch)> {
     let mut found: BTreeMap<_, _> = topics.into_iter().map(|it| (it.name.clone(), it)).collect();
     for (name, sender) in senders.iter() {
         let topic = found.remove(name);
@@ -141,7 +149,7 @@ fn publish(senders: &mut Senders, topics: Vec<InventoryTopic>) -> Vec<(String, O
 }
 
 /// Copies one topic. Returns its name once the source has deleted it and no copy is left to report on.
-async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: Observed) -> String {
+async fn follow_topic(mirror: &Mirror<'_>, name: String, mut observed: SourceTopicWatch) -> String {
     // `--adopt` holds for the first claim only. It must not undo a later promotion.
     let mut adopt: Vec<_> =
         mirror.options.adopt.iter().filter(|it| it.as_str() == name).cloned().collect();
@@ -206,7 +214,7 @@ async fn copy_until_changed(
     mirror: &Mirror<'_>,
     plan: &TopicPlan,
     copies: Vec<PartitionCopy<'_, RemoteLog<'_>>>,
-    observed: &Observed,
+    observed: &SourceTopicWatch,
 ) -> Result<(), Failure> {
     let (source, applied) = (&plan.source, Instant::now());
     let partitions = copies.into_iter().enumerate();
@@ -243,7 +251,7 @@ async fn follow_partition(
     mirror: &Mirror<'_>,
     number: usize,
     mut copy: PartitionCopy<'_, RemoteLog<'_>>,
-    mut observed: Observed,
+    mut observed: SourceTopicWatch,
 ) -> Failure {
     let mut backoff: Option<Backoff> = None;
     loop {
@@ -306,7 +314,7 @@ async fn follow_offsets(mirror: &Mirror<'_>) -> Infallible {
 
 /// Looks at the target for changes that others have made, and mirrors the parts of `--include`.
 async fn upkeep(mirror: &Mirror<'_>) -> Infallible {
-    let (mut before, mut printed) = (Access::default(), Vec::new());
+    let (mut before, mut printed) = (ClusterWideState::default(), Vec::new());
     loop {
         let began = Instant::now();
         let round = async {

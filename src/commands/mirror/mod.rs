@@ -22,8 +22,8 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::stop::or_interrupt;
-use crate::commands::copy::access::Part;
-use crate::commands::copy::remote::Remote;
+use crate::commands::copy::access::ClusterStateKind;
+use crate::commands::copy::remote::RemoteCluster;
 use crate::commands::copy::session::{Session, SessionArgs, Signal};
 use crate::commands::copy::source::TopicPattern;
 use clap::{Args, Subcommand};
@@ -52,7 +52,7 @@ pub(crate) struct MirrorArgs {
     dry_run: bool,
     /// Also mirror these
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    include: Vec<Part>,
+    include: Vec<ClusterStateKind>,
     /// Remove the entries of --include that the source does not have
     #[arg(long, requires = "include")]
     prune: bool,
@@ -96,7 +96,7 @@ async fn mirror(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let mut target = Remote::connect(client).await?;
+    let mut target = RemoteCluster::connect(client).await?;
     let mut source = connect_source(from, &target).await?;
     let keeps_running = !args.once && !args.dry_run;
     if keeps_running {

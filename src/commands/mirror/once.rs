@@ -6,7 +6,7 @@ use super::sync::{due_commits, plan_access, sync_offsets};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::size::counted;
-use crate::commands::copy::access::Access;
+use crate::commands::copy::access::ClusterWideState;
 use crate::commands::copy::log::{Log, RemoteLog};
 use crate::commands::copy::offsets;
 use crate::commands::copy::partition::PartitionCopy;
@@ -30,7 +30,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// The result of a dry run.
 #[derive(Debug, Serialize)]
-struct Planned {
+struct MirrorDryRun {
     dry_run: bool,
     topics: usize,
 }
@@ -41,7 +41,7 @@ pub(super) async fn catch_up(mirror: &Mirror<'_>) -> Result<(), Failure> {
     let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
     let topics = mirror.first_look().await?.topics;
     let target = mirror.look_at_target(began).await?;
-    let (access, _) = plan_access(mirror, &target, &Access::default()).await?;
+    let (access, _) = plan_access(mirror, &target, &ClusterWideState::default()).await?;
     mirror.print(&access.lines)?;
     access.apply(mirror.session.target()).await?;
     if committed.hidden_groups > 0 {
@@ -156,7 +156,7 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
     let (began, committed) = (Instant::now(), offsets::read(mirror.source).await?);
     let topics = mirror.first_look().await?.topics;
     let target = mirror.look_at_target(began).await?;
-    mirror.print(&plan_access(mirror, &target, &Access::default()).await?.0.lines)?;
+    mirror.print(&plan_access(mirror, &target, &ClusterWideState::default()).await?.0.lines)?;
     let plans = stream::iter(topics).map(|topic| async {
         let topic = SourceTopic::of(mirror.source.cluster_id(), topic)?;
         let logs = RemoteLog::all(mirror.source, &topic);
@@ -191,8 +191,8 @@ pub(super) async fn dry_run(mirror: &Mirror<'_>) -> Result<(), Failure> {
         mirror.print(&[format!("~ the offsets of {}", counted(groups.len(), "group"))])?;
     }
     combine(failures)?;
-    let text = |planned: &Planned| {
+    let text = |planned: &MirrorDryRun| {
         format!("{} can be mirrored; nothing was changed", counted(planned.topics, "topic"))
     };
-    Ok(mirror.output().result(&Planned { dry_run: true, topics: copies.len() }, text)?)
+    Ok(mirror.output().result(&MirrorDryRun { dry_run: true, topics: copies.len() }, text)?)
 }

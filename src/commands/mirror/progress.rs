@@ -4,7 +4,7 @@
 //! the source cannot be reached, and it does not depend on any clock but the mirror's.
 
 use crate::cli::size::{Count, Size, counted};
-use crate::commands::copy::partition::Step;
+use crate::commands::copy::partition::CopyStepOutcome;
 use jiff::Timestamp;
 use protocol::api::{MirrorReport, PartitionEnds, REPORT_TOPICS_MAX, TopicReport};
 use serde::Serialize;
@@ -64,11 +64,11 @@ pub(super) struct Totals {
     /// The offsets that the source has and the copies lack.
     behind: u64,
     /// The offsets that the source removed before they were copied.
-    gaps: Vec<Gap>,
+    gaps: Vec<OffsetGap>,
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Gap {
+struct OffsetGap {
     topic: String,
     partition: usize,
     first_offset: u64,
@@ -112,13 +112,18 @@ impl Progress {
     }
 
     /// Records a step after which a partition ends at `end`.
-    pub(super) fn advance(&mut self, (name, partition): (&str, usize), end: u64, step: &Step) {
+    pub(super) fn advance(
+        &mut self,
+        (name, partition): (&str, usize),
+        end: u64,
+        step: &CopyStepOutcome,
+    ) {
         self.totals.records += step.records;
         self.totals.bytes += step.bytes;
         if let Some(missed) = step.missed.as_ref().filter(|_| self.totals.gaps.len() < GAPS_MAX) {
             let (topic, first_offset, last_offset) =
                 (name.to_owned(), missed.start, missed.end - 1);
-            self.totals.gaps.push(Gap { topic, partition, first_offset, last_offset });
+            self.totals.gaps.push(OffsetGap { topic, partition, first_offset, last_offset });
         }
         let topic = self.topic(name);
         topic.missed += step.missed.as_ref().map_or(0, |missed| missed.end - missed.start);
@@ -232,9 +237,9 @@ mod tests {
         progress.observe("t", &[ends(5), ends(0)], at(2));
         progress.observe("t", &[ends(9), ends(1)], at(3));
         assert_eq!(lag(&mut progress), (10, 9));
-        progress.advance(("t", 0), 9, &Step::default());
+        progress.advance(("t", 0), 9, &CopyStepOutcome::default());
         assert_eq!(lag(&mut progress), (1, 8));
-        progress.advance(("t", 1), 1, &Step::default());
+        progress.advance(("t", 1), 1, &CopyStepOutcome::default());
         progress.observe("t", &[ends(9), None], at(4));
         assert_eq!(lag(&mut progress), (0, 7), "a look without a leader proves nothing");
     }

@@ -6,7 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::counted;
-use crate::commands::copy::remote::Remote;
+use crate::commands::copy::remote::RemoteCluster;
 use crate::commands::copy::session::{Session, SessionArgs};
 use crate::commands::copy::source::{TopicPattern, topic_name};
 use clap::Args;
@@ -43,14 +43,14 @@ pub(super) struct PromoteArgs {
 
 /// The result of a promotion.
 #[derive(Debug, Serialize)]
-struct Promoted {
+struct PromotionSummary {
     dry_run: bool,
     /// The status of each topic just before it.
     topics: Vec<MirrorView>,
 }
 
 /// The high watermarks of the partitions of topics.
-type Ends = BTreeMap<String, Vec<Option<u64>>>;
+type HighWatermarks = BTreeMap<String, Vec<Option<u64>>>;
 
 /// Promotes the selected copies.
 pub(super) async fn run(
@@ -58,7 +58,7 @@ pub(super) async fn run(
     client: &Client,
     output: &mut Output,
 ) -> Result<Exit, Failure> {
-    let target = Remote::connect(client).await?;
+    let target = RemoteCluster::connect(client).await?;
     let views = status::read(client, args.topics.as_ref()).await?;
     if views.is_empty() {
         return Err(Failure::new(Exit::NotFound, "no such topic is mirrored into this cluster"));
@@ -81,7 +81,7 @@ pub(super) async fn run(
             views.iter().map(|view| topic_name(&view.topic)).collect();
         client.promote(&names?).await?;
     }
-    output.done(&Promoted { dry_run: args.dry_run, topics: views }, |promoted| {
+    output.done(&PromotionSummary { dry_run: args.dry_run, topics: views }, |promoted| {
         let topics = counted(promoted.topics.len(), "topic");
         if promoted.dry_run {
             return format!("{topics} can be promoted; nothing was changed");
@@ -109,9 +109,12 @@ fn loss(view: &MirrorView) -> String {
 }
 
 /// Waits until the running mirror has copied everything, and the source has taken no records for [`QUIET`].
-async fn await_mirror(args: &PromoteArgs, target: &Remote) -> Result<Vec<MirrorView>, Failure> {
+async fn await_mirror(
+    args: &PromoteArgs,
+    target: &RemoteCluster,
+) -> Result<Vec<MirrorView>, Failure> {
     let deadline = Instant::now() + QUIET + target.client().timeout();
-    let (mut known, mut since, mut changes) = (Ends::new(), Instant::now(), 0);
+    let (mut known, mut since, mut changes) = (HighWatermarks::new(), Instant::now(), 0);
     loop {
         let asked = Instant::now();
         let views = status::read(target.client(), args.topics.as_ref()).await?;
@@ -156,7 +159,7 @@ async fn await_mirror(args: &PromoteArgs, target: &Remote) -> Result<Vec<MirrorV
 /// Copies what a stopped mirror has left, and checks that the source takes no more records.
 async fn catch_up(
     args: &PromoteArgs,
-    (from, target): (&str, &Remote),
+    (from, target): (&str, &RemoteCluster),
     views: &[MirrorView],
     output: &mut Output,
 ) -> Result<Vec<MirrorView>, Failure> {
@@ -196,7 +199,7 @@ async fn catch_up(
     status::read(target.client(), args.topics.as_ref()).await
 }
 
-async fn ends(cluster: &Remote, names: &BTreeSet<&str>) -> Result<Ends, Failure> {
+async fn ends(cluster: &RemoteCluster, names: &BTreeSet<&str>) -> Result<HighWatermarks, Failure> {
     let topics = cluster.inventory().await?.topics.into_iter();
     let wanted = topics.filter(|topic| names.contains(topic.name.as_str()));
     let ends = wanted.map(|it| {

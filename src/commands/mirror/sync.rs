@@ -2,8 +2,8 @@
 
 use super::engine::{Mirror, TargetView};
 use crate::cli::failure::Failure;
-use crate::commands::copy::access::{Access, AccessPlan};
-use crate::commands::copy::offsets::{self, Key, Offsets, Position};
+use crate::commands::copy::access::{ClusterWideState, ClusterWideStatePlan};
+use crate::commands::copy::offsets::{self, CommittedPosition, GroupPartitionKey, Offsets};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -14,7 +14,7 @@ pub(super) fn due_commits(
     source: Offsets,
     target: &Offsets,
     copies: &BTreeMap<Uuid, (Uuid, Vec<u64>)>,
-) -> BTreeMap<Key, Position> {
+) -> BTreeMap<GroupPartitionKey, CommittedPosition> {
     let due =
         source.rows.into_iter().filter_map(|((group, topic, partition), (offset, metadata))| {
             let (id, ends) = copies.get(&topic)?;
@@ -51,11 +51,11 @@ pub(super) async fn sync_offsets(
 pub(super) async fn plan_access(
     mirror: &Mirror<'_>,
     target: &TargetView,
-    before: &Access,
-) -> Result<(AccessPlan, Access), Failure> {
+    before: &ClusterWideState,
+) -> Result<(ClusterWideStatePlan, ClusterWideState), Failure> {
     let parts = mirror.options.include;
-    let wanted = Access::read(mirror.source, parts).await?;
-    let found = Access::read(mirror.session.target(), parts).await?;
+    let wanted = ClusterWideState::read(mirror.source, parts).await?;
+    let found = ClusterWideState::read(mirror.session.target(), parts).await?;
     let removable = if mirror.options.prune { &found } else { before };
-    Ok((AccessPlan::new(&target.cluster, (&found, removable), &wanted)?, wanted))
+    Ok((ClusterWideStatePlan::new(&target.cluster, (&found, removable), &wanted)?, wanted))
 }

@@ -4,7 +4,7 @@
 //! enough, or when all open batches together grow too large.
 
 use super::header::Header;
-use crate::cli::record::Parsed;
+use crate::cli::record::ParsedRecord;
 use protocol::PartitionId;
 use protocol::batch::BatchBuilder;
 use protocol::partitioner::{Murmur2, Partitioner as _};
@@ -29,7 +29,7 @@ pub(super) struct Limits {
 
 /// An input line that was parsed into a record.
 #[derive(Debug)]
-pub(super) struct Line<'a> {
+pub(super) struct ParsedInputLine<'a> {
     /// The line number, starting at 1.
     pub(super) number: u64,
     /// The default timestamp for a record without one, in milliseconds since the Unix epoch.
@@ -37,12 +37,12 @@ pub(super) struct Line<'a> {
     /// The time at which the line was read.
     pub(super) opened: Instant,
     /// The record parsed from the line.
-    pub(super) record: Parsed<'a>,
+    pub(super) record: ParsedRecord<'a>,
 }
 
 /// A closed batch that is ready to send.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ReadyBatch {
     /// The destination partition.
     pub(super) partition: PartitionId,
     /// The records gathered into this batch.
@@ -53,13 +53,13 @@ pub(super) struct Closed {
     pub(super) bytes: u64,
 }
 
-struct Open {
-    closed: Closed,
+struct OpenBatch {
+    closed: ReadyBatch,
     since: Instant,
 }
 
 /// The accumulator, which holds at most one open batch per partition.
-pub(super) struct Gather {
+pub(super) struct BatchAccumulator {
     partitions: u32,
     /// The partition for all records, if `--partition` was given.
     fixed: Option<u32>,
@@ -67,11 +67,11 @@ pub(super) struct Gather {
     sticky: u32,
     limits: Limits,
     headers: Vec<Header>,
-    open: BTreeMap<u32, Open>,
+    open: BTreeMap<u32, OpenBatch>,
     open_bytes: usize,
 }
 
-impl Gather {
+impl BatchAccumulator {
     /// Creates an accumulator for a topic with `partitions` partitions. `start` is the first partition for records
     /// without a key.
     pub(super) fn new(
@@ -86,7 +86,7 @@ impl Gather {
     }
 
     /// Adds a record, and returns the batches that were closed as a result.
-    pub(super) fn push(&mut self, line: &Line<'_>) -> Vec<Closed> {
+    pub(super) fn push(&mut self, line: &ParsedInputLine<'_>) -> Vec<ReadyBatch> {
         let mut partition = self.partition(line);
         let (key, value) = (line.record.key.as_deref(), line.record.value.as_deref());
         let bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
@@ -96,8 +96,8 @@ impl Gather {
             partition = self.partition(line);
         }
         let before = self.open.get(&partition).map_or(0, |open| open.closed.records.len_bytes());
-        let open = self.open.entry(partition).or_insert_with(|| Open {
-            closed: Closed {
+        let open = self.open.entry(partition).or_insert_with(|| OpenBatch {
+            closed: ReadyBatch {
                 partition: PartitionId(partition),
                 records: BatchBuilder::new(),
                 lines: (line.number, line.number),
@@ -136,8 +136,8 @@ impl Gather {
     }
 
     /// Closes and returns the batches whose linger time has expired.
-    pub(super) fn close_due(&mut self, now: Instant) -> Vec<Closed> {
-        let due = |open: &Open| open.since + self.limits.linger <= now;
+    pub(super) fn close_due(&mut self, now: Instant) -> Vec<ReadyBatch> {
+        let due = |open: &OpenBatch| open.since + self.limits.linger <= now;
         let due: Vec<u32> = self
             .open
             .iter()
@@ -148,14 +148,14 @@ impl Gather {
     }
 
     /// Closes the batches of all partitions.
-    pub(super) fn close_all(&mut self) -> Vec<Closed> {
+    pub(super) fn close_all(&mut self) -> Vec<ReadyBatch> {
         let open: Vec<u32> = self.open.keys().copied().collect();
         open.into_iter().filter_map(|partition| self.close(partition)).collect()
     }
 
     /// Chooses the partition of a record. Keys are hashed as Kafka clients hash them. Records without a key that came
     /// from the same source partition go to the same partition, so that they keep their order.
-    fn partition(&self, line: &Line<'_>) -> u32 {
+    fn partition(&self, line: &ParsedInputLine<'_>) -> u32 {
         match (self.fixed, &line.record.key, line.record.partition) {
             (Some(fixed), ..) => fixed,
             (None, Some(key), _) => Murmur2.partition(key, self.partitions).0,
@@ -171,7 +171,7 @@ impl Gather {
         records.is_some_and(|records| records.len_bytes() + bytes > self.limits.bytes_max)
     }
 
-    fn close(&mut self, partition: u32) -> Option<Closed> {
+    fn close(&mut self, partition: u32) -> Option<ReadyBatch> {
         let open = self.open.remove(&partition)?;
         self.open_bytes -= open.closed.records.len_bytes();
         if partition == self.sticky {
@@ -188,14 +188,20 @@ mod tests {
     const LIMITS: Limits =
         Limits { records_max: 2, bytes_max: 1000, linger: Duration::from_millis(10) };
 
-    fn gather(fixed: Option<u32>) -> Gather {
-        Gather::new(3, fixed, 1, LIMITS, Vec::new())
+    fn gather(fixed: Option<u32>) -> BatchAccumulator {
+        BatchAccumulator::new(3, fixed, 1, LIMITS, Vec::new())
     }
 
-    fn push(gather: &mut Gather, number: u64, key: Option<&'static str>, value: &str) -> Vec<u32> {
+    fn push(
+        gather: &mut BatchAccumulator,
+        number: u64,
+        key: Option<&'static str>,
+        value: &str,
+    ) -> Vec<u32> {
         let key = key.map(|key| key.as_bytes().into());
-        let record = Parsed { key, value: Some(value.as_bytes().into()), ..Parsed::default() };
-        let line = Line { number, now: 0, opened: Instant::now(), record };
+        let record =
+            ParsedRecord { key, value: Some(value.as_bytes().into()), ..ParsedRecord::default() };
+        let line = ParsedInputLine { number, now: 0, opened: Instant::now(), record };
         gather.push(&line).into_iter().map(|closed| closed.partition.0).collect()
     }
 
@@ -219,8 +225,8 @@ mod tests {
     fn records_without_a_key_stay_together_as_they_were() {
         let mut gather = gather(None);
         let mut push = |partition| {
-            let record = Parsed { partition: Some(partition), ..Parsed::default() };
-            gather.push(&Line { number: 1, now: 0, opened: Instant::now(), record })
+            let record = ParsedRecord { partition: Some(partition), ..ParsedRecord::default() };
+            gather.push(&ParsedInputLine { number: 1, now: 0, opened: Instant::now(), record })
         };
         let closed: Vec<_> = [5, 1, 5, 1].into_iter().flat_map(&mut push).collect();
         let partitions: Vec<_> = closed.iter().map(|closed| closed.partition.0).collect();

@@ -1,6 +1,6 @@
 //! Parses an input line into a record. The module does no I/O.
 
-use crate::cli::record::{self, Parsed};
+use crate::cli::record::{self, ParsedRecord};
 use protocol::canonical;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Input {
     /// Each line is a value, optionally with a key.
-    Text(Keying, Nulls),
+    Text(KeySource, NullRules),
     /// Records as `ottla consume --format json` prints them.
     Json,
 }
 
 /// The source of record keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Keying {
+pub(super) enum KeySource {
     /// Records have no key.
     Without,
     /// Every record has this key.
@@ -30,7 +30,7 @@ pub(super) enum Keying {
 
 /// The rules for which keys and values become null.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Nulls {
+pub(super) struct NullRules {
     /// Whether an empty value becomes null.
     pub(super) empty_value: bool,
     /// A key or value equal to this text becomes null.
@@ -43,13 +43,13 @@ type KeyValue<'a> = (Option<Cow<'a, [u8]>>, &'a [u8]);
 impl Input {
     /// Returns whether each line is only a value, without a key.
     pub(super) fn is_plain(&self) -> bool {
-        matches!(self, Self::Text(Keying::Without, _))
+        matches!(self, Self::Text(KeySource::Without, _))
     }
 
     /// Parses a line into a record. Returns `None` for a blank line if lines are JSON.
-    pub(super) fn record<'a>(&'a self, line: &'a [u8]) -> Result<Option<Parsed<'a>>, String> {
+    pub(super) fn record<'a>(&'a self, line: &'a [u8]) -> Result<Option<ParsedRecord<'a>>, String> {
         match self {
-            Self::Json | Self::Text(Keying::Field(_), _) if line.trim_ascii().is_empty() => {
+            Self::Json | Self::Text(KeySource::Field(_), _) if line.trim_ascii().is_empty() => {
                 Ok(None)
             }
             Self::Json => record::parse(line).map(Some),
@@ -58,19 +58,19 @@ impl Input {
                 let is_null = nulls.empty_value && value.is_empty() || nulls.is_marker(value);
                 let key = key.filter(|key| !nulls.is_marker(key));
                 let value = (!is_null).then_some(Cow::Borrowed(value));
-                Ok(Some(Parsed { key, value, ..Parsed::default() }))
+                Ok(Some(ParsedRecord { key, value, ..ParsedRecord::default() }))
             }
         }
     }
 }
 
-impl Nulls {
+impl NullRules {
     fn is_marker(&self, bytes: &[u8]) -> bool {
         self.marker.as_ref().is_some_and(|marker| marker.as_bytes() == bytes)
     }
 }
 
-impl Keying {
+impl KeySource {
     /// Splits a line into its key and value.
     ///
     /// | keying | line | key | value |
@@ -151,14 +151,14 @@ mod tests {
         bytes.map(|bytes| String::from_utf8(bytes.into_owned()).unwrap())
     }
 
-    fn record(keying: &Keying, nulls: Nulls, line: &str) -> Result<KeyValueText, String> {
+    fn record(keying: &KeySource, nulls: NullRules, line: &str) -> Result<KeyValueText, String> {
         let input = Input::Text(keying.clone(), nulls);
         let record = input.record(line.as_bytes())?.expect("text lines are records");
         Ok((text(record.key), text(record.value)))
     }
 
-    fn split(keying: &Keying, line: &str) -> Result<KeyValueText, String> {
-        record(keying, Nulls::default(), line)
+    fn split(keying: &KeySource, line: &str) -> Result<KeyValueText, String> {
+        record(keying, NullRules::default(), line)
     }
 
     fn some(key: &str, value: &str) -> KeyValueText {
@@ -171,17 +171,17 @@ mod tests {
 
     #[test]
     fn every_row_of_the_table_holds() {
-        let before = Keying::Before(b":".to_vec());
-        let field = Keying::Field("f".to_owned());
-        assert_eq!(split(&Keying::Without, "a:b"), Ok(none("a:b")));
-        assert_eq!(split(&Keying::Fixed(b"k".to_vec()), "a:b"), Ok(some("k", "a:b")));
+        let before = KeySource::Before(b":".to_vec());
+        let field = KeySource::Field("f".to_owned());
+        assert_eq!(split(&KeySource::Without, "a:b"), Ok(none("a:b")));
+        assert_eq!(split(&KeySource::Fixed(b"k".to_vec()), "a:b"), Ok(some("k", "a:b")));
         assert_eq!(split(&before, "a:b:c"), Ok(some("a", "b:c")));
         assert_eq!(split(&before, "ab"), Err("has no separator \":\"".to_owned()));
         assert_eq!(split(&field, r#"{"f":"x"}"#), Ok(some("x", r#"{"f":"x"}"#)));
         assert_eq!(split(&field, r#"{"f":7}"#), Ok(some("7", r#"{"f":7}"#)));
         assert_eq!(split(&field, r#"{"f":null}"#), Ok(none(r#"{"f":null}"#)));
         assert_eq!(split(&field, "{}"), Err("has no field \"f\"".to_owned()));
-        let input = Input::Text(field.clone(), Nulls::default());
+        let input = Input::Text(field.clone(), NullRules::default());
         assert_eq!(input.record(b"  "), Ok(None), "a blank JSON line is skipped");
         for wrong in ["{f", "7", "[1]"] {
             assert!(split(&field, wrong).unwrap_err().contains("JSON object"), "{wrong}");
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_key_in_json_is_what_stands_there() {
-        let field = Keying::Field("a.b".to_owned());
+        let field = KeySource::Field("a.b".to_owned());
         for (line, key) in [
             (r#"{"a":{"b":"é"}}"#, "é"),
             (r#"{"a":{"b":"\u00e9"}}"#, "é"),
@@ -206,16 +206,16 @@ mod tests {
 
     #[test]
     fn a_separator_may_have_several_bytes() {
-        let before = Keying::Before(b" | ".to_vec());
+        let before = KeySource::Before(b" | ".to_vec());
         assert_eq!(split(&before, "a|b | c"), Ok(some("a|b", "c")));
     }
 
     #[test]
     fn null_is_what_stands_for_it() {
-        let before = Keying::Before(b":".to_vec());
-        let tombstone = || Nulls { empty_value: true, marker: None };
-        let marker = || Nulls { empty_value: false, marker: Some("NULL".to_owned()) };
-        assert_eq!(record(&before, Nulls::default(), "a:"), Ok(some("a", "")));
+        let before = KeySource::Before(b":".to_vec());
+        let tombstone = || NullRules { empty_value: true, marker: None };
+        let marker = || NullRules { empty_value: false, marker: Some("NULL".to_owned()) };
+        assert_eq!(record(&before, NullRules::default(), "a:"), Ok(some("a", "")));
         assert_eq!(record(&before, tombstone(), "a:"), Ok((Some("a".to_owned()), None)));
         assert_eq!(record(&before, marker(), "a:NULL"), Ok((Some("a".to_owned()), None)));
         assert_eq!(record(&before, marker(), "NULL:a"), Ok(none("a")));

@@ -1,6 +1,6 @@
 //! Sends batches to their partitions. Each partition has its own queue (a lane), with one batch in flight at a time.
 
-use super::gather::Closed;
+use super::gather::ReadyBatch;
 use crate::cli::failure::Failure;
 use client::{Acks, AppendAt, Backoff, Client, Error};
 use protocol::api::{BrokerView, TopicView};
@@ -18,7 +18,7 @@ pub(super) const UNDER_WAY_BYTES_MAX: u32 = 32 * 1024 * 1024;
 
 /// The options for sending batches.
 #[derive(Debug, Clone)]
-pub(super) struct Sending {
+pub(super) struct SendOptions {
     /// The client of the cluster.
     pub(super) client: Client,
     /// The topic that records go to.
@@ -36,7 +36,7 @@ pub(super) struct Sending {
 
 /// The outcome of sending a batch.
 #[derive(Debug)]
-pub(super) enum Report {
+pub(super) enum BatchSendOutcome {
     /// The batch was appended.
     Appended {
         /// The number of records in the batch.
@@ -53,16 +53,16 @@ pub(super) enum Report {
     },
 }
 
-type Waiting = (Closed, OwnedSemaphorePermit);
+type QueuedBatch = (ReadyBatch, OwnedSemaphorePermit);
 
 /// The send queues of all partitions. Dropping this aborts their tasks.
-pub(super) struct Lanes {
-    sending: Sending,
+pub(super) struct PartitionSendQueues {
+    sending: SendOptions,
     leaders: BTreeMap<PartitionId, String>,
     /// The channels are unbounded, but the `room` semaphore limits their total size.
-    queues: BTreeMap<PartitionId, mpsc::UnboundedSender<Waiting>>,
+    queues: BTreeMap<PartitionId, mpsc::UnboundedSender<QueuedBatch>>,
     room: Arc<Semaphore>,
-    reports: (mpsc::UnboundedSender<Report>, mpsc::UnboundedReceiver<Report>),
+    reports: (mpsc::UnboundedSender<BatchSendOutcome>, mpsc::UnboundedReceiver<BatchSendOutcome>),
     tasks: JoinSet<()>,
 }
 
@@ -76,9 +76,9 @@ pub(super) fn leaders(topic: &TopicView, brokers: &[BrokerView]) -> BTreeMap<Par
         .collect()
 }
 
-impl Lanes {
+impl PartitionSendQueues {
     /// Creates an empty set of queues. A partition's queue is created with its first batch.
-    pub(super) fn new(sending: Sending, leaders: BTreeMap<PartitionId, String>) -> Self {
+    pub(super) fn new(sending: SendOptions, leaders: BTreeMap<PartitionId, String>) -> Self {
         Self {
             sending,
             leaders,
@@ -92,14 +92,14 @@ impl Lanes {
     }
 
     /// Queues a batch for sending. Waits while too many bytes are unacknowledged.
-    pub(super) async fn submit(&mut self, closed: Closed) {
+    pub(super) async fn submit(&mut self, closed: ReadyBatch) {
         let bytes = u32::try_from(closed.records.len_bytes()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(bytes.min(UNDER_WAY_BYTES_MAX)).await;
         let room = room.expect("the semaphore is never closed");
         let partition = closed.partition;
         let lane = self.queues.entry(partition).or_insert_with(|| {
             let (batches, waiting) = mpsc::unbounded_channel();
-            let lane = Lane {
+            let lane = PartitionSender {
                 partition,
                 sending: self.sending.clone(),
                 leader: self.leaders.remove(&partition),
@@ -112,51 +112,51 @@ impl Lanes {
         lane.send((closed, room)).expect("a send task runs until its queue is closed");
     }
 
-    /// Closes the queues. [`Lanes::report`] returns `None` once the queued batches have been reported.
+    /// Closes the queues. [`PartitionSendQueues::report`] returns `None` once the queued batches have been reported.
     pub(super) fn close(&mut self) {
         self.queues.clear();
         let (closed, _) = mpsc::unbounded_channel();
         self.reports.0 = closed;
     }
 
-    /// Returns the next report from any partition, or `None` after [`Lanes::close`] and the last report.
-    pub(super) async fn report(&mut self) -> Option<Report> {
+    /// Returns the next report from any partition, or `None` after [`PartitionSendQueues::close`] and the last report.
+    pub(super) async fn report(&mut self) -> Option<BatchSendOutcome> {
         self.reports.1.recv().await
     }
 }
 
-struct Lane {
+struct PartitionSender {
     partition: PartitionId,
-    sending: Sending,
+    sending: SendOptions,
     /// The address of the broker to try first.
     leader: Option<String>,
-    reports: mpsc::UnboundedSender<Report>,
+    reports: mpsc::UnboundedSender<BatchSendOutcome>,
     /// The sequence number of the next record, which an idempotent producer tracks per partition.
     sequence: i32,
 }
 
-impl Lane {
-    async fn run(mut self, mut waiting: mpsc::UnboundedReceiver<Waiting>) {
+impl PartitionSender {
+    async fn run(mut self, mut waiting: mpsc::UnboundedReceiver<QueuedBatch>) {
         let mut has_failed = false;
         while let Some((closed, _room)) = waiting.recv().await {
             let (records, bytes) = (u64::from(closed.records.record_count()), closed.bytes);
             let report = if has_failed {
-                Report::Unsent { records }
+                BatchSendOutcome::Unsent { records }
             } else {
                 match self.send(closed).await {
-                    Ok(()) => Report::Appended { records, bytes },
-                    Err(failure) => Report::Failed(failure),
+                    Ok(()) => BatchSendOutcome::Appended { records, bytes },
+                    Err(failure) => BatchSendOutcome::Failed(failure),
                 }
             };
-            has_failed |= matches!(report, Report::Failed(_));
+            has_failed |= matches!(report, BatchSendOutcome::Failed(_));
             if self.reports.send(report).is_err() {
                 return;
             }
         }
     }
 
-    async fn send(&mut self, closed: Closed) -> Result<(), Failure> {
-        let Closed { records, lines, .. } = closed;
+    async fn send(&mut self, closed: ReadyBatch) -> Result<(), Failure> {
+        let ReadyBatch { records, lines, .. } = closed;
         let count = records.record_count();
         let records = match self.sending.producer {
             Some((id, epoch)) => records.producer(id, epoch, self.sequence),

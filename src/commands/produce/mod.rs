@@ -22,15 +22,15 @@ use crate::cli::acks::AcksArg;
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::position::{self, Choice};
+use crate::cli::position::{self, PartitionChoice};
 use crate::cli::stop::interrupt;
 use crate::cli::{clock, escapes, record};
 use clap::{Args, ValueEnum};
 use client::Client;
-use gather::{Gather, Limits};
+use gather::{BatchAccumulator, Limits};
 use header::Header;
-use keying::{Input, Keying, Nulls};
-use lane::{Lanes, Sending};
+use keying::{Input, KeySource, NullRules};
+use lane::{PartitionSendQueues, SendOptions};
 use lines::Lines;
 use protocol::TopicName;
 use protocol::batch::Compression;
@@ -81,7 +81,7 @@ pub(crate) struct ProduceArgs {
     /// Send all records to this partition; -1 is the same as omitting the flag
     #[arg(long, short, value_name = "P")]
     #[arg(value_parser = position::partition_or_any, allow_negative_numbers = true)]
-    partition: Option<Choice>,
+    partition: Option<PartitionChoice>,
     /// Compress batches: none, gzip, snappy, lz4, zstd
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none")]
     compression: Compression,
@@ -92,7 +92,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long)]
     retry_unknown: bool,
     #[command(flatten)]
-    batching: Batching,
+    batching: BatchingArgs,
 }
 
 /// The flags that select the source of record keys.
@@ -140,7 +140,7 @@ fn separator(text: &str) -> Result<String, String> {
 
 /// The flags that control when a batch is sent.
 #[derive(Debug, Args)]
-struct Batching {
+struct BatchingArgs {
     /// Send a batch when it has this many records
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -165,7 +165,7 @@ pub(crate) async fn run(
     let brokers = client.discover().await?;
     let topic = topic::found(client, &args.topic).await?;
     let count = u32::try_from(topic.partitions.len()).expect("a topic has at most 1000 partitions");
-    let fixed = args.partition.and_then(Choice::one);
+    let fixed = args.partition.and_then(PartitionChoice::one);
     if let Some(partition) = fixed.filter(|&partition| partition >= count) {
         let message = format!("topic {} has no partition {partition}: it has {count}", topic.name);
         return Err(Failure::new(Exit::NotFound, message));
@@ -180,7 +180,7 @@ pub(crate) async fn run(
         AcksArg::Quorum => Some(client.new_producer().await?),
         AcksArg::Leader | AcksArg::None => None,
     };
-    let sending = Sending {
+    let sending = SendOptions {
         producer,
         client: client.clone(),
         topic: args.topic,
@@ -188,12 +188,12 @@ pub(crate) async fn run(
         acks: args.acks.acks(),
         retry_unknown: args.retry_unknown,
     };
-    let producing = Producing {
+    let producing = ProduceRunState {
         tally: Tally::new(lines.bytes(), output),
         lines,
         input,
-        gather: Gather::new(count, fixed, start, limits, args.headers),
-        lanes: Lanes::new(sending, lane::leaders(&topic, &brokers)),
+        gather: BatchAccumulator::new(count, fixed, start, limits, args.headers),
+        lanes: PartitionSendQueues::new(sending, lane::leaders(&topic, &brokers)),
     };
     let (tally, result) = producing.run().await;
     tally.tell(output)?;
@@ -203,15 +203,17 @@ pub(crate) async fn run(
 /// Combines `--input` with the key and null flags, which apply only to text input.
 fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, Failure> {
     let keying = match (keying.key, keying.key_separator, keying.key_field) {
-        (Some(key), ..) => Keying::Fixed(key.into_bytes()),
-        (_, Some(separator), _) => Keying::Before(separator.into_bytes()),
-        (.., Some(field)) => Keying::Field(field),
-        (None, None, None) => Keying::Without,
+        (Some(key), ..) => KeySource::Fixed(key.into_bytes()),
+        (_, Some(separator), _) => KeySource::Before(separator.into_bytes()),
+        (.., Some(field)) => KeySource::Field(field),
+        (None, None, None) => KeySource::Without,
     };
-    let nulls = Nulls { empty_value: nulls.tombstone, marker: nulls.null_marker };
+    let nulls = NullRules { empty_value: nulls.tombstone, marker: nulls.null_marker };
     match input {
         InputArg::Text => Ok(Input::Text(keying, nulls)),
-        InputArg::Json if keying == Keying::Without && nulls == Nulls::default() => Ok(Input::Json),
+        InputArg::Json if keying == KeySource::Without && nulls == NullRules::default() => {
+            Ok(Input::Json)
+        }
         InputArg::Json => {
             let message = "with --input json each line has its own key and value";
             Err(Failure::new(Exit::Usage, message)
@@ -221,16 +223,16 @@ fn input(input: InputArg, keying: KeyingArgs, nulls: NullArgs) -> Result<Input, 
 }
 
 /// The state of one `ottla produce` run.
-struct Producing {
+struct ProduceRunState {
     lines: Lines,
     input: Input,
-    gather: Gather,
-    lanes: Lanes,
+    gather: BatchAccumulator,
+    lanes: PartitionSendQueues,
     tally: Tally,
 }
 
 /// The reason why reading stopped.
-enum Stop {
+enum InputStopReason {
     End,
     Interrupted,
     /// A line or the input itself could not be read. All earlier lines are still sent.
@@ -239,11 +241,11 @@ enum Stop {
     Failed(Failure),
 }
 
-impl Producing {
+impl ProduceRunState {
     /// Reads until the input ends or a failure occurs, then waits for the batches in flight.
     async fn run(mut self) -> (Tally, Result<Exit, Failure>) {
         let mut stop = self.read().await;
-        if matches!(stop, Stop::Failed(_)) {
+        if matches!(stop, InputStopReason::Failed(_)) {
             self.tally.unsent(self.gather.open_records());
         } else {
             // Send the lines that were read before Ctrl-C too, because they have been consumed from their source.
@@ -266,30 +268,30 @@ impl Producing {
                 },
                 // Ctrl-C after reading has stopped abandons the batches in flight.
                 () = &mut interrupted => {
-                    stop = Stop::Interrupted;
+                    stop = InputStopReason::Interrupted;
                     break;
                 }
             }
         }
         let result = match stop {
-            Stop::End => Ok(Exit::Done),
-            Stop::Interrupted => Err(Failure::interrupted()),
-            Stop::Unreadable(failure) | Stop::Failed(failure) => Err(failure),
+            InputStopReason::End => Ok(Exit::Done),
+            InputStopReason::Interrupted => Err(Failure::interrupted()),
+            InputStopReason::Unreadable(failure) | InputStopReason::Failed(failure) => Err(failure),
         };
         (self.tally, result)
     }
 
-    async fn read(&mut self) -> Stop {
+    async fn read(&mut self) -> InputStopReason {
         let interrupted = interrupt();
         tokio::pin!(interrupted);
         loop {
             let due = self.gather.due();
             tokio::select! {
                 biased;
-                () = &mut interrupted => return Stop::Interrupted,
+                () = &mut interrupted => return InputStopReason::Interrupted,
                 Some(report) = self.lanes.report() => {
                     if let Err(failure) = self.tally.take(report) {
-                        return Stop::Failed(failure);
+                        return InputStopReason::Failed(failure);
                     }
                 }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
@@ -300,10 +302,10 @@ impl Producing {
                 more = self.lines.fill() => match more {
                     Ok(more) => match self.take(more).await {
                         Ok(()) if more => {}
-                        Ok(()) => return Stop::End,
-                        Err(failure) => return Stop::Unreadable(failure),
+                        Ok(()) => return InputStopReason::End,
+                        Err(failure) => return InputStopReason::Unreadable(failure),
                     },
-                    Err(failure) => return Stop::Unreadable(failure),
+                    Err(failure) => return InputStopReason::Unreadable(failure),
                 },
             }
         }
@@ -333,7 +335,7 @@ impl Producing {
             else {
                 continue;
             };
-            let closed = self.gather.push(&gather::Line { number, now, opened, record });
+            let closed = self.gather.push(&gather::ParsedInputLine { number, now, opened, record });
             for closed in closed {
                 self.lanes.submit(closed).await;
             }
@@ -343,7 +345,7 @@ impl Producing {
     }
 }
 
-impl Stop {
+impl InputStopReason {
     /// Adds a failure to the stop reason. Partitions can fail independently, and every failure is reported.
     fn and_failed(self, failure: Failure) -> Self {
         match self {

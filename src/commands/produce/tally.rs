@@ -1,6 +1,6 @@
 //! The progress display and final summary of `ottla produce`.
 
-use super::lane::Report;
+use super::lane::BatchSendOutcome;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::{Count, Size, rate, whole_rate};
@@ -54,11 +54,11 @@ impl Tally {
     }
 
     /// Counts the outcome of a batch, or returns its failure.
-    pub(super) fn take(&mut self, report: Report) -> Result<(), Failure> {
+    pub(super) fn take(&mut self, report: BatchSendOutcome) -> Result<(), Failure> {
         match report {
-            Report::Appended { records, bytes } => self.appended(records, bytes),
-            Report::Unsent { records } => self.unsent(records),
-            Report::Failed(failure) => return Err(failure),
+            BatchSendOutcome::Appended { records, bytes } => self.appended(records, bytes),
+            BatchSendOutcome::Unsent { records } => self.unsent(records),
+            BatchSendOutcome::Failed(failure) => return Err(failure),
         }
         Ok(())
     }

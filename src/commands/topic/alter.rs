@@ -6,7 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::size::counted;
 use crate::cli::table::Table;
-use crate::commands::moves::{DryRun, Sure, await_moves, confirm_fewer, show_plan};
+use crate::commands::moves::{DryRun, YesFlag, await_moves, confirm_fewer, show_plan};
 use client::{Client, MovePlan};
 use protocol::TopicName;
 use protocol::api::TopicView;
@@ -40,7 +40,7 @@ pub(crate) struct AlterArgs {
     #[command(flatten)]
     plan: DryRun,
     #[command(flatten)]
-    sure: Sure,
+    sure: YesFlag,
 }
 
 /// Changes the replication factor if requested, then applies all setting changes together and prints them.

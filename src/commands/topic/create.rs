@@ -32,7 +32,7 @@ pub(crate) struct CreateArgs {
 }
 
 #[derive(Serialize)]
-struct Outcome {
+struct CreateTopicOutcome {
     created: bool,
     topic: TopicSummary,
     /// The differences between an existing topic and the request.
@@ -56,7 +56,7 @@ pub(super) async fn run(
         .await
         .map_err(Failure::from)
     {
-        Ok((true, topic)) => Outcome { created: true, topic, differences: Vec::new() },
+        Ok((true, topic)) => CreateTopicOutcome { created: true, topic, differences: Vec::new() },
         Ok((false, _)) if !if_not_exists => {
             return Err(exists(format!("topic {name} already exists")));
         }
@@ -72,7 +72,7 @@ pub(super) async fn run(
             "topic {name} differs from the request and was not changed: {differences}"
         ));
     }
-    output.done(&created, |Outcome { created, topic, .. }| {
+    output.done(&created, |CreateTopicOutcome { created, topic, .. }| {
         let done = if *created { "created" } else { "already exists:" };
         let TopicSummary { name, partitions, replication_factor, .. } = topic;
         format!("{done} topic {name}: partitions {partitions}, replicas {replication_factor}")
@@ -89,7 +89,7 @@ fn exists(message: String) -> Failure {
 }
 
 /// Compares an existing topic with the requested one.
-fn there(topic: &TopicView, said: &NewTopic) -> Outcome {
+fn there(topic: &TopicView, said: &NewTopic) -> CreateTopicOutcome {
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     let numbers = [
         ("partitions", partitions, said.partitions),
@@ -111,7 +111,7 @@ fn there(topic: &TopicView, said: &NewTopic) -> Outcome {
         partitions,
         replication_factor: topic.replication_factor,
     };
-    Outcome { created: false, topic, differences }
+    CreateTopicOutcome { created: false, topic, differences }
 }
 
 #[cfg(test)]

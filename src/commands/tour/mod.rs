@@ -10,13 +10,13 @@
 
 mod book;
 
-use super::demo::{self, Nodes, NodesWanted, Plan};
+use super::demo::{self, Plan, TemporaryCluster, TemporaryClusterOptions};
 use crate::cli::exit::Exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::program;
 use crate::cli::size::Count;
-use crate::cli::stop::Stop;
+use crate::cli::stop::ShutdownSignals;
 use book::Word;
 use client::consumer::{Place, Record};
 use client::producer::{Delivery, NewRecord};
@@ -38,19 +38,19 @@ const PARTITIONS: u32 = 6;
 
 /// The result of a tour. Only a successful tour has one.
 #[derive(Debug, Serialize)]
-struct Held {
+struct TourReport {
     holds: bool,
     records: usize,
     keys: usize,
     partitions: u32,
-    killed: Killed,
+    killed: KilledNode,
     /// The time from the kill until all records were acknowledged, including the second half of the book.
     seconds_from_kill_to_end: f64,
 }
 
 /// The node that was killed half-way.
 #[derive(Debug, Serialize)]
-struct Killed {
+struct KilledNode {
     node: u64,
     pid: Option<u32>,
     /// The partitions that it led.
@@ -59,25 +59,29 @@ struct Killed {
 
 /// Runs the tour and cleans up afterwards.
 pub(crate) async fn run(output: &mut Output) -> Result<Exit, Failure> {
-    let mut stop = Stop::listen()?;
+    let mut stop = ShutdownSignals::listen()?;
     output.note(
         "This tour starts three local nodes, writes a book to them, and kills one node half-way.\n\
          It leaves no processes or data behind.\n",
     );
     output.note("1. Start three nodes as separate processes");
-    let starting = Nodes::start(NodesWanted::open(None), STEP_PATIENCE);
+    let starting = TemporaryCluster::start(TemporaryClusterOptions::open(None), STEP_PATIENCE);
     let started = step("the nodes form a cluster", output, starting);
     let (nodes, client) = stop.unless(started).await?;
     let shown = stop.unless(Box::pin(show(&nodes, &client, output))).await;
     nodes.stop().await;
     let held = shown?;
-    output.result(&held, Held::shown)?;
+    output.result(&held, TourReport::shown)?;
     output.flush()?;
     output.note(what_next());
     Ok(Exit::Done)
 }
 
-async fn show(nodes: &Nodes, client: &Client, output: &Output) -> Result<Held, Failure> {
+async fn show(
+    nodes: &TemporaryCluster,
+    client: &Client,
+    output: &Output,
+) -> Result<TourReport, Failure> {
     for (id, http, pid) in nodes.running() {
         output.note(format!("     node {id}: http://{http}, process {pid}"));
     }
@@ -101,7 +105,7 @@ async fn show(nodes: &Nodes, client: &Client, output: &Output) -> Result<Held, F
     let read = step("everything is read", output, read(left, client, &topic)).await?;
     book::compare(&words, &read)
         .map_err(|why| Failure::new(Exit::Failed, format!("verification failed: {why}")))?;
-    Ok(Held {
+    Ok(TourReport {
         holds: true,
         records: read.len(),
         keys: book::chapter_count(),
@@ -157,11 +161,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Returns that node and the seconds from the kill until all records were acknowledged.
 async fn write(
     words: &[Word],
-    nodes: &Nodes,
+    nodes: &TemporaryCluster,
     client: &Client,
     topic: &TopicName,
     output: &Output,
-) -> Result<(Killed, f64), Failure> {
+) -> Result<(KilledNode, f64), Failure> {
     let producer = Producer::builder(nodes.addresses()).delivery_timeout(STEP_PATIENCE).build()?;
     let (first, second) = words.split_at(words.len() / 2);
     let (under_way, rest) = second.split_at(second.len() / 2);
@@ -210,7 +214,11 @@ async fn acknowledged(deliveries: Vec<Delivery>) -> Result<(), Failure> {
 }
 
 /// Returns the node that leads the most partitions.
-async fn busiest(nodes: &Nodes, client: &Client, topic: &TopicName) -> Result<Killed, Failure> {
+async fn busiest(
+    nodes: &TemporaryCluster,
+    client: &Client,
+    topic: &TopicName,
+) -> Result<KilledNode, Failure> {
     loop {
         let mut led: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
         for partition in client.describe(topic).await?.partitions {
@@ -220,7 +228,7 @@ async fn busiest(nodes: &Nodes, client: &Client, topic: &TopicName) -> Result<Ki
         }
         if let Some((node, led)) = led.into_iter().max_by_key(|(_, led)| led.len()) {
             let pid = nodes.running().find(|(id, _, _)| *id == node).map(|(_, _, pid)| pid);
-            return Ok(Killed { node, pid, led });
+            return Ok(KilledNode { node, pid, led });
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -246,7 +254,7 @@ async fn read(
     Ok(records)
 }
 
-impl Held {
+impl TourReport {
     fn shown(&self) -> String {
         format!(
             "Verified: {} records written, the same {} read back. No record was lost or duplicated, and \

@@ -1,10 +1,10 @@
 //! One cycle of the commit thread.
 
-use super::op::{Completion, Op, Step, Work};
-use super::pending_writes::{Need, PendingWrites};
-use crate::backing::{Backing, about};
+use super::op::{AppendStep, Completion, Op, OpKind};
+use super::pending_writes::{PendingWrites, SyncUrgency};
+use crate::backing::{SharedLogResources, about};
 use crate::engine::SegmentId;
-use crate::log::{Core, Cut, Sealed};
+use crate::log::{LogCore, SealedSegmentMeta, TruncationEffect};
 use crate::{Fault, FlushPolicy, GroupId, Index};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
@@ -16,25 +16,25 @@ const CACHED_MAX: usize = 1 << 16;
 
 /// The state that the commit thread keeps between cycles.
 pub(super) struct Committer {
-    backing: Arc<Backing>,
+    backing: Arc<SharedLogResources>,
     stages: HashMap<GroupId, PendingWrites>,
     /// The eviction queue of written entries in the tail caches, oldest first. Each item is a log and the end index of
     /// a range.
-    cached: VecDeque<(Weak<Core>, Index)>,
+    cached: VecDeque<(Weak<LogCore>, Index)>,
     /// The purges of this cycle whose purge point is not durable yet, each with the segments to remove.
-    purges: Vec<(Arc<Core>, Vec<Index>)>,
+    purges: Vec<(Arc<LogCore>, Vec<Index>)>,
 }
 
 /// An operation that has been executed and now waits only for the cycle's shared steps, such as the barrier.
-struct Worked {
-    log: Arc<Core>,
+struct ExecutedOp {
+    log: Arc<LogCore>,
     bytes: usize,
     done: Completion,
-    effect: Effect,
+    effect: PendingOpEffect,
 }
 
 /// The action that remains for an executed operation.
-enum Effect {
+enum PendingOpEffect {
     /// The operation only needs to be completed.
     None,
     /// Completing the operation marks the entries below this index as flushed.
@@ -46,7 +46,7 @@ enum Effect {
 }
 
 impl Committer {
-    pub(super) fn new(backing: Arc<Backing>) -> Self {
+    pub(super) fn new(backing: Arc<SharedLogResources>) -> Self {
         Self { backing, stages: HashMap::new(), cached: VecDeque::new(), purges: Vec::new() }
     }
 
@@ -61,7 +61,7 @@ impl Committer {
             self.backing.totals.cycle();
         }
         let touched: HashSet<GroupId> = ops.iter().map(|op| op.log.group()).collect();
-        let worked: Vec<Worked> = ops.into_iter().map(|op| self.work(op, now)).collect();
+        let worked: Vec<ExecutedOp> = ops.into_iter().map(|op| self.work(op, now)).collect();
         self.finish_purges();
         for group in &touched {
             self.settle(*group);
@@ -73,7 +73,7 @@ impl Committer {
             self.complete(worked);
         }
         for stage in self.stages.values_mut() {
-            stage.need = Need::Never;
+            stage.need = SyncUrgency::Never;
         }
         self.stages.retain(|_, stage| !stage.dirty.is_empty());
         self.evict();
@@ -97,41 +97,41 @@ impl Committer {
         }
     }
 
-    fn work(&mut self, op: Op, now: Instant) -> Worked {
+    fn work(&mut self, op: Op, now: Instant) -> ExecutedOp {
         let Op { log, work, bytes, done } = op;
-        let mut worked = Worked { log, bytes, done, effect: Effect::None };
+        let mut worked = ExecutedOp { log, bytes, done, effect: PendingOpEffect::None };
         // An operation that follows a purge must not reach the disk before the purge does, or the log would have a gap.
         if self.purges.iter().any(|(log, _)| log.group() == worked.log.group()) {
             self.finish_purges();
         }
         // A failed log rejects every operation except removal, which frees its disk space.
-        if worked.log.failure().is_some() && !matches!(work, Work::Remove) {
+        if worked.log.failure().is_some() && !matches!(work, OpKind::Remove) {
             return worked;
         }
         let log = Arc::clone(&worked.log);
         let broken = match work {
-            Work::Append { steps, policy, next, records } => {
-                worked.effect = Effect::Flushes(next);
+            OpKind::Append { steps, policy, next, records } => {
+                worked.effect = PendingOpEffect::Flushes(next);
                 self.append(&log, steps, (policy, records), now)
             }
-            Work::Vote(vote) => {
-                worked.effect = Effect::Vote(vote);
-                self.stage(&log).need = Need::Now;
+            OpKind::Vote(vote) => {
+                worked.effect = PendingOpEffect::Vote(vote);
+                self.stage(&log).need = SyncUrgency::Now;
                 Ok(())
             }
-            Work::Sync => {
-                self.stage(&log).need = Need::Now;
+            OpKind::Sync => {
+                self.stage(&log).need = SyncUrgency::Now;
                 Ok(())
             }
-            Work::Seal(sealed) => self.roll(&log, Some(sealed)),
-            Work::Cut { next, cut } => self.cut(&log, next, cut),
-            Work::Purge { marker, remove } => {
+            OpKind::Seal(sealed) => self.roll(&log, Some(sealed)),
+            OpKind::Cut { next, cut } => self.cut(&log, next, cut),
+            OpKind::Purge { marker, remove } => {
                 let noted = log.note_purged(&marker);
                 noted.map(|()| self.purges.push((Arc::clone(&log), remove)))
             }
-            Work::Remove => {
+            OpKind::Remove => {
                 self.stages.remove(&log.group());
-                worked.effect = Effect::Removed(self.remove(&log));
+                worked.effect = PendingOpEffect::Removed(self.remove(&log));
                 Ok(())
             }
         };
@@ -143,19 +143,19 @@ impl Committer {
 
     fn append(
         &mut self,
-        log: &Arc<Core>,
-        steps: Vec<Step>,
+        log: &Arc<LogCore>,
+        steps: Vec<AppendStep>,
         (policy, records): (FlushPolicy, u64),
         now: Instant,
     ) -> io::Result<()> {
         for step in steps {
             match step {
-                Step::Create { segment, base_offset, seals } => {
+                AppendStep::Create { segment, base_offset, seals } => {
                     self.roll(log, seals)?;
                     self.backing.engine.create(segment, base_offset)?;
                     log.note_created(segment.first, base_offset)?;
                 }
-                Step::Write { segment, frames } => {
+                AppendStep::Write { segment, frames } => {
                     let bytes =
                         frames.iter().map(|frame| u64::from(frame.header.payload_len)).sum();
                     let count = u64::try_from(frames.len()).unwrap_or(u64::MAX);
@@ -172,7 +172,7 @@ impl Committer {
 
     /// Syncs the log's dirty segments and then seals the active one, so that any segment with a successor is known to
     /// be complete.
-    fn roll(&mut self, log: &Arc<Core>, seals: Option<Sealed>) -> io::Result<()> {
+    fn roll(&mut self, log: &Arc<LogCore>, seals: Option<SealedSegmentMeta>) -> io::Result<()> {
         let engine = Arc::clone(&self.backing.engine);
         let stage = self.stage(log);
         stage.settle(engine.as_ref())?;
@@ -189,7 +189,7 @@ impl Committer {
         Ok(())
     }
 
-    fn cut(&mut self, log: &Arc<Core>, next: Index, cut: Cut) -> io::Result<()> {
+    fn cut(&mut self, log: &Arc<LogCore>, next: Index, cut: TruncationEffect) -> io::Result<()> {
         let engine = Arc::clone(&self.backing.engine);
         let stage = self.stage(log);
         stage.settle(engine.as_ref())?;
@@ -214,7 +214,7 @@ impl Committer {
         Ok(())
     }
 
-    fn purge(&mut self, log: &Arc<Core>, remove: &[Index]) -> io::Result<()> {
+    fn purge(&mut self, log: &Arc<LogCore>, remove: &[Index]) -> io::Result<()> {
         let engine = Arc::clone(&self.backing.engine);
         let stage = self.stage(log);
         stage.settle(engine.as_ref())?;
@@ -228,7 +228,7 @@ impl Committer {
 
     /// Removes all data of a group. A marker row is written first, so that the next start finishes a removal that a
     /// crash interrupted.
-    fn remove(&self, log: &Arc<Core>) -> io::Result<()> {
+    fn remove(&self, log: &Arc<LogCore>) -> io::Result<()> {
         let group = log.group();
         log.end();
         crate::log::remove_group(self.backing.engine.as_ref(), &self.backing.state, group)
@@ -246,10 +246,11 @@ impl Committer {
 
     /// Completes the operations that need no barrier, and returns the rest. If any operation of a log needs the
     /// barrier, all of that log's operations wait, so that they complete in order.
-    fn complete_unforced(&self, worked: Vec<Worked>) -> Vec<Worked> {
+    fn complete_unforced(&self, worked: Vec<ExecutedOp>) -> Vec<ExecutedOp> {
         let mut rest = Vec::new();
         for worked in worked {
-            let waits = self.stages.get(&worked.log.group()).is_some_and(|s| s.need == Need::Now);
+            let waits =
+                self.stages.get(&worked.log.group()).is_some_and(|s| s.need == SyncUrgency::Now);
             if waits {
                 rest.push(worked);
             } else {
@@ -262,7 +263,7 @@ impl Committer {
     /// Runs a single barrier for all logs that need one now.
     fn barrier(&mut self, now: Instant) {
         let needs = |stage: &PendingWrites| {
-            stage.need == Need::Now || stage.due().is_some_and(|due| due <= now)
+            stage.need == SyncUrgency::Now || stage.due().is_some_and(|due| due <= now)
         };
         let stages: Vec<&mut PendingWrites> =
             self.stages.values_mut().filter(|stage| needs(stage)).collect();
@@ -289,11 +290,11 @@ impl Committer {
     }
 
     /// Persists the votes of all logs that have not failed, with a single flush.
-    fn votes(&self, worked: &[Worked]) {
+    fn votes(&self, worked: &[ExecutedOp]) {
         let mut voted = Vec::new();
         let began = Instant::now();
-        for Worked { log, effect, .. } in worked {
-            let Effect::Vote(vote) = effect else { continue };
+        for ExecutedOp { log, effect, .. } in worked {
+            let PendingOpEffect::Vote(vote) = effect else { continue };
             if log.failure().is_some() {
                 continue;
             }
@@ -312,16 +313,16 @@ impl Committer {
         self.backing.totals.voted(count, began.elapsed());
     }
 
-    fn complete(&self, worked: Worked) {
-        let Worked { log, bytes, done, effect } = worked;
+    fn complete(&self, worked: ExecutedOp) {
+        let ExecutedOp { log, bytes, done, effect } = worked;
         let result = match (effect, log.failure()) {
-            (Effect::Removed(result), _) => result,
+            (PendingOpEffect::Removed(result), _) => result,
             (_, Some(_)) => log.check(),
-            (Effect::Flushes(next), None) => {
+            (PendingOpEffect::Flushes(next), None) => {
                 log.flushed(next);
                 Ok(())
             }
-            (Effect::None | Effect::Vote(_), None) => Ok(()),
+            (PendingOpEffect::None | PendingOpEffect::Vote(_), None) => Ok(()),
         };
         self.backing.queue.release(bytes);
         done.complete(result);
@@ -337,7 +338,7 @@ impl Committer {
         }
     }
 
-    fn log_failed(&mut self, log: &Arc<Core>, error: &io::Error) {
+    fn log_failed(&mut self, log: &Arc<LogCore>, error: &io::Error) {
         log.fail(error);
         if let Some(stage) = self.stages.get_mut(&log.group()) {
             stage.abandon();
@@ -345,14 +346,14 @@ impl Committer {
     }
 
     /// Fails the whole node, because it cannot persist votes or purge points without the state store.
-    fn state_failed<'a>(&self, error: &io::Error, logs: impl Iterator<Item = &'a Arc<Core>>) {
+    fn state_failed<'a>(&self, error: &io::Error, logs: impl Iterator<Item = &'a Arc<LogCore>>) {
         self.backing.fail(Fault::of(error), error.to_string());
         for log in logs {
             log.fail(&about(log.name(), error));
         }
     }
 
-    fn stage(&mut self, log: &Arc<Core>) -> &mut PendingWrites {
+    fn stage(&mut self, log: &Arc<LogCore>) -> &mut PendingWrites {
         self.stages.entry(log.group()).or_insert_with(|| PendingWrites::new(Arc::clone(log)))
     }
 }

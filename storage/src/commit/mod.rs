@@ -25,7 +25,7 @@ mod queue;
 mod stepped;
 mod thread;
 
-pub(crate) use op::{Completion, Op, Step, Work};
+pub(crate) use op::{AppendStep, Completion, Op, OpKind};
 pub(crate) use queue::Queue;
-pub(crate) use stepped::Stepped;
+pub(crate) use stepped::ManualCommitDriver;
 pub(crate) use thread::CommitThread;

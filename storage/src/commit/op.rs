@@ -1,26 +1,26 @@
 //! The operations that the commit thread executes.
 
 use crate::engine::{Frame, SegmentId};
-use crate::log::{Core, Cut, Sealed};
+use crate::log::{LogCore, SealedSegmentMeta, TruncationEffect};
 use crate::{Done, FlushPolicy, Index, Marker, Offset};
 use std::io;
 use std::sync::Arc;
 
 /// One operation on one log.
 pub(crate) struct Op {
-    pub(crate) log: Arc<Core>,
-    pub(crate) work: Work,
+    pub(crate) log: Arc<LogCore>,
+    pub(crate) work: OpKind,
     /// Payload bytes, reserved in the queue until the operation is done.
     pub(crate) bytes: usize,
     pub(crate) done: Completion,
 }
 
 /// The kind of an operation, with its arguments.
-pub(crate) enum Work {
+pub(crate) enum OpKind {
     /// Writes entries. An append without entries is queued only for its completion.
     Append {
         /// The steps to execute, in order.
-        steps: Vec<Step>,
+        steps: Vec<AppendStep>,
         /// The policy that determines when the entries count as flushed.
         policy: FlushPolicy,
         /// The index after the last entry.
@@ -35,7 +35,7 @@ pub(crate) enum Work {
         /// The index after the last retained entry.
         next: Index,
         /// The resulting changes to the segments.
-        cut: Cut,
+        cut: TruncationEffect,
     },
     /// Removes a prefix of the log.
     Purge {
@@ -45,7 +45,7 @@ pub(crate) enum Work {
         remove: Vec<Index>,
     },
     /// Seals the active segment.
-    Seal(Sealed),
+    Seal(SealedSegmentMeta),
     /// Makes all earlier writes durable, regardless of the flush policy.
     Sync,
     /// Removes the log.
@@ -53,7 +53,7 @@ pub(crate) enum Work {
 }
 
 /// A step of an append.
-pub(crate) enum Step {
+pub(crate) enum AppendStep {
     /// Creates a new segment once the previous one is durable.
     Create {
         /// The segment to create.
@@ -61,7 +61,7 @@ pub(crate) enum Step {
         /// The offset of its first record.
         base_offset: Offset,
         /// The previous segment, if this step seals it.
-        seals: Option<Sealed>,
+        seals: Option<SealedSegmentMeta>,
     },
     /// Writes frames to a segment.
     Write {

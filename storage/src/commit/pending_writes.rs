@@ -2,7 +2,7 @@
 
 use crate::FlushPolicy;
 use crate::engine::{Engine, Frame, SegmentId};
-use crate::log::Core;
+use crate::log::LogCore;
 use crate::{GroupId, Index, planted};
 use std::collections::BTreeSet;
 use std::io;
@@ -11,7 +11,7 @@ use std::time::Instant;
 
 /// How soon a log's writes have to be made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(super) enum SyncUrgency {
     /// At the next segment roll or clean shutdown.
     Never,
     /// When the log's flush interval expires.
@@ -22,7 +22,7 @@ pub(super) enum Need {
 
 /// The writes of one log that are not yet written or not yet durable.
 pub(super) struct PendingWrites {
-    pub(super) log: Arc<Core>,
+    pub(super) log: Arc<LogCore>,
     /// The frames of this cycle that are not written yet. They all belong to one segment.
     gathered: Option<(SegmentId, Vec<Frame>)>,
     /// Segments with writes that no barrier covers.
@@ -34,11 +34,11 @@ pub(super) struct PendingWrites {
     /// The deadline of the next barrier under an interval flush policy.
     due: Option<Instant>,
     /// The most urgent durability requirement among this cycle's operations.
-    pub(super) need: Need,
+    pub(super) need: SyncUrgency,
 }
 
 impl PendingWrites {
-    pub(super) fn new(log: Arc<Core>) -> Self {
+    pub(super) fn new(log: Arc<LogCore>) -> Self {
         let written = log.written();
         Self {
             log,
@@ -47,7 +47,7 @@ impl PendingWrites {
             written,
             records: 0,
             due: None,
-            need: Need::Never,
+            need: SyncUrgency::Never,
         }
     }
 
@@ -90,11 +90,11 @@ impl PendingWrites {
         let is_early = planted!(AckBeforeFsync) && records > 0;
         let policy = if is_early { FlushPolicy::Os } else { policy };
         let need = match policy {
-            FlushPolicy::Always => Need::Now,
-            FlushPolicy::Os => Need::Never,
+            FlushPolicy::Always => SyncUrgency::Now,
+            FlushPolicy::Os => SyncUrgency::Never,
             FlushPolicy::Interval { every, messages } => {
                 self.due.get_or_insert(now + every);
-                if self.records >= messages { Need::Now } else { Need::Later }
+                if self.records >= messages { SyncUrgency::Now } else { SyncUrgency::Later }
             }
         };
         self.need = self.need.max(need);

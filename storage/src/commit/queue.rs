@@ -21,18 +21,18 @@ const CYCLE_OPS_MAX: usize = 8192;
 /// The commit queue. Closing it is permanent.
 #[derive(Default)]
 pub(crate) struct Queue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<CommitQueueState>,
     filled: Condvar,
     drained: Condvar,
     /// The callback that announces new work when no commit thread waits on the queue.
-    on_work: OnceLock<OnWork>,
+    on_work: OnceLock<WorkNotifier>,
 }
 
 /// A callback that notifies the driver of the commit cycles that there is work.
-type OnWork = Box<dyn Fn() + Send + Sync>;
+type WorkNotifier = Box<dyn Fn() + Send + Sync>;
 
 #[derive(Default)]
-struct Waiting {
+struct CommitQueueState {
     ops: VecDeque<Op>,
     /// Payload bytes accepted and not yet written, those of the running cycle included.
     bytes: usize,
@@ -40,7 +40,7 @@ struct Waiting {
 }
 
 /// The result of draining the queue.
-pub(super) enum Drained {
+pub(super) enum DrainResult {
     /// The operations for one cycle. Empty if the deadline passed first.
     Ops(Vec<Op>),
     /// The queue is closed and empty.
@@ -79,7 +79,7 @@ impl Queue {
     }
 
     /// Registers `tell` to be called for each operation that is pushed from now on.
-    pub(crate) fn on_work(&self, tell: OnWork) {
+    pub(crate) fn on_work(&self, tell: WorkNotifier) {
         assert!(self.on_work.set(tell).is_ok(), "only one caller runs the cycles");
     }
 
@@ -97,18 +97,18 @@ impl Queue {
     }
 
     /// Dequeues the operations for one cycle. If the queue is empty, waits for an operation until `deadline`.
-    pub(super) fn drain(&self, deadline: Option<Instant>) -> Drained {
+    pub(super) fn drain(&self, deadline: Option<Instant>) -> DrainResult {
         let mut waiting = self.lock();
         while waiting.ops.is_empty() && !waiting.closed {
             match deadline.map(|due| due.saturating_duration_since(Instant::now())) {
                 None => self.filled.wait(&mut waiting),
-                Some(left) if left.is_zero() => return Drained::Ops(Vec::new()),
+                Some(left) if left.is_zero() => return DrainResult::Ops(Vec::new()),
                 Some(left) => {
                     self.filled.wait_for(&mut waiting, left);
                 }
             }
         }
-        if waiting.ops.is_empty() { Drained::Closed } else { Drained::Ops(waiting.take()) }
+        if waiting.ops.is_empty() { DrainResult::Closed } else { DrainResult::Ops(waiting.take()) }
     }
 
     /// Dequeues the operations for one cycle without waiting. The result may be empty.
@@ -152,12 +152,12 @@ impl Queue {
         MemoryPart::new("write_queue", self.lock().bytes, WAITING_BYTES_MAX)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, CommitQueueState> {
         self.waiting.lock()
     }
 }
 
-impl Waiting {
+impl CommitQueueState {
     fn is_full_for(&self, bytes: usize) -> bool {
         self.bytes > 0 && self.bytes + bytes > WAITING_BYTES_MAX
     }

@@ -1,21 +1,21 @@
 //! Commit cycles driven by the caller, for simulations, which have a single thread and a virtual clock.
 
 use super::cycle::Committer;
-use crate::backing::Backing;
+use crate::backing::SharedLogResources;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 /// A replacement for the commit thread that runs cycles on demand.
-pub(crate) struct Stepped {
-    backing: Weak<Backing>,
+pub(crate) struct ManualCommitDriver {
+    backing: Weak<SharedLogResources>,
     /// The committer, or `None` once the store has closed or failed.
     committer: Mutex<Option<Committer>>,
     clock: fn() -> Instant,
 }
 
-impl Stepped {
-    pub(crate) fn new(backing: &Arc<Backing>, clock: fn() -> Instant) -> Self {
+impl ManualCommitDriver {
+    pub(crate) fn new(backing: &Arc<SharedLogResources>, clock: fn() -> Instant) -> Self {
         let committer = Mutex::new(Some(Committer::new(Arc::clone(backing))));
         Self { backing: Arc::downgrade(backing), committer, clock }
     }

@@ -2,9 +2,9 @@
 
 use super::cycle::Committer;
 use super::delay::CommitDelay;
-use super::queue::Drained;
+use super::queue::DrainResult;
 use crate::Fault;
-use crate::backing::Backing;
+use crate::backing::SharedLogResources;
 use parking_lot::Mutex;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,7 +18,7 @@ pub(crate) struct CommitThread {
 }
 
 impl CommitThread {
-    pub(crate) fn start(backing: Arc<Backing>) -> io::Result<Self> {
+    pub(crate) fn start(backing: Arc<SharedLogResources>) -> io::Result<Self> {
         let thread = Builder::new().name("commit".into()).spawn(move || guarded(&backing))?;
         Ok(Self { handle: Mutex::new(Some(thread)) })
     }
@@ -34,7 +34,7 @@ impl CommitThread {
     }
 }
 
-fn guarded(backing: &Arc<Backing>) {
+fn guarded(backing: &Arc<SharedLogResources>) {
     let outcome = catch_unwind(AssertUnwindSafe(|| run(backing)));
     if outcome.is_err() {
         backing.fail(Fault::Device, "the commit thread panicked".into());
@@ -46,10 +46,10 @@ fn guarded(backing: &Arc<Backing>) {
     clippy::disallowed_methods,
     reason = "operations must not wake the thread during the delay"
 )]
-fn run(backing: &Arc<Backing>) {
+fn run(backing: &Arc<SharedLogResources>) {
     let mut committer = Committer::new(Arc::clone(backing));
     let mut delay = CommitDelay::new(Instant::now());
-    while let Drained::Ops(ops) = backing.queue.drain(committer.due()) {
+    while let DrainResult::Ops(ops) = backing.queue.drain(committer.due()) {
         let began = Instant::now();
         let delay = delay.after(&ops, began);
         committer.run(ops, began);

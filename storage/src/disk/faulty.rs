@@ -24,8 +24,8 @@ mod names;
 use super::{Disk, DiskFile, FileSystemSize};
 use crate::planted;
 use file_state::{FileState, SECTOR_BYTES};
-use machine::{Machine, Power, Syncs};
-use names::{FileId, NameChange, Node};
+use machine::{Power, SimulatedMachine, SyncBehavior};
+use names::{DirEntryChange, DirEntryKind, FileId};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use std::io::{self, IoSlice};
@@ -51,13 +51,13 @@ const TOTAL_BYTES: u64 = 1 << 40;
 /// An in-memory disk with fault injection. Clones share the same disk.
 #[derive(Clone)]
 pub struct FaultyDisk {
-    machine: Arc<Mutex<Machine>>,
+    machine: Arc<Mutex<SimulatedMachine>>,
 }
 
 impl FaultyDisk {
     /// Creates an empty disk whose random choices derive from `seed`.
     pub fn new(seed: u64) -> Self {
-        Self::of(Machine::new(seed))
+        Self::of(SimulatedMachine::new(seed))
     }
 
     /// Simulates a power loss, in which a random part of the unsynced data survives. Returns the disk after the reboot.
@@ -116,7 +116,7 @@ impl FaultyDisk {
 
     /// Makes syncs succeed without effect until the next process starts, like a disk that ignores cache flushes.
     pub fn ignore_syncs(&self) {
-        self.lock().syncs = Syncs::Ignored;
+        self.lock().syncs = SyncBehavior::Ignored;
     }
 
     /// Adds `delay` to every file sync, to simulate an overloaded disk.
@@ -170,15 +170,15 @@ impl FaultyDisk {
         self.lock().counts
     }
 
-    fn of(machine: Machine) -> Self {
+    fn of(machine: SimulatedMachine) -> Self {
         Self { machine: Arc::new(Mutex::new(machine)) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Machine> {
+    fn lock(&self) -> MutexGuard<'_, SimulatedMachine> {
         self.machine.lock()
     }
 
-    fn on(&self) -> io::Result<MutexGuard<'_, Machine>> {
+    fn on(&self) -> io::Result<MutexGuard<'_, SimulatedMachine>> {
         let mut machine = self.lock();
         machine.count_call()?;
         Ok(machine)
@@ -200,7 +200,7 @@ impl Disk for FaultyDisk {
         let id = machine.next_id;
         machine.next_id += 1;
         machine.files.insert(id, FileState::default());
-        machine.change(NameChange::Add(path.to_owned(), Node::File(id)));
+        machine.change(DirEntryChange::Add(path.to_owned(), DirEntryKind::File(id)));
         Ok(self.handle(id, 0))
     }
 
@@ -219,7 +219,7 @@ impl Disk for FaultyDisk {
         if !machine.names.contains_key(from) {
             return Err(missing(io::ErrorKind::NotFound, from));
         }
-        machine.change(NameChange::Rename(from.to_owned(), to.to_owned()));
+        machine.change(DirEntryChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl Disk for FaultyDisk {
         let reserved =
             machine.files.get_mut(&id).map_or(0, |file| std::mem::take(&mut file.reserved));
         machine.space = machine.space.map(|space| space + reserved);
-        machine.change(NameChange::Remove(path.to_owned()));
+        machine.change(DirEntryChange::Remove(path.to_owned()));
         Ok(())
     }
 
@@ -239,7 +239,7 @@ impl Disk for FaultyDisk {
             path.ancestors().take_while(|dir| !machine.names.contains_key(*dir)).collect();
         missing.reverse();
         for dir in missing.into_iter().filter(|dir| dir.parent().is_some()) {
-            machine.change(NameChange::Add(dir.to_owned(), Node::Dir));
+            machine.change(DirEntryChange::Add(dir.to_owned(), DirEntryKind::Dir));
         }
         Ok(())
     }
@@ -248,7 +248,7 @@ impl Disk for FaultyDisk {
         if !self.list(path)?.is_empty() {
             return Err(missing(io::ErrorKind::DirectoryNotEmpty, path));
         }
-        self.on()?.change(NameChange::Remove(path.to_owned()));
+        self.on()?.change(DirEntryChange::Remove(path.to_owned()));
         Ok(())
     }
 
@@ -263,7 +263,7 @@ impl Disk for FaultyDisk {
         let mut machine = self.on()?;
         machine.check_dir(dir)?;
         machine.counts.dir += 1;
-        if machine.syncs == Syncs::Ignored {
+        if machine.syncs == SyncBehavior::Ignored {
             return Ok(());
         }
         machine.fail_this_sync()?;
@@ -276,7 +276,7 @@ impl Disk for FaultyDisk {
     fn sync_filesystem(&self, _dir: &Path) -> io::Result<()> {
         let mut machine = self.on()?;
         machine.counts.filesystem += 1;
-        if machine.syncs == Syncs::Ignored {
+        if machine.syncs == SyncBehavior::Ignored {
             return Ok(());
         }
         let failed = machine.fail_this_sync();
@@ -348,7 +348,7 @@ impl DiskFile for FaultyFile {
         let failed = {
             let mut machine = self.disk.on()?;
             machine.counts.data += 1;
-            if machine.syncs == Syncs::Ignored {
+            if machine.syncs == SyncBehavior::Ignored {
                 return Ok(());
             }
             machine.fail_this_sync()

@@ -50,7 +50,7 @@ struct Segments {
 }
 
 /// A frame decoded from its rows.
-struct Found {
+struct DecodedFrame {
     header: Header,
     payload: Bytes,
     durable: Option<Index>,
@@ -97,7 +97,7 @@ impl SledEngine {
             let why = format!("{}: entry {index} is not in the segment", place(segment));
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
-        let Some(former) = self.frame(group, index, Want::Payload)? else {
+        let Some(former) = self.frame(group, index, FrameReadMode::Payload)? else {
             return Err(damaged(format!("{}: entry {index} is missing", place(segment))));
         };
         let stored = stamped(frame);
@@ -142,7 +142,12 @@ impl SledEngine {
 
     /// Reads a frame, or returns `None` if its first row is missing. The rows are read individually, so the read is
     /// retried if a concurrent replacement made them inconsistent.
-    fn frame(&self, group: GroupId, index: Index, want: Want) -> io::Result<Option<Found>> {
+    fn frame(
+        &self,
+        group: GroupId,
+        index: Index,
+        want: FrameReadMode,
+    ) -> io::Result<Option<DecodedFrame>> {
         loop {
             let Some(row) = self.row(group, index, 0)? else { return Ok(None) };
             let error = match self.frame_of(group, index, &row, want) {
@@ -161,13 +166,13 @@ impl SledEngine {
         group: GroupId,
         index: Index,
         row: &sled::IVec,
-        want: Want,
-    ) -> io::Result<Found> {
+        want: FrameReadMode,
+    ) -> io::Result<DecodedFrame> {
         let at =
             |why: &str| damaged(format!("{}: {why}", place(SegmentId { group, first: index })));
         let (mut found, crc) = decode_head(index, row).ok_or_else(|| at("invalid frame header"))?;
         let len = usize::try_from(found.header.payload_len).map_err(io::Error::other)?;
-        if matches!(want, Want::Header) && found.header.kind == EntryKind::Data {
+        if matches!(want, FrameReadMode::Header) && found.header.kind == EntryKind::Data {
             // The first row always contains the whole record batch header.
             let header = row.get(HEAD_BYTES..).unwrap_or_default();
             let header = header.get(..len.min(BATCH_HEADER_BYTES)).unwrap_or(header);
@@ -246,7 +251,7 @@ impl SledEngine {
         for row in self.entries.range(range) {
             let (found_key, _) = row.map_err(|error| self.failed(error))?;
             let Some((later, 0)) = index_of(&found_key) else { continue };
-            if let Ok(Some(found)) = self.frame(segment.group, later, Want::Payload)
+            if let Ok(Some(found)) = self.frame(segment.group, later, FrameReadMode::Payload)
                 && found.durable.is_some_and(|durable| durable >= index)
             {
                 return Ok(found.durable);
@@ -262,7 +267,7 @@ impl SledEngine {
 
 /// The parts of a frame to read.
 #[derive(Clone, Copy)]
-enum Want {
+enum FrameReadMode {
     Payload,
     /// The header, and the full payload only for non-data entries.
     Header,
@@ -306,7 +311,7 @@ impl Engine for SledEngine {
             if end.is_some_and(|end| index >= end) {
                 return Ok(headers);
             }
-            let why = match self.frame(segment.group, index, Want::Payload) {
+            let why = match self.frame(segment.group, index, FrameReadMode::Payload) {
                 Ok(Some(found)) if found.header.base_offset == offset => {
                     expected = (index.next(), found.header.next_offset());
                     headers.push(found.header);
@@ -431,7 +436,9 @@ impl Engine for SledEngine {
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            let Some(found) = self.frame(segment.group, index, Want::Payload)? else { break };
+            let Some(found) = self.frame(segment.group, index, FrameReadMode::Payload)? else {
+                break;
+            };
             entries.push(StoredEntry { header: found.header, payload: found.payload });
             index = index.next();
         }
@@ -448,7 +455,9 @@ impl Engine for SledEngine {
         let mut entries = Vec::new();
         let mut index = from;
         while entries.len() < count_max.max(1) && end.is_none_or(|end| index < end) {
-            let Some(found) = self.frame(segment.group, index, Want::Header)? else { break };
+            let Some(found) = self.frame(segment.group, index, FrameReadMode::Header)? else {
+                break;
+            };
             entries.push(StoredEntry { header: found.header, payload: found.payload });
             index = index.next();
         }
@@ -526,7 +535,7 @@ fn rows(group: GroupId, frame: &Frame) -> Vec<([u8; KEY_BYTES], Vec<u8>)> {
 }
 
 /// Decodes a frame's header, claim and checksum from its first row, without the payload.
-fn decode_head(index: Index, row: &[u8]) -> Option<(Found, u32)> {
+fn decode_head(index: Index, row: &[u8]) -> Option<(DecodedFrame, u32)> {
     let mut fields = row.get(..HEAD_BYTES)?;
     let crc = fields.get_u32();
     let term = Term::new(fields.get_u64());
@@ -540,7 +549,7 @@ fn decode_head(index: Index, row: &[u8]) -> Option<(Found, u32)> {
         payload_len: fields.get_u32(),
     };
     let durable = Index::new(fields.get_u64()).previous();
-    Some((Found { header, payload: Bytes::new(), durable }, crc))
+    Some((DecodedFrame { header, payload: Bytes::new(), durable }, crc))
 }
 
 fn checksum(index: Index, fields: &[u8], payload: &[&[u8]]) -> u32 {

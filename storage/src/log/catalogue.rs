@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 /// A segment that accepts no more entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sealed {
+pub(crate) struct SealedSegmentMeta {
     pub(crate) first: Index,
     pub(crate) base_offset: Offset,
     pub(crate) end: Marker,
@@ -24,7 +24,7 @@ pub(crate) struct Sealed {
     pub(crate) appended_ms: Option<i64>,
 }
 
-impl Sealed {
+impl SealedSegmentMeta {
     /// Returns the public description of the segment's end.
     pub(crate) fn sealed_end(&self) -> SealedEnd {
         SealedEnd {
@@ -38,7 +38,7 @@ impl Sealed {
 
 /// The segment to which new entries are appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Active {
+pub(crate) struct ActiveSegmentMeta {
     pub(crate) first: Index,
     pub(crate) base_offset: Offset,
     pub(crate) end: Option<Marker>,
@@ -51,7 +51,7 @@ pub(crate) struct Active {
     pub(crate) appended_ms: Option<i64>,
 }
 
-impl Active {
+impl ActiveSegmentMeta {
     /// Creates the summary of an empty segment.
     pub(crate) fn new(first: Index, base_offset: Offset) -> Self {
         Self {
@@ -103,8 +103,8 @@ impl Active {
     }
 
     /// Seals the segment. Returns `None` if it is empty.
-    pub(crate) fn seal(self) -> Option<Sealed> {
-        Some(Sealed {
+    pub(crate) fn seal(self) -> Option<SealedSegmentMeta> {
+        Some(SealedSegmentMeta {
             first: self.first,
             base_offset: self.base_offset,
             end: self.end?,
@@ -125,14 +125,14 @@ fn time_of(header: &Header) -> Option<i64> {
 /// A segment's row in the state store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredRow", into = "StoredRow")]
-pub(crate) enum Row {
+pub(crate) enum SegmentRow {
     /// The segment was created but not sealed, so its entries are found by scanning it.
     Created {
         /// The offset of its first record.
         base_offset: Offset,
     },
     /// The segment was made durable and sealed.
-    Sealed(Sealed),
+    Sealed(SealedSegmentMeta),
     /// A truncation is removing the whole segment, so it may or may not still exist.
     Leaving {
         /// The offset of its first record.
@@ -142,32 +142,32 @@ pub(crate) enum Row {
 
 /// The stored form of a row. Variants are encoded by position, so new ones must be added at the end.
 #[derive(Serialize, Deserialize)]
-enum StoredRow {
+enum StoredSegmentRow {
     Created { base_offset: Offset },
-    Sealed(Sealed),
+    Sealed(SealedSegmentMeta),
     Leaving { base_offset: Offset },
-    SealedAt(Sealed, i64),
+    SealedAt(SealedSegmentMeta, i64),
 }
 
-impl From<StoredRow> for Row {
-    fn from(stored: StoredRow) -> Self {
+impl From<StoredSegmentRow> for SegmentRow {
+    fn from(stored: StoredSegmentRow) -> Self {
         match stored {
-            StoredRow::Created { base_offset } => Self::Created { base_offset },
-            StoredRow::Sealed(sealed) => Self::Sealed(sealed),
-            StoredRow::Leaving { base_offset } => Self::Leaving { base_offset },
-            StoredRow::SealedAt(sealed, appended_ms) => {
-                Self::Sealed(Sealed { appended_ms: Some(appended_ms), ..sealed })
+            StoredSegmentRow::Created { base_offset } => Self::Created { base_offset },
+            StoredSegmentRow::Sealed(sealed) => Self::Sealed(sealed),
+            StoredSegmentRow::Leaving { base_offset } => Self::Leaving { base_offset },
+            StoredSegmentRow::SealedAt(sealed, appended_ms) => {
+                Self::Sealed(SealedSegmentMeta { appended_ms: Some(appended_ms), ..sealed })
             }
         }
     }
 }
 
-impl From<Row> for StoredRow {
-    fn from(row: Row) -> Self {
+impl From<SegmentRow> for StoredSegmentRow {
+    fn from(row: SegmentRow) -> Self {
         match row {
-            Row::Created { base_offset } => Self::Created { base_offset },
-            Row::Leaving { base_offset } => Self::Leaving { base_offset },
-            Row::Sealed(sealed) => match sealed.appended_ms {
+            SegmentRow::Created { base_offset } => Self::Created { base_offset },
+            SegmentRow::Leaving { base_offset } => Self::Leaving { base_offset },
+            SegmentRow::Sealed(sealed) => match sealed.appended_ms {
                 Some(appended_ms) => Self::SealedAt(sealed, appended_ms),
                 None => Self::Sealed(sealed),
             },
@@ -178,19 +178,19 @@ impl From<Row> for StoredRow {
 /// The segments of one log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Catalogue {
-    pub(crate) sealed: VecDeque<Sealed>,
-    pub(crate) active: Option<Active>,
+    pub(crate) sealed: VecDeque<SealedSegmentMeta>,
+    pub(crate) active: Option<ActiveSegmentMeta>,
 }
 
 /// The effect of a truncation on the segments on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Cut {
+pub(crate) struct TruncationEffect {
     /// The first index and base offset of each segment to remove entirely, newest first.
     pub(crate) remove: Vec<(Index, Offset)>,
     /// The first index of the segment to shorten.
     pub(crate) shorten: Option<Index>,
     /// The new summary of the shortened segment, if it is sealed.
-    pub(crate) sealed: Option<Sealed>,
+    pub(crate) sealed: Option<SealedSegmentMeta>,
 }
 
 impl Catalogue {
@@ -212,15 +212,19 @@ impl Catalogue {
     }
 
     /// Returns the first sealed segment that ends after `offset`.
-    pub(crate) fn holding_offset(&self, offset: Offset) -> Option<&Sealed> {
+    pub(crate) fn holding_offset(&self, offset: Offset) -> Option<&SealedSegmentMeta> {
         let place = self.sealed.partition_point(|sealed| sealed.end.next_offset <= offset);
         self.sealed.get(place)
     }
 
     /// Removes the entries after `last`, or all entries if it is `None`. If the segment that contains `last` loses
     /// entries, `left` is its new summary, recomputed from the remaining headers.
-    pub(crate) fn truncate(&mut self, last: Option<Index>, left: Option<Active>) -> Cut {
-        let mut cut = Cut::default();
+    pub(crate) fn truncate(
+        &mut self,
+        last: Option<Index>,
+        left: Option<ActiveSegmentMeta>,
+    ) -> TruncationEffect {
+        let mut cut = TruncationEffect::default();
         let next = last.map_or(Index::ZERO, Index::next);
         if let Some(active) = self.active.take_if(|active| active.first >= next) {
             cut.remove.push((active.first, active.base_offset));
@@ -248,7 +252,7 @@ impl Catalogue {
         {
             removed.push(gone.first);
         }
-        let is_purged = |active: &mut Active| match active.end {
+        let is_purged = |active: &mut ActiveSegmentMeta| match active.end {
             Some(end) => end.position.index <= last,
             None => active.first <= last,
         };
@@ -278,7 +282,7 @@ mod tests {
         let position = Position::new(Term::new(2), Index::new(9));
         let mut terms = Terms::default();
         terms.push(position);
-        let old = Sealed {
+        let old = SealedSegmentMeta {
             first: Index::new(7),
             base_offset: Offset::new(40),
             end: Marker { position, next_offset: Offset::new(50) },
@@ -287,9 +291,10 @@ mod tests {
             terms,
             appended_ms: None,
         };
-        assert_eq!(codec::encode(&Row::Sealed(old.clone())), OLD_ROW);
-        assert_eq!(codec::decode::<Row>(OLD_ROW).unwrap(), Row::Sealed(old.clone()));
-        let new = Row::Sealed(Sealed { appended_ms: Some(1_700_000_000_000), ..old });
-        assert_eq!(codec::decode::<Row>(&codec::encode(&new)).unwrap(), new);
+        assert_eq!(codec::encode(&SegmentRow::Sealed(old.clone())), OLD_ROW);
+        assert_eq!(codec::decode::<SegmentRow>(OLD_ROW).unwrap(), SegmentRow::Sealed(old.clone()));
+        let new =
+            SegmentRow::Sealed(SealedSegmentMeta { appended_ms: Some(1_700_000_000_000), ..old });
+        assert_eq!(codec::decode::<SegmentRow>(&codec::encode(&new)).unwrap(), new);
     }
 }

@@ -3,7 +3,7 @@
 //! Row 0 holds the term, the total length and the CRC-32C of the rows that follow, so an incomplete checkpoint is
 //! treated as absent.
 
-use super::core::Core;
+use super::core::LogCore;
 use crate::backing::{about, group_key};
 use crate::state::Change;
 use crate::{GroupId, Index, Position, State, Table, Term, codec};
@@ -18,13 +18,13 @@ const PIECE_BYTES: usize = State::ROW_BYTES_MAX - 64;
 
 /// The first row of a checkpoint.
 #[derive(Serialize, Deserialize)]
-struct Head {
+struct CheckpointHeader {
     term: Term,
     bytes: u64,
     crc: u32,
 }
 
-impl Core {
+impl LogCore {
     pub(super) fn put_checkpoint(&self, position: Position, bytes: &[u8]) -> io::Result<()> {
         self.check()?;
         if bytes.len() > CHECKPOINT_BYTES_MAX {
@@ -37,7 +37,7 @@ impl Core {
         let state = &self.backing.state;
         let old = state.scan(Table::Checkpoints, &at(self.group(), position.index))?;
         let mut changes: Vec<Change> = old.into_iter().map(|(key, _)| (key, None)).collect();
-        let head = Head {
+        let head = CheckpointHeader {
             term: position.term,
             bytes: u64::try_from(bytes.len()).unwrap_or(u64::MAX),
             crc: crc32c::crc32c(bytes),
@@ -88,7 +88,7 @@ impl Core {
 
 fn whole(index: Index, rows: &[Vec<u8>]) -> Option<(Position, Vec<u8>)> {
     let (head, pieces) = rows.split_first()?;
-    let head: Head = codec::decode(head).ok()?;
+    let head: CheckpointHeader = codec::decode(head).ok()?;
     let bytes = pieces.concat();
     let is_whole = u64::try_from(bytes.len()).is_ok_and(|bytes| bytes == head.bytes)
         && crc32c::crc32c(&bytes) == head.crc;

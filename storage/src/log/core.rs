@@ -3,11 +3,11 @@
 //! There are two locks. `writer` serializes appends, truncations and purges, and is held even while waiting for the
 //! queue. `inner` is held only briefly, never during disk I/O. The commit thread acquires only `inner`.
 
-use super::catalogue::{Catalogue, Cut, Row, Sealed};
+use super::catalogue::{Catalogue, SealedSegmentMeta, SegmentRow, TruncationEffect};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::backing::{Backing, about, group_key};
+use crate::backing::{SharedLogResources, about, group_key};
 use crate::{
     Fault, FlushPolicy, GroupId, Index, LogState, Marker, Offset, Position, Roll, State, Table,
     codec,
@@ -18,16 +18,16 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 /// The state of one log, shared by its readers and its writer.
-pub(crate) struct Core {
+pub(crate) struct LogCore {
     group: GroupId,
     /// The name of the log in log messages and errors.
     name: String,
-    pub(super) backing: Arc<Backing>,
+    pub(super) backing: Arc<SharedLogResources>,
     pub(super) writer: Mutex<()>,
     inner: Mutex<Inner>,
     failure: OnceLock<Failure>,
     /// The most recent failure to read entries that the log contains.
-    unreadable: Mutex<Option<Unreadable>>,
+    unreadable: Mutex<Option<UnreadableEntries>>,
 }
 
 /// The reason why a log rejects all further operations.
@@ -38,7 +38,7 @@ struct Failure {
 }
 
 /// Entries that cannot be read.
-struct Unreadable {
+struct UnreadableEntries {
     /// The first index of the segment that contains the entries.
     first: Index,
     why: String,
@@ -80,8 +80,12 @@ impl Inner {
     }
 }
 
-impl Core {
-    pub(super) fn new((group, name): (GroupId, &str), backing: Arc<Backing>, inner: Inner) -> Self {
+impl LogCore {
+    pub(super) fn new(
+        (group, name): (GroupId, &str),
+        backing: Arc<SharedLogResources>,
+        inner: Inner,
+    ) -> Self {
         Self {
             group,
             name: name.to_owned(),
@@ -144,7 +148,7 @@ impl Core {
         let error = about(&self.name, error);
         let (fault, why) = (Fault::of(&error), error.to_string());
         self.backing.totals.fault(fault);
-        let before = self.unreadable().replace(Unreadable { first, why, fault });
+        let before = self.unreadable().replace(UnreadableEntries { first, why, fault });
         if before.is_none_or(|before| before.first != first || before.fault != fault) {
             let (group, fault) = (self.group.get(), fault.name());
             tracing::error!(group, fault, "cannot read the {error}");
@@ -152,7 +156,7 @@ impl Core {
         error
     }
 
-    fn unreadable(&self) -> MutexGuard<'_, Option<Unreadable>> {
+    fn unreadable(&self) -> MutexGuard<'_, Option<UnreadableEntries>> {
         self.unreadable.lock()
     }
 
@@ -192,7 +196,7 @@ impl Core {
 }
 
 /// Progress updates from the commit thread.
-impl Core {
+impl LogCore {
     /// Returns the index after the last entry written to the engine.
     pub(crate) fn written(&self) -> Index {
         self.lock().marks.written()
@@ -226,32 +230,32 @@ impl Core {
 }
 
 /// The state rows that the commit thread writes for a log. Only the rows of a truncation are flushed here.
-impl Core {
+impl LogCore {
     pub(crate) fn note_created(&self, first: Index, base_offset: Offset) -> io::Result<()> {
-        self.put_row(first, &Row::Created { base_offset })
+        self.put_row(first, &SegmentRow::Created { base_offset })
     }
 
     /// Records that a segment is durable and sealed. If it has too many terms to fit in a row, the row stays `Created`
     /// and the segment is scanned at the next start.
-    pub(crate) fn note_sealed(&self, sealed: &Sealed) -> io::Result<()> {
-        self.put_row(sealed.first, &Row::Sealed(sealed.clone()))
+    pub(crate) fn note_sealed(&self, sealed: &SealedSegmentMeta) -> io::Result<()> {
+        self.put_row(sealed.first, &SegmentRow::Sealed(sealed.clone()))
     }
 
     /// Durably retracts the durability claims and catalogue rows for entries from `next` onwards. A stale claim would
     /// make recovery reject the log, and a stale row would describe entries that no longer exist.
-    pub(crate) fn note_cut(&self, next: Index, cut: &Cut) -> io::Result<()> {
+    pub(crate) fn note_cut(&self, next: Index, cut: &TruncationEffect) -> io::Result<()> {
         let state = &self.backing.state;
         let lowers = durable_mark(state, self.group)?.is_some_and(|mark| mark > next);
         if lowers {
             put_durable_mark(state, self.group, next)?;
         }
         let leaving = |(first, base_offset): &(Index, Offset)| {
-            let row = Row::Leaving { base_offset: *base_offset };
+            let row = SegmentRow::Leaving { base_offset: *base_offset };
             (row_key(self.group, *first), Some(codec::encode(&row)))
         };
         let mut changes: Vec<_> = cut.remove.iter().map(leaving).collect();
         if let Some(sealed) = &cut.sealed {
-            let row = codec::encode(&Row::Created { base_offset: sealed.base_offset });
+            let row = codec::encode(&SegmentRow::Created { base_offset: sealed.base_offset });
             changes.push((row_key(self.group, sealed.first), Some(row)));
         }
         if changes.is_empty() && !lowers {
@@ -284,7 +288,7 @@ impl Core {
         put_durable_mark(&self.backing.state, self.group, durable)
     }
 
-    pub(super) fn put_row(&self, first: Index, row: &Row) -> io::Result<()> {
+    pub(super) fn put_row(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
         let key = row_key(self.group, first);
         let value = codec::encode(row);
         if key.len() + value.len() > State::ROW_BYTES_MAX {

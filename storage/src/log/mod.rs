@@ -19,16 +19,16 @@ mod terms;
 mod watermarks;
 mod write;
 
-pub(crate) use self::core::Core;
-use catalogue::Active;
+pub(crate) use self::core::LogCore;
+use catalogue::ActiveSegmentMeta;
 #[cfg(fuzzing)]
-pub(crate) use catalogue::Row;
-pub(crate) use catalogue::{Cut, Sealed};
+pub(crate) use catalogue::SegmentRow;
+pub(crate) use catalogue::{SealedSegmentMeta, TruncationEffect};
 pub(crate) use open::{half_removed, remove_group};
-pub(crate) use tail_cache::Budget;
+pub(crate) use tail_cache::TailCacheBudget;
 
 use crate::backing::group_key;
-use crate::commit::{Completion, Work};
+use crate::commit::{Completion, OpKind};
 use crate::{
     Entry, Fault, FlushPolicy, GroupId, Header, Index, Marker, Offset, Position, Roll, StoredEntry,
     Table, Term, codec, fault, planted,
@@ -71,7 +71,7 @@ pub struct SealedEnd {
 /// A handle to one group's log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct Log {
-    pub(crate) core: Arc<Core>,
+    pub(crate) core: Arc<LogCore>,
 }
 
 impl Log {
@@ -234,7 +234,7 @@ impl Log {
     /// Returns the last index of each sealed segment that ends at or after `from`, in ascending order.
     pub fn sealed_from(&self, from: Index) -> Vec<Index> {
         let sealed = &self.core.lock().catalogue.sealed;
-        let end = |sealed: &Sealed| sealed.end.position.index;
+        let end = |sealed: &SealedSegmentMeta| sealed.end.position.index;
         sealed.range(sealed.partition_point(|sealed| end(sealed) < from)..).map(end).collect()
     }
 
@@ -268,7 +268,7 @@ impl Log {
 
     /// Waits until all appended entries are durable, regardless of the flush policy. Used for a clean shutdown.
     pub fn sync(&self) -> io::Result<()> {
-        self.core.push_and_wait(Work::Sync)()
+        self.core.push_and_wait(OpKind::Sync)()
     }
 
     /// Runs the pending commit cycles on this thread if the store has no commit thread. Call it before blocking on the
@@ -303,7 +303,7 @@ impl Log {
     }
 }
 
-impl Core {
+impl LogCore {
     fn set_flush(&self, policy: FlushPolicy) {
         self.lock().policy = policy;
     }
@@ -313,13 +313,13 @@ impl Core {
     }
 
     fn sealed_ends(&self) -> Vec<SealedEnd> {
-        self.lock().catalogue.sealed.iter().map(Sealed::sealed_end).collect()
+        self.lock().catalogue.sealed.iter().map(SealedSegmentMeta::sealed_end).collect()
     }
 
     fn segment_ends(&self) -> (Vec<SealedEnd>, Option<SealedEnd>) {
         let inner = self.lock();
-        let sealed = inner.catalogue.sealed.iter().map(Sealed::sealed_end).collect();
-        (sealed, inner.catalogue.active.as_ref().and_then(Active::sealed_end))
+        let sealed = inner.catalogue.sealed.iter().map(SealedSegmentMeta::sealed_end).collect();
+        (sealed, inner.catalogue.active.as_ref().and_then(ActiveSegmentMeta::sealed_end))
     }
 
     fn save_vote(self: &Arc<Self>, vote: Vec<u8>, done: Completion) -> io::Result<()> {
@@ -327,7 +327,7 @@ impl Core {
             done.complete(Err(fault::copied(&error)));
             return Err(error);
         }
-        self.push(Work::Vote(vote), 0, done);
+        self.push(OpKind::Vote(vote), 0, done);
         Ok(())
     }
 

@@ -10,28 +10,28 @@
 //! | a gap between segments, or before the first | rejected |
 //! | a durable mark beyond the last entry | rejected |
 
-use super::catalogue::{Active, Catalogue, Row};
-use super::core::{Core, Inner, durable_mark, row_key};
+use super::catalogue::{ActiveSegmentMeta, Catalogue, SegmentRow};
+use super::core::{Inner, LogCore, durable_mark, row_key};
 use super::tail_cache::TailCache;
 use super::terms::Terms;
 use super::watermarks::Watermarks;
-use crate::backing::{Backing, about, group_key};
+use crate::backing::{SharedLogResources, about, group_key};
 use crate::engine::{Engine, Known, RecoverError, SegmentId};
 use crate::{FlushPolicy, GroupId, Index, Marker, Offset, Roll, State, Table, codec};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-impl Core {
+impl LogCore {
     /// Opens a group's log, or an empty log if none exists. All messages logged in the meantime, including the
     /// engine's, are tagged with `name`.
     pub(crate) fn open(
-        backing: &Arc<Backing>,
+        backing: &Arc<SharedLogResources>,
         group: GroupId,
         name: &str,
     ) -> io::Result<Arc<Self>> {
         let _marked = tracing::error_span!("opening", log = name).entered();
-        let opening = Opening::begin(backing, group).map_err(|error| about(name, &error))?;
+        let opening = LogOpener::begin(backing, group).map_err(|error| about(name, &error))?;
         let inner = opening.finish().map_err(|error| about(name, &error))?;
         let core = Arc::new(Self::new((group, name), Arc::clone(backing), inner));
         core.drop_checkpoints_beyond_the_log()?;
@@ -40,17 +40,17 @@ impl Core {
 }
 
 /// A log that is being opened.
-struct Opening<'a> {
-    backing: &'a Arc<Backing>,
+struct LogOpener<'a> {
+    backing: &'a Arc<SharedLogResources>,
     group: GroupId,
     purged: Option<Marker>,
-    rows: BTreeMap<Index, Row>,
+    rows: BTreeMap<Index, SegmentRow>,
     /// The index after the last entry that is known to have been durable.
     mark: Option<Index>,
 }
 
-impl<'a> Opening<'a> {
-    fn begin(backing: &'a Arc<Backing>, group: GroupId) -> io::Result<Self> {
+impl<'a> LogOpener<'a> {
+    fn begin(backing: &'a Arc<SharedLogResources>, group: GroupId) -> io::Result<Self> {
         let state = &backing.state;
         let purged = state
             .get(Table::Purged, &group_key(group))?
@@ -87,7 +87,7 @@ impl<'a> Opening<'a> {
         for (place, segment) in segments.iter().enumerate() {
             let end = match (segments.get(place + 1), self.rows.get(&segment.first)) {
                 (Some(later), _) => Some(later.first),
-                (None, Some(Row::Sealed(sealed))) => Some(sealed.end.position.index.next()),
+                (None, Some(SegmentRow::Sealed(sealed))) => Some(sealed.end.position.index.next()),
                 (None, _) => None,
             };
             if end.is_some_and(|end| end <= begin) {
@@ -99,9 +99,9 @@ impl<'a> Opening<'a> {
         let lost = self.rows.iter().find(|(first, row)| {
             !remaining.contains(*first)
                 && match row {
-                    Row::Sealed(sealed) => sealed.end.position.index >= begin,
-                    Row::Created { .. } => **first >= begin,
-                    Row::Leaving { .. } => false,
+                    SegmentRow::Sealed(sealed) => sealed.end.position.index >= begin,
+                    SegmentRow::Created { .. } => **first >= begin,
+                    SegmentRow::Leaving { .. } => false,
                 }
         });
         if let Some((first, _)) = lost {
@@ -126,7 +126,7 @@ impl<'a> Opening<'a> {
         let base_offset = self.base_offset(catalogue, first)?;
         let segment = SegmentId { group: self.group, first };
         let engine = self.backing.engine.as_ref();
-        if let Some(Row::Sealed(sealed)) = self.rows.get(&first) {
+        if let Some(SegmentRow::Sealed(sealed)) = self.rows.get(&first) {
             engine.open_sealed(segment, base_offset).map_err(refused)?;
             catalogue.sealed.push_back(sealed.clone());
             return Ok(());
@@ -140,14 +140,14 @@ impl<'a> Opening<'a> {
         // Read the modification time before recovery writes to the file.
         let written_ms = engine.written_ms(segment)?.unwrap_or_else(|| self.backing.clock.now_ms());
         let headers = engine.recover(segment, known).map_err(refused)?;
-        let mut active = Active::with(first, base_offset, &headers);
+        let mut active = ActiveSegmentMeta::with(first, base_offset, &headers);
         active.appended_ms = Some(written_ms);
         if later.is_some() {
             let sealed = active.seal().ok_or_else(|| {
                 corrupt(format!("the segment that begins at index {first} is empty"))
             })?;
-            self.note(first, &Row::Created { base_offset })?;
-            self.note(first, &Row::Sealed(sealed.clone()))?;
+            self.note(first, &SegmentRow::Created { base_offset })?;
+            self.note(first, &SegmentRow::Sealed(sealed.clone()))?;
             catalogue.sealed.push_back(sealed);
             return Ok(());
         }
@@ -159,7 +159,7 @@ impl<'a> Opening<'a> {
         // After a process crash, the last writes may still be only in the page cache. Sync them now, because the frames
         // that follow will claim that they are durable.
         engine.barrier(&[segment])?;
-        self.note(first, &Row::Created { base_offset })?;
+        self.note(first, &SegmentRow::Created { base_offset })?;
         catalogue.active = Some(active);
         Ok(())
     }
@@ -187,10 +187,11 @@ impl<'a> Opening<'a> {
         match (self.rows.get(&first), self.purged) {
             (_, Some(purged)) if purged.first_kept() == first => Ok(purged.next_offset),
             (_, None) if first == Index::ZERO => Ok(Offset::ZERO),
-            (Some(Row::Created { base_offset } | Row::Leaving { base_offset }), _) => {
-                Ok(*base_offset)
-            }
-            (Some(Row::Sealed(sealed)), _) => Ok(sealed.base_offset),
+            (
+                Some(SegmentRow::Created { base_offset } | SegmentRow::Leaving { base_offset }),
+                _,
+            ) => Ok(*base_offset),
+            (Some(SegmentRow::Sealed(sealed)), _) => Ok(sealed.base_offset),
             (None, _) => Err(corrupt(format!(
                 "the base offset of the segment that begins at index {first} is unknown"
             ))),
@@ -199,7 +200,7 @@ impl<'a> Opening<'a> {
 
     /// Rewrites a segment's row if it is missing or outdated. Once a purge point falls inside the segment, the row is
     /// the only record of its base offset.
-    fn note(&self, first: Index, row: &Row) -> io::Result<()> {
+    fn note(&self, first: Index, row: &SegmentRow) -> io::Result<()> {
         let value = codec::encode(row);
         let key = row_key(self.group, first);
         if key.len() + value.len() > State::ROW_BYTES_MAX || self.rows.get(&first) == Some(row) {

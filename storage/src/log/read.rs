@@ -5,8 +5,8 @@
 //! diagram in `tail_cache`). If entries are removed during the read, the generation changes, and the reader either
 //! starts over or returns what it has read so far.
 
-use super::core::Core;
-use super::tail_cache::Cached;
+use super::core::LogCore;
+use super::tail_cache::CachedEntry;
 use crate::engine::SegmentId;
 use crate::{EntryKind, Header, Index, Offset, StoredEntry, planted};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ const CURSORS_MAX: usize = 32;
 
 /// The kind and size limit of a read.
 #[derive(Clone, Copy)]
-enum Want {
+enum LogReadMode {
     /// Entries with their payloads, up to this many payload bytes.
     Payloads(usize),
     /// Entries with their payloads, up to this many payload bytes, with the base offset and leader epoch set in data
@@ -32,12 +32,12 @@ enum Want {
 }
 
 /// Consecutive entries returned by a single read.
-struct Piece {
+struct EntryChunk {
     entries: Vec<StoredEntry>,
     generation: u64,
 }
 
-impl Core {
+impl LogCore {
     /// Returns the entries of `range` that the log contains, up to `bytes_max` payload bytes but at least one if there
     /// is any.
     pub(super) fn entries(
@@ -55,7 +55,7 @@ impl Core {
             found.push(entry);
             Some(left)
         };
-        self.walk(range, Want::Payloads(bytes_max), all)?;
+        self.walk(range, LogReadMode::Payloads(bytes_max), all)?;
         Ok(found)
     }
 
@@ -85,12 +85,12 @@ impl Core {
             found.push(entry);
             Some(count_max - found.len()).filter(|left| *left > 0)
         };
-        self.walk(range, Want::Headers(count_max), all)?;
+        self.walk(range, LogReadMode::Headers(count_max), all)?;
         Ok(found)
     }
 
     pub(super) fn header(&self, index: Index) -> io::Result<Option<Header>> {
-        let piece = self.piece(index..index.next(), Want::Headers(1))?;
+        let piece = self.piece(index..index.next(), LogReadMode::Headers(1))?;
         Ok(piece.entries.first().map(|entry| entry.header))
     }
 
@@ -115,7 +115,7 @@ impl Core {
         // The most recent batch in the current run of empty batches.
         let mut passed = None;
         let end = self.lock().next();
-        self.walk(start..end, Want::Batches(bytes_max), |entry| {
+        self.walk(start..end, LogReadMode::Batches(bytes_max), |entry| {
             let header = entry.header;
             if header.next_offset() > below {
                 return None;
@@ -153,7 +153,7 @@ impl Core {
     ) -> io::Result<Option<Header>> {
         for range in self.stretches_with(timestamp) {
             let mut found = None;
-            self.walk(range, Want::Headers(SEARCH_HEADERS), |entry| {
+            self.walk(range, LogReadMode::Headers(SEARCH_HEADERS), |entry| {
                 let header = entry.header;
                 let is_in_time = header.max_timestamp >= timestamp && header.next_offset() > from;
                 if header.kind == EntryKind::Data && is_in_time {
@@ -235,7 +235,7 @@ impl Core {
     fn walk(
         &self,
         range: Range<Index>,
-        mut want: Want,
+        mut want: LogReadMode,
         mut take: impl FnMut(StoredEntry) -> Option<usize>,
     ) -> io::Result<()> {
         let mut from = range.start;
@@ -250,9 +250,9 @@ impl Core {
             for entry in piece.entries {
                 let Some(left) = take(entry) else { return Ok(()) };
                 want = match want {
-                    Want::Payloads(_) => Want::Payloads(left),
-                    Want::Batches(_) => Want::Batches(left),
-                    Want::Headers(_) => Want::Headers(left),
+                    LogReadMode::Payloads(_) => LogReadMode::Payloads(left),
+                    LogReadMode::Batches(_) => LogReadMode::Batches(left),
+                    LogReadMode::Headers(_) => LogReadMode::Headers(left),
                 };
             }
         }
@@ -261,19 +261,19 @@ impl Core {
 
     /// Reads the first entries of `range` from a single source, either the tail cache or one segment. The result is
     /// empty if the log has no entries in the range.
-    fn piece(&self, range: Range<Index>, want: Want) -> io::Result<Piece> {
+    fn piece(&self, range: Range<Index>, want: LogReadMode) -> io::Result<EntryChunk> {
         loop {
             let inner = self.lock();
             let generation = inner.generation;
             let from = range.start.max(inner.begin());
             let end = range.end.min(inner.next());
             if from >= end {
-                return Ok(Piece { entries: Vec::new(), generation });
+                return Ok(EntryChunk { entries: Vec::new(), generation });
             }
             if from >= inner.tail.first() {
                 let cached = take_cached(inner.tail.from(from), end, want);
                 drop(inner);
-                return Ok(Piece { entries: self.hand_out(cached, want), generation });
+                return Ok(EntryChunk { entries: self.hand_out(cached, want), generation });
             }
             let below = end.min(inner.tail.first());
             let holding = inner.catalogue.holding(from);
@@ -285,7 +285,7 @@ impl Core {
                 Ok(mut entries) => {
                     entries.retain(|entry| entry.header.position.index < below);
                     if !entries.is_empty() {
-                        return Ok(Piece { entries, generation });
+                        return Ok(EntryChunk { entries, generation });
                     }
                     if unchanged {
                         let why = format!("no entry {from} in the segment that begins at {first}");
@@ -303,32 +303,36 @@ impl Core {
         &self,
         segment: SegmentId,
         from: Index,
-        want: Want,
+        want: LogReadMode,
     ) -> io::Result<Vec<StoredEntry>> {
         let engine = self.backing.engine.as_ref();
         match want {
-            Want::Payloads(bytes) | Want::Batches(bytes) => engine.read(segment, from, bytes),
-            Want::Headers(count) => engine.headers(segment, from, count),
+            LogReadMode::Payloads(bytes) | LogReadMode::Batches(bytes) => {
+                engine.read(segment, from, bytes)
+            }
+            LogReadMode::Headers(count) => engine.headers(segment, from, count),
         }
     }
 
     /// Converts cached entries to the requested form. If a payload must be copied to set its base offset and leader
     /// epoch, the copy is cached for later readers.
-    fn hand_out(&self, cached: Vec<Cached>, want: Want) -> Vec<StoredEntry> {
+    fn hand_out(&self, cached: Vec<CachedEntry>, want: LogReadMode) -> Vec<StoredEntry> {
         let mut entries = Vec::with_capacity(cached.len());
         for cached in cached {
             entries.push(match want {
-                Want::Headers(_) if cached.header.kind == EntryKind::Data => {
-                    let Cached { header, mut payload, .. } = cached;
+                LogReadMode::Headers(_) if cached.header.kind == EntryKind::Data => {
+                    let CachedEntry { header, mut payload, .. } = cached;
                     payload.truncate(HEADER_BYTES);
                     StoredEntry { header, payload }
                 }
-                Want::Batches(_) if !cached.stamped => {
+                LogReadMode::Batches(_) if !cached.stamped => {
                     let stamped = cached.into_stamped();
                     self.lock().tail.keep_stamped(&stamped);
                     stamped.into()
                 }
-                Want::Headers(_) | Want::Payloads(_) | Want::Batches(_) => cached.into(),
+                LogReadMode::Headers(_) | LogReadMode::Payloads(_) | LogReadMode::Batches(_) => {
+                    cached.into()
+                }
             });
         }
         entries
@@ -336,14 +340,18 @@ impl Core {
 }
 
 /// Collects the requested entries from the tail cache. Payloads are shared, not copied.
-fn take_cached<'a>(tail: impl Iterator<Item = &'a Cached>, end: Index, want: Want) -> Vec<Cached> {
-    let mut taken: Vec<Cached> = Vec::new();
+fn take_cached<'a>(
+    tail: impl Iterator<Item = &'a CachedEntry>,
+    end: Index,
+    want: LogReadMode,
+) -> Vec<CachedEntry> {
+    let mut taken: Vec<CachedEntry> = Vec::new();
     let mut bytes = 0;
     for cached in tail.take_while(|cached| cached.header.position.index < end) {
         bytes += cached.payload.len();
         let enough = match want {
-            Want::Payloads(most) | Want::Batches(most) => bytes > most,
-            Want::Headers(most) => taken.len() >= most,
+            LogReadMode::Payloads(most) | LogReadMode::Batches(most) => bytes > most,
+            LogReadMode::Headers(most) => taken.len() >= most,
         };
         if enough && !taken.is_empty() {
             break;

@@ -4,8 +4,8 @@
 //! time. The commit thread is not involved, because a sealed segment is durable and receives no appends, and the engine
 //! handles a concurrent removal.
 
-use super::catalogue::{Row, Sealed};
-use super::core::Core;
+use super::catalogue::{SealedSegmentMeta, SegmentRow};
+use super::core::LogCore;
 use crate::engine::segment::frame_bytes;
 use crate::engine::{Frame, SegmentId};
 use crate::{EntryKind, Index, StoredEntry};
@@ -16,11 +16,11 @@ use std::io;
 /// The number of payload bytes that are read and passed to the engine at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-type Edit<'a> = &'a mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>;
+type EntryRewriter<'a> = &'a mut dyn FnMut(&StoredEntry) -> io::Result<Option<Bytes>>;
 
 /// A sequential pass over a segment.
-struct Pass<'a> {
-    core: &'a Core,
+struct SegmentPass<'a> {
+    core: &'a LogCore,
     segment: SegmentId,
     /// The index of the segment's last entry.
     last: Index,
@@ -28,8 +28,8 @@ struct Pass<'a> {
     next: Index,
 }
 
-impl Core {
-    pub(super) fn rewrite(&self, end: Index, edit: Edit<'_>) -> io::Result<u64> {
+impl LogCore {
+    pub(super) fn rewrite(&self, end: Index, edit: EntryRewriter<'_>) -> io::Result<u64> {
         self.check()?;
         let Some(sealed) = self.sealed_at(end) else { return Ok(0) };
         self.rewrite_sealed(&sealed, edit).or_else(|error| match self.sealed_at(end) {
@@ -40,16 +40,20 @@ impl Core {
     }
 
     /// Returns the sealed segment that ends at `end`, if the commit thread has made it durable.
-    fn sealed_at(&self, end: Index) -> Option<Sealed> {
+    fn sealed_at(&self, end: Index) -> Option<SealedSegmentMeta> {
         let inner = self.lock();
         let found = inner.catalogue.sealed.iter().find(|sealed| sealed.end.position.index == end);
         found.filter(|_| end < inner.marks.durable()).cloned()
     }
 
-    fn rewrite_sealed(&self, sealed: &Sealed, edit: Edit<'_>) -> io::Result<u64> {
+    fn rewrite_sealed(
+        &self,
+        sealed: &SealedSegmentMeta,
+        edit: EntryRewriter<'_>,
+    ) -> io::Result<u64> {
         let segment = SegmentId { group: self.group(), first: sealed.first };
         let last = sealed.end.position.index;
-        let begin = || Pass { core: self, segment, last, next: sealed.first };
+        let begin = || SegmentPass { core: self, segment, last, next: sealed.first };
         // Most segments do not change again after their first compaction, so write nothing until an entry changes.
         let Some((changed, replacement)) = begin().first_change(edit)? else { return Ok(0) };
         let mut replacement = Some(replacement);
@@ -75,12 +79,12 @@ impl Core {
             }
             Ok(frames)
         })?;
-        self.rewrote(Sealed { max_timestamp, bytes, ..sealed.clone() })?;
+        self.rewrote(SealedSegmentMeta { max_timestamp, bytes, ..sealed.clone() })?;
         Ok(sealed.bytes.saturating_sub(bytes))
     }
 
     /// Updates the catalogue after a segment was rewritten, and evicts its stale entries from the tail cache.
-    fn rewrote(&self, now: Sealed) -> io::Result<()> {
+    fn rewrote(&self, now: SealedSegmentMeta) -> io::Result<()> {
         let mut inner = self.lock();
         let last = now.end.position.index;
         let below = last.next().min(inner.marks.written());
@@ -90,11 +94,11 @@ impl Core {
         *known = now.clone();
         // Write the row under the lock. A removal must first take the segment out of the catalogue, so it deletes the
         // row only after this write.
-        self.put_row(now.first, &Row::Sealed(now))
+        self.put_row(now.first, &SegmentRow::Sealed(now))
     }
 }
 
-impl Pass<'_> {
+impl SegmentPass<'_> {
     /// Reads the next entries. The result is empty at the end of the segment.
     fn piece(&mut self) -> io::Result<Vec<StoredEntry>> {
         if self.next > self.last {
@@ -112,7 +116,7 @@ impl Pass<'_> {
     }
 
     /// Returns the index and replacement of the first entry that `edit` changes.
-    fn first_change(mut self, edit: Edit<'_>) -> io::Result<Option<(Index, Bytes)>> {
+    fn first_change(mut self, edit: EntryRewriter<'_>) -> io::Result<Option<(Index, Bytes)>> {
         loop {
             let entries = self.piece()?;
             if entries.is_empty() {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Only written entries are evicted, oldest first across the node (the commit thread tracks the order). Unwritten
-//! entries are therefore bounded by the commit queue, and written ones by [`Budget`].
+//! entries are therefore bounded by the commit queue, and written ones by [`TailCacheBudget`].
 //!
 //! A small payload is copied, because otherwise it would retain the socket buffer that it arrived in, which is larger
 //! than the size accounted for here. A large payload is kept without copying. A data payload must be stamped with its
@@ -29,12 +29,12 @@ const COPIED_BYTES_MAX: usize = 16 << 10;
 const SHARE_MAX: usize = 2;
 
 /// The memory budget shared by all tail caches of a node.
-pub(crate) struct Budget {
+pub(crate) struct TailCacheBudget {
     used: AtomicUsize,
     max: usize,
 }
 
-impl Budget {
+impl TailCacheBudget {
     pub(crate) fn new(max: usize) -> Self {
         Self { used: AtomicUsize::new(0), max }
     }
@@ -57,13 +57,13 @@ impl Budget {
 
 /// A cached entry.
 #[derive(Debug, Clone)]
-pub(crate) struct Cached {
+pub(crate) struct CachedEntry {
     pub(crate) header: Header,
     pub(crate) payload: Bytes,
     pub(crate) stamped: bool,
 }
 
-impl Cached {
+impl CachedEntry {
     /// Creates a cached entry, and stamps its payload unless that would require copying a large one.
     pub(crate) fn new(header: Header, payload: Bytes) -> Self {
         let payload = if payload.len() <= COPIED_BYTES_MAX {
@@ -109,14 +109,14 @@ fn stamp(header: &Header, payload: &mut BytesMut) {
 /// A cache of contiguous entries that ends at the log's last entry.
 pub(crate) struct TailCache {
     first: Index,
-    entries: VecDeque<Cached>,
+    entries: VecDeque<CachedEntry>,
     bytes: usize,
-    budget: Arc<Budget>,
+    budget: Arc<TailCacheBudget>,
 }
 
 impl TailCache {
     /// Creates an empty cache for a log whose next index is `next`.
-    pub(crate) fn new(next: Index, budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(next: Index, budget: Arc<TailCacheBudget>) -> Self {
         Self { first: next, entries: VecDeque::new(), bytes: 0, budget }
     }
 
@@ -126,12 +126,12 @@ impl TailCache {
     }
 
     /// Returns the cached entry at `index`.
-    pub(crate) fn get(&self, index: Index) -> Option<&Cached> {
+    pub(crate) fn get(&self, index: Index) -> Option<&CachedEntry> {
         self.entries.get(self.place(index)?)
     }
 
     /// Returns the entries starting at `from`, which must not be before [`TailCache::first`].
-    pub(crate) fn from(&self, from: Index) -> impl Iterator<Item = &Cached> {
+    pub(crate) fn from(&self, from: Index) -> impl Iterator<Item = &CachedEntry> {
         self.entries.iter().skip(self.place(from).unwrap_or(usize::MAX))
     }
 
@@ -142,14 +142,14 @@ impl TailCache {
     }
 
     /// Adds the log's next entry.
-    pub(crate) fn push(&mut self, entry: Cached) {
+    pub(crate) fn push(&mut self, entry: CachedEntry) {
         debug_assert_eq!(Some(self.entries.len()), self.place(entry.header.position.index));
         self.charge(entry.cost());
         self.entries.push_back(entry);
     }
 
     /// Stores a stamped payload for later readers, if the same entry is still cached.
-    pub(crate) fn keep_stamped(&mut self, entry: &Cached) {
+    pub(crate) fn keep_stamped(&mut self, entry: &CachedEntry) {
         let Some(place) = self.place(entry.header.position.index) else { return };
         if let Some(kept) = self.entries.get_mut(place).filter(|kept| kept.header == entry.header) {
             kept.payload = entry.payload.clone();
@@ -203,8 +203,8 @@ impl TailCache {
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn refund(&mut self, gone: Option<&Cached>) {
-        let bytes = gone.map_or(0, Cached::cost);
+    fn refund(&mut self, gone: Option<&CachedEntry>) {
+        let bytes = gone.map_or(0, CachedEntry::cost);
         self.bytes -= bytes;
         self.budget.used.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -216,8 +216,8 @@ impl Drop for TailCache {
     }
 }
 
-impl From<Cached> for StoredEntry {
-    fn from(cached: Cached) -> Self {
+impl From<CachedEntry> for StoredEntry {
+    fn from(cached: CachedEntry) -> Self {
         Self { header: cached.header, payload: cached.payload }
     }
 }
@@ -228,7 +228,7 @@ mod tests {
     use crate::{Position, Term};
     use protocol::batch::{BatchBuilder, Compression};
 
-    fn cached(kind: EntryKind, payload: Bytes) -> Cached {
+    fn cached(kind: EntryKind, payload: Bytes) -> CachedEntry {
         let header = Header {
             position: Position::new(Term::new(1), Index::new(0)),
             kind,
@@ -237,7 +237,7 @@ mod tests {
             max_timestamp: 0,
             payload_len: u32::try_from(payload.len()).unwrap(),
         };
-        Cached::new(header, payload)
+        CachedEntry::new(header, payload)
     }
 
     fn batch(value: &[u8]) -> Bytes {

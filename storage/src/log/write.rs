@@ -1,12 +1,12 @@
 //! Appends, truncations and purges. They take effect immediately in memory, and the commit thread applies them to disk
 //! in order.
 
-use super::catalogue::Active;
-use super::core::{Core, Inner};
-use super::tail_cache::Cached;
+use super::catalogue::ActiveSegmentMeta;
+use super::core::{Inner, LogCore};
+use super::tail_cache::CachedEntry;
 use super::terms::Terms;
 use crate::backing::about;
-use crate::commit::{Completion, Op, Step, Work};
+use crate::commit::{AppendStep, Completion, Op, OpKind};
 use crate::engine::{Frame, SegmentId};
 use crate::{Entry, EntryKind, Header, Index, Marker, Offset, Position, fault};
 use protocol::batch;
@@ -14,14 +14,14 @@ use std::io;
 use std::sync::{Arc, mpsc};
 
 /// An entry with the values read from its record batch header.
-struct Summed {
+struct SummarizedEntry {
     entry: Entry,
     payload_len: u32,
     record_count: u32,
     max_timestamp: i64,
 }
 
-impl Core {
+impl LogCore {
     /// Appends entries. `done` is completed exactly once, even if this returns an error.
     pub(super) fn append(
         self: &Arc<Self>,
@@ -55,13 +55,13 @@ impl Core {
     }
 
     /// Adds the entries to the in-memory state, and returns their headers and the work for the commit thread.
-    fn take(&self, inner: &mut Inner, summed: Vec<Summed>) -> (Vec<Header>, Work) {
+    fn take(&self, inner: &mut Inner, summed: Vec<SummarizedEntry>) -> (Vec<Header>, OpKind) {
         let mut headers = Vec::with_capacity(summed.len());
-        let mut steps: Vec<Step> = Vec::new();
+        let mut steps: Vec<AppendStep> = Vec::new();
         let mut records = 0;
         let durable = inner.marks.durable().previous();
         let now_ms = self.backing.clock.now_ms();
-        for Summed { entry, payload_len, record_count, max_timestamp } in summed {
+        for SummarizedEntry { entry, payload_len, record_count, max_timestamp } in summed {
             let header = Header {
                 position: entry.position,
                 kind: entry.kind,
@@ -75,27 +75,27 @@ impl Core {
                 steps.push(create);
             }
             let first = inner.count_in(&header, now_ms);
-            let cached = Cached::new(header, entry.payload);
+            let cached = CachedEntry::new(header, entry.payload);
             let frame = Frame { header, payload: cached.payload.clone(), durable };
             inner.tail.push(cached);
-            if let Some(Step::Write { frames, .. }) = steps.last_mut() {
+            if let Some(AppendStep::Write { frames, .. }) = steps.last_mut() {
                 frames.push(frame);
             } else {
                 let segment = SegmentId { group: self.group(), first };
-                steps.push(Step::Write { segment, frames: vec![frame] });
+                steps.push(AppendStep::Write { segment, frames: vec![frame] });
             }
             records += u64::from(record_count);
             headers.push(header);
         }
-        (headers, Work::Append { steps, policy: inner.policy, next: inner.next(), records })
+        (headers, OpKind::Append { steps, policy: inner.policy, next: inner.next(), records })
     }
 
     /// Starts a new segment if there is no active one, if the active one has reached its limit, or if the entry
     /// `empties` the log. In the last case, the earlier records can then be removed with their segment even though it
     /// is not full.
-    fn roll(&self, inner: &mut Inner, header: &Header, empties: bool) -> Option<Step> {
+    fn roll(&self, inner: &mut Inner, header: &Header, empties: bool) -> Option<AppendStep> {
         let roll = inner.roll;
-        let is_over = |active: &mut Active| {
+        let is_over = |active: &mut ActiveSegmentMeta| {
             active.is_over_for(header, roll, self.backing.segment_bytes)
                 || (empties && active.base_offset < header.base_offset)
         };
@@ -103,12 +103,12 @@ impl Core {
         if inner.catalogue.active.is_some() {
             return None;
         }
-        let seals = over.and_then(Active::seal);
+        let seals = over.and_then(ActiveSegmentMeta::seal);
         inner.catalogue.sealed.extend(seals.clone());
         let first = header.position.index;
-        inner.catalogue.active = Some(Active::new(first, header.base_offset));
+        inner.catalogue.active = Some(ActiveSegmentMeta::new(first, header.base_offset));
         let segment = SegmentId { group: self.group(), first };
-        Some(Step::Create { segment, base_offset: header.base_offset, seals })
+        Some(AppendStep::Create { segment, base_offset: header.base_offset, seals })
     }
 
     /// Seals the active segment. The next append starts a new one.
@@ -125,7 +125,7 @@ impl Core {
             catalogue.sealed.push_back(sealed.clone());
             sealed
         };
-        let answer = self.push_and_wait(Work::Seal(sealed));
+        let answer = self.push_and_wait(OpKind::Seal(sealed));
         drop(writer);
         answer()
     }
@@ -165,13 +165,13 @@ impl Core {
             inner.generation += 1;
             cut
         };
-        self.push(Work::Cut { next, cut }, 0, Completion::nobody());
+        self.push(OpKind::Cut { next, cut }, 0, Completion::nobody());
         Ok(())
     }
 
     /// Recomputes the summary of the segment that contains `last`, up to that entry. Returns `None` if a sealed segment
     /// ends exactly at `last`.
-    fn recount(&self, last: Index) -> io::Result<Option<Active>> {
+    fn recount(&self, last: Index) -> io::Result<Option<ActiveSegmentMeta>> {
         let (first, base_offset, begin, appended_ms) = {
             let inner = self.lock();
             let Some(first) = inner.catalogue.holding(last) else { return Ok(None) };
@@ -186,7 +186,8 @@ impl Core {
             };
             (first, base_offset, inner.begin(), appended_ms)
         };
-        let mut left = Active { appended_ms, ..Active::new(first, base_offset) };
+        let mut left =
+            ActiveSegmentMeta { appended_ms, ..ActiveSegmentMeta::new(first, base_offset) };
         let mut next = first.max(begin);
         while next <= last {
             let some = self.headers(next..last.next(), RECOUNT_HEADERS)?;
@@ -232,7 +233,7 @@ impl Core {
             inner.generation += 1;
             inner.catalogue.purge(index)
         };
-        let answer = self.push_and_wait(Work::Purge { marker, remove });
+        let answer = self.push_and_wait(OpKind::Purge { marker, remove });
         drop(writer);
         answer()
     }
@@ -240,7 +241,7 @@ impl Core {
     /// Queues `work` and returns a function that blocks until it completes.
     pub(crate) fn push_and_wait(
         self: &Arc<Self>,
-        work: Work,
+        work: OpKind,
     ) -> impl FnOnce() -> io::Result<()> + use<> {
         let (tell, told) = mpsc::sync_channel(1);
         let done = Completion::new(Box::new(move |result| drop(tell.send(result))));
@@ -252,7 +253,7 @@ impl Core {
         }
     }
 
-    pub(super) fn push(self: &Arc<Self>, work: Work, bytes: usize, done: Completion) {
+    pub(super) fn push(self: &Arc<Self>, work: OpKind, bytes: usize, done: Completion) {
         self.backing.queue.push(Op { log: Arc::clone(self), work, bytes, done });
     }
 
@@ -292,7 +293,7 @@ fn is_trim_of_everything(entry: &Entry, next_offset: Offset) -> bool {
 }
 
 /// Validates the entries and reads their record batch headers, before any state is modified.
-fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<Summed>> {
+fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<SummarizedEntry>> {
     let mut next: Option<Index> = None;
     let mut summed = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -311,7 +312,7 @@ fn sum_up(entries: Vec<Entry>) -> io::Result<Vec<Summed>> {
         } else {
             (0, -1)
         };
-        summed.push(Summed { entry, payload_len, record_count, max_timestamp });
+        summed.push(SummarizedEntry { entry, payload_len, record_count, max_timestamp });
     }
     Ok(summed)
 }

@@ -2,7 +2,7 @@
 //!
 //! Syncs are never retried, because after a failed sync the kernel may have dropped the dirty pages.
 
-use super::Space;
+use super::DiskSpaceMonitor;
 use crate::Fault;
 use crate::disk::{Disk, DiskFile, FileSystemSize};
 use std::io::{self, IoSlice};
@@ -12,16 +12,16 @@ use std::sync::Arc;
 /// A disk that falls back on the reserve when it is full.
 pub(crate) struct ReservedDisk {
     disk: Arc<dyn Disk>,
-    space: Arc<Space>,
+    space: Arc<DiskSpaceMonitor>,
 }
 
 struct ReservedFile {
     file: Arc<dyn DiskFile>,
-    space: Arc<Space>,
+    space: Arc<DiskSpaceMonitor>,
 }
 
 impl ReservedDisk {
-    pub(crate) fn new(disk: Arc<dyn Disk>, space: Arc<Space>) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, space: Arc<DiskSpaceMonitor>) -> Self {
         Self { disk, space }
     }
 
@@ -31,7 +31,10 @@ impl ReservedDisk {
 }
 
 /// Runs `act`. If it fails for lack of space and the reserve can be released, retries it once.
-fn with_reserve<T>(space: &Space, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn with_reserve<T>(
+    space: &DiskSpaceMonitor,
+    mut act: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
     match act() {
         Err(error) if Fault::of(&error) == Fault::NoSpace && space.give_back() => act(),
         outcome => outcome,

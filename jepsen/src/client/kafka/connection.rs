@@ -28,7 +28,7 @@ const SASL_HANDSHAKE: i16 = 1;
 const SASL_AUTHENTICATE: i16 = 2;
 
 /// The origin of a client's connections: a local source address or a simulated network.
-type Place = (Option<IpAddr>, Option<Arc<dyn Network>>);
+type ConnectionOrigin = (Option<IpAddr>, Option<Arc<dyn Network>>);
 
 type Stream = Secured<Socket>;
 
@@ -36,7 +36,7 @@ type Stream = Secured<Socket>;
 #[derive(Debug)]
 pub(in crate::client) struct Connections {
     addresses: Vec<(u8, SocketAddr)>,
-    from: Place,
+    from: ConnectionOrigin,
     security: Security,
     /// The timeout for a response.
     pub(super) patience: Duration,
@@ -47,7 +47,7 @@ pub(in crate::client) struct Connections {
 impl Connections {
     pub(in crate::client) fn new(
         addresses: Vec<(u8, SocketAddr)>,
-        from: Place,
+        from: ConnectionOrigin,
         security: Security,
         patience: Duration,
     ) -> Self {

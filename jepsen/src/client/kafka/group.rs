@@ -40,7 +40,7 @@ const REBALANCE: Duration = Duration::from_secs(3);
 const JOINS_MAX: u32 = 5;
 
 /// A request that must be sent to the group coordinator.
-trait ToCoordinator: Request {
+trait CoordinatorRequest: Request {
     /// The API version that the client uses.
     const VERSION: i16;
     /// Returns the ID of the request's group.
@@ -51,7 +51,7 @@ trait ToCoordinator: Request {
 
 macro_rules! to_coordinator {
     ($($api:ident $version:literal $error:expr;)*) => { $(
-        impl ToCoordinator for $api::Request {
+        impl CoordinatorRequest for $api::Request {
             const VERSION: i16 = $version;
 
             fn group(&self) -> &str {
@@ -115,7 +115,7 @@ impl KafkaClient {
 
     /// Sends a request to the coordinator, which may hold it for up to `wait`. An unknown coordinator is discovered
     /// through node `first`.
-    async fn ask_coordinator<R: ToCoordinator>(
+    async fn ask_coordinator<R: CoordinatorRequest>(
         &self,
         first: u8,
         request: &R,
@@ -388,8 +388,9 @@ mod tests {
 
     #[test]
     fn a_commit_has_failed_only_if_all_of_it_has() {
-        let error =
-            |errors: &[i16]| <offset_commit::Request as ToCoordinator>::error(&committed(errors));
+        let error = |errors: &[i16]| {
+            <offset_commit::Request as CoordinatorRequest>::error(&committed(errors))
+        };
         assert_eq!(error(&[22, 22]), ErrorCode::ILLEGAL_GENERATION);
         assert_eq!(error(&[0, 22]), ErrorCode::NONE);
         assert_eq!(error(&[0, 0]), ErrorCode::NONE);

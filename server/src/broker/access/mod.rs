@@ -89,14 +89,14 @@ pub struct Access {
     /// The users of the identity provider that are administrators.
     oidc_admins: Vec<String>,
     oidc_user_prefix: Option<String>,
-    compiled: Mutex<Compiled>,
+    compiled: Mutex<PermissionCache>,
     quotas: Arc<Quotas>,
     audit: Audit,
 }
 
 /// A cache of client permissions, computed from one version of the access table.
 #[derive(Default)]
-struct Compiled {
+struct PermissionCache {
     table: Arc<AccessTable>,
     /// Nested by address and then by user name, so that a lookup needs no clone of the key.
     rights: HashMap<IpAddr, HashMap<UserName, Arc<Rights>>>,
@@ -104,7 +104,7 @@ struct Compiled {
     callers: usize,
 }
 
-impl Compiled {
+impl PermissionCache {
     /// Returns the permissions that ACLs give the user.
     fn rights(&mut self, table: &Arc<AccessTable>, user: &UserName, host: IpAddr) -> Arc<Rights> {
         if !Arc::ptr_eq(&self.table, table) || self.callers >= COMPILED_MAX {

@@ -111,7 +111,11 @@ impl Access {
         self.cluster.topic(name).map_or(0, |topic| topic.partitions)
     }
 
-    fn claim(&self, by: Requester<'_>, partitions: u32) -> Result<Claim, Error> {
+    fn claim(
+        &self,
+        by: Requester<'_>,
+        partitions: u32,
+    ) -> Result<PartitionQuotaReservation, Error> {
         let count = usize::try_from(partitions).unwrap_or(usize::MAX);
         let meter = self.meter((by.user, by.client_id), Measured::Mutations);
         if count > 0
@@ -123,7 +127,7 @@ impl Access {
                 Err(_owed) => meter.take(count),
             }
         }
-        Ok(Claim { meter, count })
+        Ok(PartitionQuotaReservation { meter, count })
     }
 }
 
@@ -135,12 +139,12 @@ fn refused(user: &str, owed: Duration) -> Error {
 }
 
 /// Partitions that were charged to a quota before the outcome of the change is known.
-struct Claim {
+struct PartitionQuotaReservation {
     meter: Option<Meter>,
     count: usize,
 }
 
-impl Claim {
+impl PartitionQuotaReservation {
     /// Refunds the charge if the request definitely changed nothing.
     fn settle<T>(self, result: &Result<T, Error>, has_changed: impl FnOnce(&T) -> bool) {
         let counts = match result {

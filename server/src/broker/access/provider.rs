@@ -35,12 +35,12 @@ pub(super) struct Provider {
     expected: Expected,
     keys: Arc<RwLock<KeySet>>,
     /// Locked during a fetch, so that concurrent logins share one.
-    fetches: Arc<Mutex<Fetches>>,
+    fetches: Arc<Mutex<KeyFetchAttempts>>,
 }
 
 /// The recent attempts to fetch the keys.
 #[derive(Default)]
-struct Fetches {
+struct KeyFetchAttempts {
     /// When the last fetch ended.
     ended: Option<Instant>,
     /// Why the last fetch failed, if it did.
@@ -59,7 +59,7 @@ pub(super) enum TokenError {
 
 /// The required fields of the provider's discovery document.
 #[derive(Deserialize)]
-struct Description {
+struct DiscoveryDocument {
     issuer: String,
     jwks_uri: String,
 }
@@ -113,7 +113,7 @@ impl Provider {
         if fetches.failure.is_some() { Err(TokenError::ProviderUnavailable) } else { Ok(()) }
     }
 
-    async fn refresh(&self, fetches: &mut Fetches) {
+    async fn refresh(&self, fetches: &mut KeyFetchAttempts) {
         let failure = self.fetch().await.map(|keys| *self.keys.write() = keys).err();
         let issuer = &self.expected.issuer;
         match &failure {
@@ -129,7 +129,7 @@ impl Provider {
     async fn fetch(&self) -> Result<KeySet, String> {
         let issuer = &self.expected.issuer;
         let place = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let description: Description = self.get(&place).await?;
+        let description: DiscoveryDocument = self.get(&place).await?;
         if description.issuer != *issuer {
             return Err(format!(
                 "its discovery document names the issuer {:?}",

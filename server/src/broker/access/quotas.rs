@@ -21,10 +21,10 @@ type Key = (QuotaOwner, Measured);
 
 /// The remaining quota of each client.
 #[derive(Debug, Default)]
-pub(super) struct Quotas(Mutex<Accounts>);
+pub(super) struct Quotas(Mutex<QuotaBuckets>);
 
 #[derive(Debug, Default)]
-struct Accounts {
+struct QuotaBuckets {
     buckets: HashMap<Key, (Bucket, Rate)>,
     /// When the last eviction pass ran.
     cleaned: Option<Instant>,
@@ -79,7 +79,7 @@ impl Quotas {
     }
 }
 
-impl Accounts {
+impl QuotaBuckets {
     /// Returns the bucket of a client, and creates a full one if the client has none.
     fn of(&mut self, key: &Key, rate: Rate, now: Instant) -> &mut Bucket {
         if self.buckets.len() >= ACCOUNTS_MAX
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn no_number_of_names_takes_more_than_the_memory_there_is_for_them() {
-        let (mut accounts, start) = (Accounts::default(), Instant::now());
+        let (mut accounts, start) = (QuotaBuckets::default(), Instant::now());
         for name in 0..ACCOUNTS_MAX {
             accounts.of(&key(name), RATE, start).take(10_000, RATE, start);
         }
@@ -179,8 +179,9 @@ mod tests {
             accounts.of(&key(name), RATE, start).take(1, RATE, start);
         }
         assert_eq!(accounts.buckets.len(), ACCOUNTS_MAX + 1);
-        let owed =
-            |accounts: &mut Accounts, name| accounts.of(&key(name), RATE, start).owed(RATE, start);
+        let owed = |accounts: &mut QuotaBuckets, name| {
+            accounts.of(&key(name), RATE, start).owed(RATE, start)
+        };
         assert_eq!(owed(&mut accounts, 0), Duration::from_secs(9));
         assert_eq!(owed(&mut accounts, ACCOUNTS_MAX), Duration::from_secs(19));
         // Buckets that have refilled are evicted, which frees capacity.

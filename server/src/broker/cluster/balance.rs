@@ -15,7 +15,7 @@ const TOLERANCE_PERCENT: u64 = 10;
 const MOVES_MAX: usize = 256;
 
 /// The projected load of each broker during planning.
-struct Spread<'a> {
+struct ProjectedBrokerLoad<'a> {
     sites: &'a [Candidate],
     loads: BTreeMap<NodeId, u64>,
     /// The number of groups for which each broker is the preferred leader.
@@ -26,7 +26,7 @@ struct Spread<'a> {
 
 /// A candidate move of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Shift {
+struct CandidateMove {
     /// The load of the more loaded of the two brokers after the move.
     heavier: u64,
     /// Whether the move leaves preferred leaders less evenly spread than they could be.
@@ -54,7 +54,8 @@ pub(super) fn balance(
         .collect();
     let loads = brokers.iter().map(|site| (site.node, 0)).collect();
     let leaders = brokers.iter().map(|site| (site.node, 0)).collect();
-    let mut spread = Spread { sites: &brokers, loads, leaders, groups: groups.clone(), sizes };
+    let mut spread =
+        ProjectedBrokerLoad { sites: &brokers, loads, leaders, groups: groups.clone(), sizes };
     spread.weigh();
     for _ in 0..MOVES_MAX {
         let Some((from, shift)) = spread.next() else { break };
@@ -65,7 +66,7 @@ pub(super) fn balance(
     planned.map(|(group, replicas)| NewPlacement { group, replicas }).collect()
 }
 
-impl Spread<'_> {
+impl ProjectedBrokerLoad<'_> {
     /// Returns the weight of one replica of `group`.
     fn weight(&self, group: GroupId) -> u64 {
         self.sizes.get(&group).copied().unwrap_or(0) + REPLICA_BYTES
@@ -87,7 +88,7 @@ impl Spread<'_> {
 
     /// Returns the best move off the most loaded broker that has a movable replica, or `None` if the cluster is
     /// balanced.
-    fn next(&self) -> Option<(NodeId, Shift)> {
+    fn next(&self) -> Option<(NodeId, CandidateMove)> {
         let mut givers: Vec<(u64, NodeId)> =
             self.loads.iter().map(|(node, load)| (*load, *node)).collect();
         givers.sort_unstable_by(|one, other| other.cmp(one));
@@ -101,7 +102,7 @@ impl Spread<'_> {
     }
 
     /// Returns the best move off broker `from`. `takers` lists all brokers, least loaded first.
-    fn best(&self, from: NodeId, takers: &[NodeId]) -> Option<Shift> {
+    fn best(&self, from: NodeId, takers: &[NodeId]) -> Option<CandidateMove> {
         let has = *self.loads.get(&from)?;
         let shifts = self.groups.iter().filter_map(|(group, replicas)| {
             let place = replicas.iter().position(|node| *node == from)?;
@@ -114,7 +115,7 @@ impl Spread<'_> {
             let leads = |node| self.leaders.get(&node).copied().unwrap_or(0);
             let leader_is_to_go = leads(from) > leads(to) + 1;
             let upsets_leaders = leader_is_to_go != (place == 0);
-            (heavier < has && is_much_more(has, had)).then_some(Shift {
+            (heavier < has && is_much_more(has, had)).then_some(CandidateMove {
                 heavier,
                 upsets_leaders,
                 weight,
@@ -139,7 +140,7 @@ impl Spread<'_> {
         placed.map(rack).collect::<BTreeSet<_>>().len()
     }
 
-    fn apply(&mut self, from: NodeId, Shift { weight, group, to, .. }: Shift) {
+    fn apply(&mut self, from: NodeId, CandidateMove { weight, group, to, .. }: CandidateMove) {
         if let Some(replicas) = self.groups.get_mut(&group) {
             if replicas.first() == Some(&from) {
                 *self.leaders.entry(from).or_default() -= 1;

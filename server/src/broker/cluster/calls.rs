@@ -4,7 +4,7 @@ use super::access_change::AccessChange;
 use super::assignment::ReplicaAssignment;
 use super::relocation::MoveRequest;
 use super::request::{Created, NewTopic};
-use crate::broker::routing::{Call, Repeat, plain_messages};
+use crate::broker::routing::{Call, RetrySafety, plain_messages};
 use crate::metadata::{
     BrokerState, Listeners, NewPlacement, Origin, OriginChange, Registration, Software,
 };
@@ -26,11 +26,11 @@ pub(in crate::broker) struct Register {
 }
 
 impl Call for Register {
-    type Reply = Changed;
+    type Reply = ChangeResult;
     const KIND: u8 = 20;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::Harms
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::Harms
     }
 }
 
@@ -94,17 +94,17 @@ pub(in crate::broker) enum Change {
 }
 
 impl Call for Change {
-    type Reply = Changed;
+    type Reply = ChangeResult;
     const KIND: u8 = 17;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::Harms
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::Harms
     }
 }
 
 /// The result of a change.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Changed {
+pub(in crate::broker) struct ChangeResult {
     /// The metadata revision that contains the change.
     pub(super) revision: u64,
     /// The groups that the change affects.
@@ -124,8 +124,8 @@ impl Call for GetStatus {
     type Reply = NodeStatus;
     const KIND: u8 = 18;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn is_abandoned(&self) -> bool {
@@ -166,17 +166,17 @@ pub(in crate::broker) struct GroupStatus {
 
 /// Waits until a broker has applied a metadata revision and reconciled its replicas of `groups` with it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Settle {
+pub(in crate::broker) struct AwaitReconciliation {
     pub(in crate::broker) revision: u64,
     pub(in crate::broker) groups: Vec<GroupId>,
 }
 
-impl Call for Settle {
+impl Call for AwaitReconciliation {
     type Reply = ();
     const KIND: u8 = 19;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn is_abandoned(&self) -> bool {
@@ -186,16 +186,16 @@ impl Call for Settle {
 
 /// Requests the log positions of a broker's open replicas of `groups`, whether or not they have a leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct GetEnds {
+pub(in crate::broker) struct GetReplicaEnds {
     pub(super) groups: Vec<GroupId>,
 }
 
-impl Call for GetEnds {
+impl Call for GetReplicaEnds {
     type Reply = Vec<ReplicaEnd>;
     const KIND: u8 = 22;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -219,11 +219,11 @@ pub(in crate::broker) struct Probe {
 }
 
 impl Call for Probe {
-    type Reply = Probed;
+    type Reply = ProbeResponse;
     const KIND: u8 = 29;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn is_abandoned(&self) -> bool {
@@ -233,15 +233,24 @@ impl Call for Probe {
 
 /// The response to a [`Probe`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct Probed {
+pub(in crate::broker) struct ProbeResponse {
     /// Whether the broker has begun to shut down, or is about to because its disk failed.
     pub(super) is_stopping: bool,
     /// The requested peers that responded to the broker.
     pub(super) reached: Vec<NodeId>,
 }
 
-plain_messages!(Probe, Probed);
-plain_messages!(Register, Change, Changed, GetStatus, NodeStatus, Settle, GetEnds, Vec<ReplicaEnd>);
+plain_messages!(Probe, ProbeResponse);
+plain_messages!(
+    Register,
+    Change,
+    ChangeResult,
+    GetStatus,
+    NodeStatus,
+    AwaitReconciliation,
+    GetReplicaEnds,
+    Vec<ReplicaEnd>
+);
 
 #[cfg(test)]
 mod tests {
@@ -251,7 +260,7 @@ mod tests {
     #[test]
     fn the_probe_messages_keep_their_encoding() {
         assert_eq!(encode(&Probe { peers: vec![NodeId(2), NodeId(3)] })[..], [1, 2, 2, 3]);
-        let probed = Probed { is_stopping: true, reached: vec![NodeId(3)] };
+        let probed = ProbeResponse { is_stopping: true, reached: vec![NodeId(3)] };
         assert_eq!(encode(&probed)[..], [1, 1, 1, 3]);
     }
 }

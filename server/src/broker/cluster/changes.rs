@@ -1,7 +1,7 @@
 //! Metadata changes. Any broker accepts the request, and the controller plans and proposes the change. The request then
 //! waits until every reachable broker has applied it, so that all of them reflect it as soon as the request completes.
 
-use super::calls::{Change, Changed, Register, Settle};
+use super::calls::{AwaitReconciliation, Change, ChangeResult, Register};
 use super::plan::Plan;
 use super::relocation::MoveRequest;
 use super::request::count;
@@ -33,7 +33,7 @@ const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A call that changes the metadata.
 #[derive(Debug, Clone, Copy)]
-enum Planned<'a> {
+enum MetadataChangeCall<'a> {
     Registration(&'a Register),
     Change(&'a Change),
 }
@@ -52,8 +52,8 @@ impl Serve<Register> for Cluster {
         _: &Target,
         call: Register,
         deadline: Instant,
-    ) -> Result<Changed, NotServed> {
-        self.make(Planned::Registration(&call), deadline).await
+    ) -> Result<ChangeResult, NotServed> {
+        self.make(MetadataChangeCall::Registration(&call), deadline).await
     }
 }
 
@@ -63,22 +63,31 @@ impl Serve<Change> for Cluster {
         _: &Target,
         call: Change,
         deadline: Instant,
-    ) -> Result<Changed, NotServed> {
-        self.make(Planned::Change(&call), deadline).await
+    ) -> Result<ChangeResult, NotServed> {
+        self.make(MetadataChangeCall::Change(&call), deadline).await
     }
 }
 
-impl Serve<Settle> for Cluster {
-    async fn serve(&self, _: &Target, call: Settle, deadline: Instant) -> Result<(), NotServed> {
+impl Serve<AwaitReconciliation> for Cluster {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: AwaitReconciliation,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
         Ok(self.replicas.settled(call.revision, &call.groups, deadline).await?)
     }
 }
 
 impl Cluster {
     /// Sends a change to the controller.
-    pub(super) async fn change<C>(&self, change: C, deadline: Instant) -> Result<Changed, Error>
+    pub(super) async fn change<C>(
+        &self,
+        change: C,
+        deadline: Instant,
+    ) -> Result<ChangeResult, Error>
     where
-        C: Call<Reply = Changed>,
+        C: Call<Reply = ChangeResult>,
         Self: Serve<C>,
     {
         let target = Target::metadata(self.metadata_candidates());
@@ -90,7 +99,7 @@ impl Cluster {
         &self,
         change: Change,
         deadline: Instant,
-    ) -> Result<Changed, Error> {
+    ) -> Result<ChangeResult, Error> {
         let changed = self.change(change, deadline).await?;
         self.settle(changed.revision, changed.groups.clone(), deadline).await;
         Ok(changed)
@@ -103,7 +112,7 @@ impl Cluster {
         let image = self.image();
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
         let others = join_all(others.map(|broker| {
-            let settle = Settle { revision, groups: groups.clone() };
+            let settle = AwaitReconciliation { revision, groups: groups.clone() };
             self.router.ask(broker, METADATA_GROUP, settle, deadline)
         }));
         let here = self.replicas.settled(revision, &groups, deadline);
@@ -120,7 +129,11 @@ impl Cluster {
     }
 
     /// Executes a change on the controller, and retries for a while if brokers that it needs are unavailable.
-    async fn make(&self, change: Planned<'_>, deadline: Instant) -> Result<Changed, NotServed> {
+    async fn make(
+        &self,
+        change: MetadataChangeCall<'_>,
+        deadline: Instant,
+    ) -> Result<ChangeResult, NotServed> {
         let patience = patience(deadline);
         loop {
             match self.plan_and_propose(change, deadline).await {
@@ -136,9 +149,9 @@ impl Cluster {
 
     async fn plan_and_propose(
         &self,
-        change: Planned<'_>,
+        change: MetadataChangeCall<'_>,
         deadline: Instant,
-    ) -> Result<Changed, NotServed> {
+    ) -> Result<ChangeResult, NotServed> {
         // Changes are serialized, so that each placement accounts for the previous ones.
         let busy = |_elapsed| {
             Error::new(ErrorKind::NotReady, "timed out waiting for other metadata changes")
@@ -151,7 +164,7 @@ impl Cluster {
             let (command, created) = match self.plan(&image, change)? {
                 Plan::Propose { command, created } => (command, created),
                 Plan::Done { created, groups } => {
-                    return Ok(Changed { revision: image.revision(), groups, created });
+                    return Ok(ChangeResult { revision: image.revision(), groups, created });
                 }
             };
             let descriptors =
@@ -172,7 +185,7 @@ impl Cluster {
                     } else {
                         deleted
                     };
-                    return Ok(Changed { revision, groups, created });
+                    return Ok(ChangeResult { revision, groups, created });
                 }
                 Err(Refusal::Stale) => {}
                 Err(Refusal::Rejected(error)) => return Err(error.into()),
@@ -218,10 +231,15 @@ impl Cluster {
     }
 
     #[expect(clippy::too_many_lines, reason = "one match lists all changes")]
-    fn plan(&self, image: &Image, change: Planned<'_>) -> Result<Plan, Error> {
+    fn plan(&self, image: &Image, change: MetadataChangeCall<'_>) -> Result<Plan, Error> {
         let propose = |command| Ok(Plan::Propose { command, created: None });
         let change = match change {
-            Planned::Registration(Register { broker, software, founders, listeners }) => {
+            MetadataChangeCall::Registration(Register {
+                broker,
+                software,
+                founders,
+                listeners,
+            }) => {
                 self.check_founders(image, broker.id, founders)?;
                 if let Some(why) = software.too_old_for(image.software()) {
                     return Err(Error::new(ErrorKind::InvalidRequest, why));
@@ -236,7 +254,7 @@ impl Cluster {
                     Command::NoteListeners { broker: id, listeners: listeners.clone() }
                 });
             }
-            Planned::Change(change) => change,
+            MetadataChangeCall::Change(change) => change,
         };
         let create = |topic, assignment| {
             plan_create(image, &self.room(image), &self.plans.live.now(), topic, assignment)
@@ -390,13 +408,13 @@ fn groups_of(image: &Image, command: &Command) -> Vec<GroupId> {
 }
 
 /// Writes a log line for each change.
-fn log_change(change: Planned<'_>, revision: u64) {
+fn log_change(change: MetadataChangeCall<'_>, revision: u64) {
     let change = match change {
-        Planned::Registration(Register { broker, .. }) => {
+        MetadataChangeCall::Registration(Register { broker, .. }) => {
             tracing::info!(broker = %broker.id, http = broker.http, revision, "broker registered");
             return;
         }
-        Planned::Change(change) => change,
+        MetadataChangeCall::Change(change) => change,
     };
     match change {
         Change::CreateTopic(topic) | Change::CreateAssignedTopic { topic, .. } => {

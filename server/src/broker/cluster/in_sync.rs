@@ -4,7 +4,9 @@
 //! respond in time, the result is its last report without the brokers that are down.
 
 use super::{Cluster, GetStatus};
-use crate::broker::routing::{Call, Leaders, NotServed, Repeat, Serve, Target, plain_messages};
+use crate::broker::routing::{
+    Call, Leaders, NotServed, RetrySafety, Serve, Target, plain_messages,
+};
 use crate::metadata::{METADATA_GROUP, Placement};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -30,8 +32,8 @@ impl Call for GetInSync {
     type Reply = BrokersByGroup;
     const KIND: u8 = 30;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn is_abandoned(&self) -> bool {

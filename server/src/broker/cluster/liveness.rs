@@ -33,12 +33,12 @@ const CLOCK_TOLD_AGAIN: Duration = Duration::from_hours(1);
 /// The results of polling the other brokers.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    answers: Mutex<Answers>,
+    answers: Mutex<LivenessPollState>,
     pub(super) clocks: Clocks,
 }
 
 #[derive(Debug)]
-struct Answers {
+struct LivenessPollState {
     /// When polling began.
     since: Instant,
     /// For each broker, the send time of the last poll to which it responded.
@@ -49,7 +49,7 @@ struct Answers {
     controller: Option<(NodeId, Instant)>,
 }
 
-impl Default for Answers {
+impl Default for LivenessPollState {
     fn default() -> Self {
         Self {
             since: Instant::now(),
@@ -95,14 +95,14 @@ impl Liveness {
         (asked.elapsed() < BELIEVED_FOR).then_some(controller)
     }
 
-    fn answers(&self) -> MutexGuard<'_, Answers> {
+    fn answers(&self) -> MutexGuard<'_, LivenessPollState> {
         self.answers.lock()
     }
 }
 
 /// The state that keeps log messages about quorum loss and clock skew from repeating.
 #[derive(Debug, Default)]
-struct LogLines {
+struct LivenessLogState {
     /// Whether the metadata group had its quorum.
     had_controller: bool,
     /// When the metadata group lost its quorum.
@@ -142,7 +142,7 @@ impl Cluster {
     pub(in crate::broker) async fn watch_liveness(self: Arc<Self>, tasks: Tasks) {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lines = LogLines::default();
+        let mut lines = LivenessLogState::default();
         loop {
             rounds.tick().await;
             let image = self.image();
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     /// Logs the loss and the recovery of quorums.
-    fn tell_of_quorums(&self, image: &Image, lines: &mut LogLines) {
+    fn tell_of_quorums(&self, image: &Image, lines: &mut LivenessLogState) {
         let node = self.router.id();
         match (self.controller(), lines.had_controller) {
             (Some(controller), false) => {
@@ -209,7 +209,7 @@ impl Cluster {
     }
 
     /// Logs an error periodically while this node's clock is skewed.
-    fn tell_of_clock(&self, lines: &mut LogLines) {
+    fn tell_of_clock(&self, lines: &mut LivenessLogState) {
         let node = self.router.id();
         match self.wrong_clocks().remove(&node) {
             Some(why) if lines.clock_told_at.is_none_or(|at| at.elapsed() >= CLOCK_TOLD_AGAIN) => {

@@ -2,7 +2,7 @@
 //! metadata group, and increases the number of voters as the cluster grows.
 
 use super::repair::is_empty;
-use super::{Cluster, Origin, Register};
+use super::{Cluster, NodeStartupOptions, Register};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{BrokerState, Command, Image, User, identity};
 use raft::{GroupId, Member, Membership, NodeId, Role, Step};
@@ -33,7 +33,7 @@ impl Cluster {
         let mut joins = self.origin.join.iter().cycle();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
-            let (id, Origin { me, software, founders, listeners, .. }) =
+            let (id, NodeStartupOptions { me, software, founders, listeners, .. }) =
                 (self.router.id(), &self.origin);
             let is_noted = image.broker(id) == Some(me)
                 && image.version_of(id) == Some(software)
@@ -215,13 +215,13 @@ impl Cluster {
         let suits = |node: NodeId| {
             let leaves = image.state_of(node) == BrokerState::Leaving;
             match (voters.contains(&node), in_sync(node) && !leaves) {
-                (true, true) => Some(Suits::Votes),
-                (true, false) if leaves || self.is_lost(node) => Some(Suits::Lost),
-                (true, false) => Some(Suits::Away),
-                (false, true) => Some(Suits::Follows),
+                (true, true) => Some(VoterSuitability::Votes),
+                (true, false) if leaves || self.is_lost(node) => Some(VoterSuitability::Lost),
+                (true, false) => Some(VoterSuitability::Away),
+                (false, true) => Some(VoterSuitability::Follows),
                 // A lost broker may shrink five voters to three, but never three to one.
                 (false, false) if leaves || (self.is_lost(node) && voters.len() > 3) => None,
-                (false, false) => Some(Suits::Behind),
+                (false, false) => Some(VoterSuitability::Behind),
             }
         };
         // Initial members that have not registered yet are members too.
@@ -288,7 +288,7 @@ pub(super) fn voters_wanted(brokers: usize) -> usize {
 
 /// A broker's suitability as a metadata voter, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Suits {
+enum VoterSuitability {
     /// The broker is a voter already.
     Votes,
     /// The broker is a voter, but temporarily unavailable.
@@ -305,10 +305,10 @@ enum Suits {
 /// is available. A temporarily unavailable voter still counts, and a lost voter is better than none. New voters come
 /// from the racks that have the fewest.
 fn choose_voters(
-    mut brokers: Vec<(Suits, NodeId, Option<&str>)>,
+    mut brokers: Vec<(VoterSuitability, NodeId, Option<&str>)>,
     voting: usize,
 ) -> BTreeSet<NodeId> {
-    let fit = brokers.iter().filter(|(suits, ..)| *suits != Suits::Behind).count();
+    let fit = brokers.iter().filter(|(suits, ..)| *suits != VoterSuitability::Behind).count();
     let mut chosen = BTreeSet::new();
     let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
     for _ in 0..voters_wanted(fit.max(voting).min(brokers.len())) {
@@ -371,7 +371,12 @@ mod tests {
 
     /// Returns the voters chosen from current voters, unavailable voters, learners and lost voters.
     fn voters(votes: &[u64], away: &[u64], follows: &[u64], lost: &[u64]) -> Vec<u64> {
-        let sorts = [Suits::Votes, Suits::Away, Suits::Follows, Suits::Lost];
+        let sorts = [
+            VoterSuitability::Votes,
+            VoterSuitability::Away,
+            VoterSuitability::Follows,
+            VoterSuitability::Lost,
+        ];
         let all = sorts.into_iter().zip([votes, away, follows, lost]);
         let brokers =
             all.flat_map(|(suits, ids)| ids.iter().map(move |id| (suits, NodeId(*id), None)));
@@ -399,16 +404,17 @@ mod tests {
     #[test]
     fn new_voters_come_from_racks_that_have_the_fewest() {
         let racks = [Some("a"), Some("a"), Some("b"), Some("b"), Some("c"), None];
-        let follows = (1..).zip(racks).map(|(id, rack)| (Suits::Follows, NodeId(id), rack));
-        let mut brokers: Vec<(Suits, NodeId, Option<&str>)> = follows.collect();
-        let chosen = |brokers: &[(Suits, NodeId, Option<&str>)]| -> Vec<u64> {
+        let follows =
+            (1..).zip(racks).map(|(id, rack)| (VoterSuitability::Follows, NodeId(id), rack));
+        let mut brokers: Vec<(VoterSuitability, NodeId, Option<&str>)> = follows.collect();
+        let chosen = |brokers: &[(VoterSuitability, NodeId, Option<&str>)]| -> Vec<u64> {
             choose_voters(brokers.to_vec(), 0).into_iter().map(|node| node.0).collect()
         };
         assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
         assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
         // A current voter keeps its vote regardless of its rack.
         for voter in brokers.iter_mut().take(2) {
-            voter.0 = Suits::Votes;
+            voter.0 = VoterSuitability::Votes;
         }
         assert_eq!(chosen(brokers.get(..4).unwrap()), [1, 2, 3]);
         assert_eq!(chosen(&brokers), [1, 2, 3, 5, 6]);
@@ -416,11 +422,23 @@ mod tests {
 
     #[test]
     fn a_broker_that_is_behind_keeps_up_the_number_of_voters_and_does_not_raise_it() {
-        let chosen = |suits: &[Suits], voting| {
+        let chosen = |suits: &[VoterSuitability], voting| {
             let brokers = suits.iter().zip(1..).map(|(suits, id)| (*suits, NodeId(id), None));
             choose_voters(brokers.collect(), voting).len()
         };
-        assert_eq!(chosen(&[Suits::Votes, Suits::Votes, Suits::Behind], 3), 3);
-        assert_eq!(chosen(&[Suits::Votes, Suits::Follows, Suits::Behind], 1), 1);
+        assert_eq!(
+            chosen(
+                &[VoterSuitability::Votes, VoterSuitability::Votes, VoterSuitability::Behind],
+                3
+            ),
+            3
+        );
+        assert_eq!(
+            chosen(
+                &[VoterSuitability::Votes, VoterSuitability::Follows, VoterSuitability::Behind],
+                1
+            ),
+            1
+        );
     }
 }

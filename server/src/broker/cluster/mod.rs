@@ -56,7 +56,7 @@ mod topic_plans;
 
 pub(super) use access_change::AccessChange;
 pub use assignment::ReplicaAssignment;
-pub(super) use calls::{Change, GetEnds, GetStatus, Probe, Register, Settle};
+pub(super) use calls::{AwaitReconciliation, Change, GetReplicaEnds, GetStatus, Probe, Register};
 pub(crate) use capacity::{connections_max, descriptors};
 pub(super) use in_sync::GetInSync;
 pub(super) use membership::VOTERS_MAX;
@@ -91,11 +91,11 @@ pub struct Cluster {
     replicas: Arc<Replicas>,
     /// The Raft group of the metadata.
     metadata: Group,
-    origin: Origin,
-    plans: Plans,
+    origin: NodeStartupOptions,
+    plans: ControllerPlanning,
     liveness: Liveness,
     lagging: LaggingReplicas,
-    standing: Standing,
+    standing: NodeMembershipState,
     /// The unused producer IDs of the most recently reserved block.
     producer_ids: Mutex<Range<i64>>,
 }
@@ -116,7 +116,7 @@ pub struct MetadataQuorum {
 }
 
 /// The identity and bootstrap options with which this node was started.
-pub(super) struct Origin {
+pub(super) struct NodeStartupOptions {
     /// The registration that this node sends to the controller.
     pub(super) me: Registration,
     /// The software version that this node runs.
@@ -141,7 +141,7 @@ pub struct Founding {
 }
 
 /// The settings and the lock that this node uses to plan changes while it is the controller.
-pub(super) struct Plans {
+pub(super) struct ControllerPlanning {
     /// The maximum number of replicas per broker.
     pub(super) replicas_max: usize,
     /// The number of consumer group coordinators to create.
@@ -153,7 +153,7 @@ pub(super) struct Plans {
 }
 
 /// This node's membership state.
-struct Standing {
+struct NodeMembershipState {
     /// Whether this node has applied all metadata that was committed before it started. Until then, an object that it
     /// does not know may still exist.
     caught_up: watch::Sender<bool>,
@@ -163,7 +163,7 @@ struct Standing {
     leaving: CancellationToken,
 }
 
-impl Plans {
+impl ControllerPlanning {
     pub(super) fn new(replicas_max: usize, coordinators: u32, live: LiveConfig) -> Self {
         Self { replicas_max, coordinators, live, turn: Semaphore::new(1) }
     }
@@ -174,10 +174,10 @@ impl Cluster {
         router: Arc<Router>,
         replicas: Arc<Replicas>,
         metadata: Group,
-        origin: Origin,
-        plans: Plans,
+        origin: NodeStartupOptions,
+        plans: ControllerPlanning,
     ) -> Self {
-        let standing = Standing {
+        let standing = NodeMembershipState {
             caught_up: watch::Sender::new(false),
             refused: watch::Sender::new(None),
             leaving: CancellationToken::new(),

@@ -4,7 +4,7 @@
 //! after it began.
 
 use super::Cluster;
-use super::calls::{GetStatus, Probe, Probed};
+use super::calls::{GetStatus, Probe, ProbeResponse};
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::metadata::{Image, METADATA_GROUP};
 use futures::future::join_all;
@@ -56,7 +56,7 @@ impl Cluster {
     pub(super) async fn survey(&self, image: &Image, peers: &[NodeId]) -> Survey {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         let reports = image.brokers().map(|broker| broker.id).map(|broker| async move {
-            let Probed { is_stopping, reached } = if broker == self.router.id() {
+            let ProbeResponse { is_stopping, reached } = if broker == self.router.id() {
                 self.probe(peers).await
             } else if image.version_of(broker).is_some_and(|it| it.level >= PROBE_LEVEL) {
                 let probe = Probe { peers: peers.to_vec() };
@@ -79,7 +79,7 @@ impl Cluster {
         brokers.iter().copied().find(|broker| survey.is_running(*broker) || self.is_alive(*broker))
     }
 
-    async fn probe(&self, peers: &[NodeId]) -> Probed {
+    async fn probe(&self, peers: &[NodeId]) -> ProbeResponse {
         let image = self.image();
         let known: BTreeSet<NodeId> =
             peers.iter().copied().filter(|peer| image.broker(*peer).is_some()).collect();
@@ -87,7 +87,7 @@ impl Cluster {
         let reached = join_all(pings).await.into_iter().flatten().collect();
         let is_stopping =
             self.standing.leaving.is_cancelled() || self.replicas.store().failure().is_some();
-        Probed { is_stopping, reached }
+        ProbeResponse { is_stopping, reached }
     }
 
     async fn ping(&self, broker: NodeId) -> bool {
@@ -101,7 +101,7 @@ impl Cluster {
 }
 
 impl Serve<Probe> for Cluster {
-    async fn serve(&self, _: &Target, call: Probe, _: Instant) -> Result<Probed, NotServed> {
+    async fn serve(&self, _: &Target, call: Probe, _: Instant) -> Result<ProbeResponse, NotServed> {
         Ok(self.probe(&call.peers).await)
     }
 }

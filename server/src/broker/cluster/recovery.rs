@@ -5,7 +5,7 @@
 //! names the lost brokers, reviews what would be kept, and confirms.
 
 use super::Cluster;
-use super::calls::{Change, GetEnds, ReplicaEnd};
+use super::calls::{Change, GetReplicaEnds, ReplicaEnd};
 use super::placement_capacity::PlacementCapacity;
 use crate::broker::routing::{NotServed, Serve, Target};
 use crate::error::{Error, ErrorKind};
@@ -28,10 +28,10 @@ use tokio::time::Instant;
 const ENDS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The log ends of each group's reachable replicas.
-pub(super) type Ends = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
+pub(super) type ReplicaLogEnds = BTreeMap<GroupId, Vec<(NodeId, ReplicaEnd)>>;
 
 /// The log start offset and the high watermark of each group.
-pub(in crate::broker) type Spans = BTreeMap<GroupId, (u64, u64)>;
+pub(in crate::broker) type GroupOffsetRanges = BTreeMap<GroupId, (u64, u64)>;
 
 /// The plan of a recovery.
 pub struct Recovery {
@@ -111,17 +111,17 @@ impl Cluster {
         &self,
         brokers: &[NodeId],
         groups: &[GroupId],
-    ) -> (Ends, Vec<NodeId>) {
+    ) -> (ReplicaLogEnds, Vec<NodeId>) {
         let deadline = Instant::now() + ENDS_PATIENCE;
         let asked = brokers.iter().copied().map(|broker| async move {
             if broker == self.router.id() {
                 return (broker, Some(self.ends_here(groups)));
             }
-            let question = GetEnds { groups: groups.to_vec() };
+            let question = GetReplicaEnds { groups: groups.to_vec() };
             let answer = self.router.ask(broker, METADATA_GROUP, question, deadline).await;
             (broker, answer.ok().and_then(Result::ok))
         });
-        let (mut ends, mut silent) = (Ends::new(), Vec::new());
+        let (mut ends, mut silent) = (ReplicaLogEnds::new(), Vec::new());
         for (broker, of_broker) in join_all(asked).await {
             if of_broker.is_none() {
                 silent.push(broker);
@@ -135,10 +135,10 @@ impl Cluster {
 
     /// Returns the log start offset and the high watermark of each group, from the local replica if there is one and
     /// otherwise from other brokers.
-    pub(in crate::broker) async fn spans(&self, groups: &BTreeSet<GroupId>) -> Spans {
+    pub(in crate::broker) async fn spans(&self, groups: &BTreeSet<GroupId>) -> GroupOffsetRanges {
         let span = |end: &ReplicaEnd| (end.group, (end.log_start, end.high_watermark));
         let here: Vec<GroupId> = groups.iter().copied().collect();
-        let mut spans: Spans = self.ends_here(&here).iter().map(span).collect();
+        let mut spans: GroupOffsetRanges = self.ends_here(&here).iter().map(span).collect();
         let others =
             here.into_iter().filter(|group| !spans.contains_key(group)).collect::<Vec<_>>();
         if !others.is_empty() {
@@ -158,11 +158,11 @@ impl Cluster {
     }
 }
 
-impl Serve<GetEnds> for Cluster {
+impl Serve<GetReplicaEnds> for Cluster {
     async fn serve(
         &self,
         _: &Target,
-        call: GetEnds,
+        call: GetReplicaEnds,
         _: Instant,
     ) -> Result<Vec<ReplicaEnd>, NotServed> {
         Ok(self.ends_here(&call.groups))
@@ -184,7 +184,7 @@ fn plan(
     image: &Image,
     room: &PlacementCapacity,
     lost: &[NodeId],
-    (broken, ends): (&[&Placement], &Ends),
+    (broken, ends): (&[&Placement], &ReplicaLogEnds),
 ) -> Recovery {
     let mut sites: Vec<Candidate> = room.sites(image, None);
     let (mut survivors, mut views, mut nothing_left) = (Vec::new(), Vec::new(), Vec::new());
@@ -257,7 +257,7 @@ mod tests {
         let topic = image.topics().next().unwrap().1;
         let broken: Vec<&Placement> = topic.partitions.iter().collect();
         let of_first = vec![(NodeId(4), end(1, (7, 10))), (NodeId(5), end(1, (8, 9)))];
-        let ends = Ends::from([(GroupId::new(1), of_first)]);
+        let ends = ReplicaLogEnds::from([(GroupId::new(1), of_first)]);
         let room = PlacementCapacity::of(&[4, 5]);
         let Recovery { survivors, view } =
             plan(&image, &room, &nodes(&[1, 2, 3]), (&broken, &ends));

@@ -10,8 +10,8 @@
 
 use super::Cluster;
 use super::probe::Survey;
-use super::recovery::Ends;
-use super::status::Told;
+use super::recovery::ReplicaLogEnds;
+use super::status::ClusterStatusReports;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, METADATA_GROUP, Placement};
 use futures::future::join;
@@ -36,10 +36,10 @@ struct Quorum {
 }
 
 /// The brokers' reports, gathered during one request.
-struct Evidence<'a> {
+struct BrokerReports<'a> {
     image: &'a Image,
     stopped: NodeId,
-    status: Told,
+    status: ClusterStatusReports,
     survey: Survey,
     full_disks: Vec<NodeId>,
 }
@@ -57,7 +57,7 @@ impl Cluster {
             image.brokers().map(|it| it.id).filter(|id| *id != broker).collect();
         let (status, survey) = join(self.gather(&image, None), self.survey(&image, &others)).await;
         let full_disks = others.into_iter().filter(|id| self.replicas.is_disk_full(*id)).collect();
-        let evidence = Evidence { image: &image, stopped: broker, status, survey, full_disks };
+        let evidence = BrokerReports { image: &image, stopped: broker, status, survey, full_disks };
 
         let metadata = Placement::new(METADATA_GROUP, self.metadata.members().0);
         let partitions = image.hosted_by(broker).map(|(_, placed)| placed);
@@ -81,7 +81,11 @@ impl Cluster {
     }
 
     /// Waits for enough followers to reach the current end of their leader's log, and returns the obstacles that remain.
-    async fn await_catch_up(&self, evidence: &Evidence<'_>, quorums: &[Quorum]) -> Vec<String> {
+    async fn await_catch_up(
+        &self,
+        evidence: &BrokerReports<'_>,
+        quorums: &[Quorum],
+    ) -> Vec<String> {
         let groups: BTreeSet<GroupId> = quorums.iter().map(|quorum| quorum.group).collect();
         let groups: Vec<GroupId> = groups.into_iter().collect();
         let brokers: Vec<NodeId> = evidence.survey.0.keys().copied().collect();
@@ -103,7 +107,7 @@ impl Cluster {
     }
 }
 
-impl Evidence<'_> {
+impl BrokerReports<'_> {
     /// Returns the quorums that a group needs in order to accept writes.
     fn quorums(&self, placed: &Placement) -> Vec<Quorum> {
         let group = placed.group;
@@ -166,7 +170,7 @@ fn connected(survey: &Survey, nodes: &[NodeId]) -> usize {
 }
 
 /// Returns the term and index of the last entry of a replica, if the replica is open.
-fn last_entry(ends: &Ends, group: GroupId, node: NodeId) -> Option<(u64, u64)> {
+fn last_entry(ends: &ReplicaLogEnds, group: GroupId, node: NodeId) -> Option<(u64, u64)> {
     ends.get(&group)?.iter().find(|(on, _)| *on == node).map(|(_, end)| end.last)
 }
 

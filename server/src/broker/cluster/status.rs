@@ -26,7 +26,7 @@ const HEALTH_PATIENCE: Duration = Duration::from_secs(1);
 const DESCRIBE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The combined status reports of all brokers.
-pub(super) struct Told {
+pub(super) struct ClusterStatusReports {
     leaders: BTreeMap<GroupId, (NodeId, GroupStatus)>,
     silent: Vec<NodeId>,
     broken: Vec<(NodeId, GroupId, String)>,
@@ -35,7 +35,7 @@ pub(super) struct Told {
 
 /// The names of the unhealthy partitions and coordinators.
 #[derive(Default)]
-struct Amiss {
+struct UnhealthyGroups {
     leaderless: Vec<String>,
     without_quorum: Vec<String>,
     under_replicated: Vec<String>,
@@ -86,7 +86,11 @@ impl Cluster {
     }
 
     /// Queries the status of every broker.
-    pub(super) async fn gather(&self, image: &Image, groups: Option<Vec<GroupId>>) -> Told {
+    pub(super) async fn gather(
+        &self,
+        image: &Image,
+        groups: Option<Vec<GroupId>>,
+    ) -> ClusterStatusReports {
         let patience = if groups.is_some() { DESCRIBE_PATIENCE } else { HEALTH_PATIENCE };
         let deadline = Instant::now() + patience;
         let asked = image.brokers().map(|broker| broker.id).map(|broker| {
@@ -102,7 +106,7 @@ impl Cluster {
                 (broker, answer.ok().and_then(Result::ok))
             }
         });
-        let mut told = Told {
+        let mut told = ClusterStatusReports {
             leaders: BTreeMap::new(),
             silent: Vec::new(),
             broken: Vec::new(),
@@ -144,7 +148,7 @@ impl Cluster {
             rows.iter().map(name).collect()
         };
         let (broken, lost) = (named(&told.broken), named(&told.lost));
-        let Amiss { leaderless, without_quorum, under_replicated } = told.amiss(&image);
+        let UnhealthyGroups { leaderless, without_quorum, under_replicated } = told.amiss(&image);
         let controller = told.controller();
         let mut reasons = Vec::new();
         if controller.is_none() {
@@ -271,7 +275,7 @@ impl Cluster {
     }
 }
 
-impl Told {
+impl ClusterStatusReports {
     /// Returns whether `broker` responded and its replica of `group` is neither stopped nor damaged.
     pub(super) fn is_whole(&self, broker: NodeId, group: GroupId) -> bool {
         !self.silent.contains(&broker)
@@ -320,8 +324,8 @@ impl Told {
     }
 
     /// Lists each unhealthy partition and coordinator under its most severe problem.
-    fn amiss(&self, image: &Image) -> Amiss {
-        let mut amiss = Amiss::default();
+    fn amiss(&self, image: &Image) -> UnhealthyGroups {
+        let mut amiss = UnhealthyGroups::default();
         let partitions = image.topics().flat_map(|(name, topic)| {
             let numbered = (0..).map(PartitionId).zip(&topic.partitions);
             numbered.map(move |(partition, placed)| (format!("{name}-{partition}"), placed))

@@ -7,7 +7,7 @@
 
 mod sessions;
 
-use super::routing::{Call, NotServed, Repeat, Router, Serve, Target, plain_messages};
+use super::routing::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::command::Answer;
 use crate::metadata::{Command, OriginChange, Refusal};
@@ -45,7 +45,7 @@ pub struct Copies {
 
 /// Delivers a heartbeat to the controller.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct CopyBeat {
+pub(super) struct MirrorSessionHeartbeat {
     session: Uuid,
     report: Option<MirrorReport>,
 }
@@ -64,14 +64,14 @@ pub(super) struct CheckClaim {
     timeout: Duration,
 }
 
-plain_messages!(CopyBeat, GetMirrors, CheckClaim, Vec<MirrorView>);
+plain_messages!(MirrorSessionHeartbeat, GetMirrors, CheckClaim, Vec<MirrorView>);
 
-impl Call for CopyBeat {
+impl Call for MirrorSessionHeartbeat {
     type Reply = ();
     const KIND: u8 = 64;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -79,8 +79,8 @@ impl Call for GetMirrors {
     type Reply = Vec<MirrorView>;
     const KIND: u8 = 65;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -88,8 +88,8 @@ impl Call for CheckClaim {
     type Reply = bool;
     const KIND: u8 = 66;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn wait(&self) -> Duration {
@@ -111,7 +111,9 @@ impl Copies {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.router.image().require_copies()?;
-        self.router.route(self, &self.controller(), CopyBeat { session, report }, deadline).await
+        self.router
+            .route(self, &self.controller(), MirrorSessionHeartbeat { session, report }, deadline)
+            .await
     }
 
     /// Returns the status of all mirrored topics.
@@ -206,8 +208,13 @@ impl Copies {
     }
 }
 
-impl Serve<CopyBeat> for Copies {
-    async fn serve(&self, to: &Target, call: CopyBeat, deadline: Instant) -> Result<(), NotServed> {
+impl Serve<MirrorSessionHeartbeat> for Copies {
+    async fn serve(
+        &self,
+        to: &Target,
+        call: MirrorSessionHeartbeat,
+        deadline: Instant,
+    ) -> Result<(), NotServed> {
         self.confirm(to, deadline).await?;
         let beat = (call.session, call.report);
         Ok(self.sessions()?.hear(&self.router.image(), beat, Instant::now())?)

@@ -2,10 +2,10 @@
 
 use super::ConsumerGroups;
 use super::calls::Commit;
-use super::coordinator::Session;
+use super::coordinator::CoordinatorContext;
 use super::describe::is_of;
 use crate::broker::replicas::READ_DEADLINE;
-use crate::broker::routing::{Call, NotServed, Repeat, Serve, Target, plain_messages};
+use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::coordinator::{Committer, GroupName, OffsetCommit, offsets};
 use crate::error::{Error, ErrorKind};
 use protocol::api::{GroupOffset, ImportMode, OffsetsPage};
@@ -28,16 +28,16 @@ pub(in crate::broker) struct CommitForward {
 
 /// The offsets of a coordinator, by group. Their size is bounded by that of the coordinator's state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Exported(Vec<(GroupName, Vec<OffsetCommit>)>);
+pub(in crate::broker) struct ExportedOffsets(Vec<(GroupName, Vec<OffsetCommit>)>);
 
-plain_messages!(ExportOffsets, CommitForward, Exported);
+plain_messages!(ExportOffsets, CommitForward, ExportedOffsets);
 
 impl Call for ExportOffsets {
-    type Reply = Exported;
+    type Reply = ExportedOffsets;
     const KIND: u8 = 67;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -45,8 +45,8 @@ impl Call for CommitForward {
     type Reply = ();
     const KIND: u8 = 68;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::DoesOnce
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::DoesOnce
     }
 }
 
@@ -117,11 +117,13 @@ impl Serve<ExportOffsets> for ConsumerGroups {
         target: &Target,
         _: ExportOffsets,
         deadline: Instant,
-    ) -> Result<Exported, NotServed> {
+    ) -> Result<ExportedOffsets, NotServed> {
         let coordinator = self.coordinator(target.group)?;
-        Session { groups: self, coordinator: &coordinator, target, deadline }.confirm().await?;
+        CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline }
+            .confirm()
+            .await?;
         let image = self.router.image();
-        Ok(Exported(coordinator.groups.look(|groups| {
+        Ok(ExportedOffsets(coordinator.groups.look(|groups| {
             let of_groups = groups.iter().map(|(name, _, offsets)| {
                 let current = offsets.iter().filter(|(at, stored)| is_of(&image, at, stored));
                 let rows = current.map(|(at, stored)| OffsetCommit {

@@ -4,9 +4,9 @@
 //! absolute offsets, and the other calls are idempotent. A change that never gets a response still has an unknown
 //! outcome.
 
-use super::describe::{Described, Row};
+use super::describe::{GroupListingRow, GroupSnapshot};
 use super::request::OffsetReset;
-use crate::broker::routing::{Call, Repeat, plain_messages};
+use crate::broker::routing::{Call, RetrySafety, plain_messages};
 use crate::coordinator::{
     Advance, Committed, Committer, Denied, GroupName, MemberAssignment, MemberId, MemberSpec,
     OffsetCommit, Partitions, PollStart, Received, Subscription, Unsettled,
@@ -25,8 +25,8 @@ macro_rules! calls {
             type Reply = $reply;
             const KIND: u8 = $kind;
 
-            fn repeat(&self) -> Repeat {
-                Repeat::$repeat
+            fn repeat(&self) -> RetrySafety {
+                RetrySafety::$repeat
             }
 
             $(fn done_before(&self, error: &Error) -> Option<Self::Reply> {
@@ -48,25 +48,25 @@ calls! {
     38 DeleteOffsets => (), DoesOnce;
     39 DeleteGroup => (), DoesOnce, UnknownGroup => ();
     42 GetCommitted => Vec<(TopicPartition, Option<Committed>)>, ChangesNothing;
-    43 BeginPoll => Result<BegunPoll, Unsettled>, ChangesNothing;
+    43 BeginPoll => Result<BeginPollReply, Unsettled>, ChangesNothing;
     44 EndPoll => Result<u64, Denied>, ChangesNothing;
     45 Seek => (), ChangesNothing;
     46 GetPositions => Vec<(TopicPartition, Option<u64>)>, ChangesNothing;
-    47 HasArrived => bool, ChangesNothing;
+    47 CheckPollDelivery => bool, ChangesNothing;
     // Kinds 40 and 41 are retired: they were these two calls without support for classic groups.
     48 ListGroups => GroupList, ChangesNothing;
-    49 DescribeGroup => DescribedBy, ChangesNothing;
+    49 DescribeGroup => DescribeGroupReply, ChangesNothing;
 }
 
 plain_messages!(
-    Beat,
+    MemberHeartbeat,
     MemberAssignment,
     GroupList,
-    DescribedBy,
+    DescribeGroupReply,
     Vec<(TopicPartition, Option<Committed>)>,
     Vec<(TopicPartition, Option<u64>)>,
     Result<(), Unsettled>,
-    Result<BegunPoll, Unsettled>,
+    Result<BeginPollReply, Unsettled>,
     Result<u64, Denied>,
 );
 
@@ -80,19 +80,19 @@ pub(in crate::broker) struct Join {
 
 /// A member's heartbeat. The response is held for up to `wait`, until the assignment changes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct Beat {
+pub(in crate::broker) struct MemberHeartbeat {
     pub(super) group: GroupName,
     pub(super) member: MemberId,
     pub(super) generation: Option<u32>,
     pub(super) wait: Duration,
 }
 
-impl Call for Beat {
+impl Call for MemberHeartbeat {
     type Reply = MemberAssignment;
     const KIND: u8 = 33;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn wait(&self) -> Duration {
@@ -155,7 +155,7 @@ pub(in crate::broker) struct ListGroups;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::broker) struct GroupList {
     pub(super) leader: NodeId,
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<GroupListingRow>,
 }
 
 /// Requests the description of a group and its committed offsets.
@@ -166,9 +166,9 @@ pub(in crate::broker) struct DescribeGroup {
 
 /// A group, and the coordinator's leader that described it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct DescribedBy {
+pub(in crate::broker) struct DescribeGroupReply {
     pub(super) leader: NodeId,
-    pub(super) group: Described,
+    pub(super) group: GroupSnapshot,
 }
 
 /// Requests a group's committed offsets for the given partitions, or for all.
@@ -188,7 +188,7 @@ pub(in crate::broker) struct BeginPoll {
 
 /// The partitions and positions that a poll should read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct BegunPoll {
+pub(in crate::broker) struct BeginPollReply {
     /// The member's current assignment.
     pub(super) assignment: MemberAssignment,
     /// The position in each assigned partition.
@@ -227,7 +227,7 @@ pub(in crate::broker) struct GetPositions {
 /// Queries whether the client received the complete response to a poll. It is sent to the node that served the poll,
 /// which need not be the coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::broker) struct HasArrived {
+pub(in crate::broker) struct CheckPollDelivery {
     pub(super) group: GroupName,
     pub(super) member: MemberId,
     pub(super) number: u64,

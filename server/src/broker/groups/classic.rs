@@ -23,19 +23,19 @@ pub(super) struct ClassicGroups {
     committed: GroupsReader,
     /// How long the first member of a group waits for others.
     first_delay: Duration,
-    led: Mutex<Led>,
+    led: Mutex<ClassicLeaderState>,
     changes: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Led {
+struct ClassicLeaderState {
     term: u64,
     clock: SessionClock,
-    groups: BTreeMap<GroupName, LedGroup>,
+    groups: BTreeMap<GroupName, ActiveClassicGroup>,
 }
 
 #[derive(Debug)]
-struct LedGroup {
+struct ActiveClassicGroup {
     rebalancer: Rebalancer,
     /// Has one permit, held by the task that replicates the group.
     storing: Arc<Semaphore>,
@@ -87,10 +87,10 @@ impl ClassicGroups {
         self.changes.subscribe()
     }
 
-    fn led(&self, term: u64) -> MutexGuard<'_, Led> {
+    fn led(&self, term: u64) -> MutexGuard<'_, ClassicLeaderState> {
         let mut led = self.led.lock();
         if led.term < term {
-            *led = Led { term, ..Led::default() };
+            *led = ClassicLeaderState { term, ..ClassicLeaderState::default() };
         }
         led
     }
@@ -107,7 +107,7 @@ impl ClassicGroups {
         let mut group = led.groups.remove(name).unwrap_or_else(|| {
             let stored = ClassicGroup::clone(&self.committed.classic(name));
             let rebalancer = Rebalancer::restore(stored, self.first_delay, now);
-            LedGroup { rebalancer, storing: Arc::new(Semaphore::new(1)) }
+            ActiveClassicGroup { rebalancer, storing: Arc::new(Semaphore::new(1)) }
         });
         let before = group.rebalancer.phase();
         let done = work(&mut group.rebalancer, now);

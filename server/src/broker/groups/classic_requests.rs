@@ -3,7 +3,7 @@
 
 use super::ConsumerGroups;
 use super::classic::GroupNow;
-use super::coordinator::{Coordinator, Session};
+use super::coordinator::{Coordinator, CoordinatorContext};
 use crate::broker::NewOffset;
 use crate::broker::routing::{NotServed, Target, WantedLeader};
 use crate::coordinator::classic::{
@@ -69,7 +69,7 @@ impl From<NotServed> for ClassicError {
 }
 
 /// The context of one request for one group, on a coordinator that this node leads.
-struct ServedHere<'a> {
+struct ClassicRequestContext<'a> {
     groups: &'a ConsumerGroups,
     coordinator: Arc<Coordinator>,
     target: Target,
@@ -79,12 +79,19 @@ struct ServedHere<'a> {
 
 impl ConsumerGroups {
     /// Returns the group's coordinator after confirming that this node leads it.
-    async fn led_here<'a>(&'a self, name: &'a GroupName) -> Result<ServedHere<'a>, ClassicError> {
+    async fn led_here<'a>(
+        &'a self,
+        name: &'a GroupName,
+    ) -> Result<ClassicRequestContext<'a>, ClassicError> {
         let deadline = Instant::now() + STORE_PATIENCE;
         let target = self.coordinator_of(name, deadline).await.map_err(ClassicError::Failed)?;
         let coordinator = self.coordinator(target.group)?;
-        let session =
-            Session { groups: self, coordinator: &coordinator, target: &target, deadline };
+        let session = CoordinatorContext {
+            groups: self,
+            coordinator: &coordinator,
+            target: &target,
+            deadline,
+        };
         let confirmed_by = Instant::now() + LEASE_PATIENCE;
         let mut term = session.leads()?;
         // Retry on a busy machine: a redirected client would only be sent back to this node.
@@ -97,7 +104,7 @@ impl ConsumerGroups {
             sleep(LEASE_AGAIN).await;
         }
         coordinator.confirm_clocks(term);
-        Ok(ServedHere { groups: self, coordinator, target, name, term })
+        Ok(ClassicRequestContext { groups: self, coordinator, target, name, term })
     }
 
     /// Returns the broker that currently coordinates a group, if known. Creates the coordinators if there are none, and
@@ -254,7 +261,7 @@ impl ConsumerGroups {
     }
 }
 
-impl ServedHere<'_> {
+impl ClassicRequestContext<'_> {
     fn with<T>(&self, work: impl FnOnce(&mut Rebalancer, std::time::Instant) -> T) -> T {
         self.coordinator.classics.with(self.term, self.name, work)
     }
@@ -262,7 +269,7 @@ impl ServedHere<'_> {
     async fn store(&self) -> Result<(), NotServed> {
         let deadline = Instant::now() + STORE_PATIENCE;
         let (groups, coordinator, target) = (self.groups, &*self.coordinator, &self.target);
-        let session = Session { groups, coordinator, target, deadline };
+        let session = CoordinatorContext { groups, coordinator, target, deadline };
         session.store_classic(self.term, self.name).await
     }
 

@@ -1,13 +1,13 @@
 //! Replication of classic groups. One task at a time proposes a group's state, and all other requests wait for it.
 
-use super::coordinator::{RETRY_AFTER, Session, now_ms};
+use super::coordinator::{CoordinatorContext, RETRY_AFTER, now_ms};
 use crate::broker::routing::NotServed;
 use crate::coordinator::classic::Refused;
 use crate::coordinator::{Command, GroupName};
 use crate::error::{Error, ErrorKind};
 use tokio::time::{Instant, timeout_at};
 
-impl Session<'_> {
+impl CoordinatorContext<'_> {
     /// Replicates a classic group if it has unreplicated changes, or waits for the task that is doing so.
     ///
     /// A state that the coordinator rejects permanently is not an error here: the members' `SyncGroup` requests report

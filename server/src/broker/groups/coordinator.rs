@@ -155,14 +155,14 @@ pub(super) fn now_ms() -> i64 {
 
 /// The context of one request or one timer tick on a local coordinator.
 #[derive(Clone, Copy)]
-pub(super) struct Session<'a> {
+pub(super) struct CoordinatorContext<'a> {
     pub(super) groups: &'a ConsumerGroups,
     pub(super) coordinator: &'a Coordinator,
     pub(super) target: &'a Target,
     pub(super) deadline: Instant,
 }
 
-impl Session<'_> {
+impl CoordinatorContext<'_> {
     /// Returns the term in which this node leads the coordinator, or an error that names the leader.
     pub(super) fn leads(&self) -> Result<u64, NotServed> {
         let term = self.coordinator.term();
@@ -350,7 +350,7 @@ impl ConsumerGroups {
         let group = coordinator.group.id();
         let target = Target { group, name: self.router.name_of(group), candidates: Vec::new() };
         let deadline = now + CLOCK_PATIENCE;
-        let session = Session { groups: self, coordinator, target: &target, deadline };
+        let session = CoordinatorContext { groups: self, coordinator, target: &target, deadline };
         let mut done = stream::iter(due.commands)
             .map(|command| async move {
                 if let Command::Assign { group, .. } = &command {

@@ -25,7 +25,7 @@ const TAILS_AT_ONCE: usize = 16;
 
 /// The summary of a group that its coordinator reports for listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct Row {
+pub(in crate::broker) struct GroupListingRow {
     name: GroupName,
     state: GroupState,
     members: u32,
@@ -35,13 +35,13 @@ pub(in crate::broker) struct Row {
 
 /// The full state of a group, as reported by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct Described {
-    row: Row,
+pub(in crate::broker) struct GroupSnapshot {
+    row: GroupListingRow,
     now: GroupNow,
     pub(super) offsets: Vec<(TopicPartition, Committed)>,
 }
 
-impl Row {
+impl GroupListingRow {
     pub(super) fn of(name: &GroupName, now: &GroupNow) -> Self {
         let (state, members, generation, assignor) = match now {
             GroupNow::Native(group) => {
@@ -80,11 +80,11 @@ impl Row {
     }
 }
 
-impl Described {
+impl GroupSnapshot {
     pub(super) fn of(groups: &Groups, name: &GroupName, now: GroupNow) -> Self {
         let offsets = groups.offsets(name).into_iter().flat_map(Offsets::iter);
         let offsets = offsets.map(|(at, stored)| (at.clone(), stored.clone())).collect();
-        Self { row: Row::of(name, &now), now, offsets }
+        Self { row: GroupListingRow::of(name, &now), now, offsets }
     }
 
     /// Returns the description of a member, or an error if it is not in the group.
@@ -241,7 +241,7 @@ fn lag_view(
 impl ConsumerGroups {
     /// Describes a group, with the log offsets and the lag of every partition that is assigned or has a committed
     /// offset.
-    pub(super) async fn view(&self, described: &Described, coordinator: u64) -> GroupView {
+    pub(super) async fn view(&self, described: &GroupSnapshot, coordinator: u64) -> GroupView {
         let image = self.router.image();
         // Ignore offsets from an earlier topic of the same name.
         let stored: BTreeMap<&TopicPartition, &Committed> = described

@@ -36,8 +36,9 @@ mod starts;
 
 pub(super) use bulk::{CommitForward, ExportOffsets};
 pub(super) use calls::{
-    Beat, BeginPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup, EndPoll,
-    GetCommitted, GetPositions, HasArrived, Join, Leave, ListGroups, Seek, Subscribe,
+    BeginPoll, CheckPollDelivery, Commit, CommitReceived, DeleteGroup, DeleteOffsets,
+    DescribeGroup, EndPoll, GetCommitted, GetPositions, Join, Leave, ListGroups, MemberHeartbeat,
+    Seek, Subscribe,
 };
 pub use classic::GroupNow;
 pub(crate) use classic_requests::FIRST_EPOCH;
@@ -153,7 +154,7 @@ impl ConsumerGroups {
             sleep(wait.min(WAIT_HERE_MAX)).await;
             wait = Duration::ZERO;
         }
-        let beat = Beat { group: group.clone(), member, generation, wait };
+        let beat = MemberHeartbeat { group: group.clone(), member, generation, wait };
         self.ask(&group, beat, deadline).await
     }
 
@@ -314,7 +315,7 @@ impl ConsumerGroups {
         self.ask(group, seek, Instant::now() + READ_DEADLINE).await
     }
 
-    async fn described(&self, group: &GroupName) -> Result<(u64, describe::Described), Error> {
+    async fn described(&self, group: &GroupName) -> Result<(u64, describe::GroupSnapshot), Error> {
         let question = DescribeGroup { group: group.clone() };
         let described = self.ask(group, question, Instant::now() + READ_DEADLINE).await?;
         Ok((described.leader.0, described.group))

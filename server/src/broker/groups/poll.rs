@@ -17,7 +17,7 @@
 //! partition cannot starve the others.
 
 use super::ConsumerGroups;
-use super::calls::{Beat, BeginPoll, BegunPoll, EndPoll};
+use super::calls::{BeginPoll, BeginPollReply, EndPoll, MemberHeartbeat};
 use super::request::{Delivered, OffsetReset, Poll, Polled, PolledPartition};
 use crate::broker::replicas::{Fetch, READ_DEADLINE};
 use crate::coordinator::{Advance, Denied, Received};
@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep_until};
 const AT_ONCE: usize = 8;
 
 /// The result of reading one partition.
-struct Read {
+struct PartitionPollResult {
     at: TopicPartition,
     /// The member's position before the read, according to the coordinator.
     before: Option<u64>,
@@ -41,19 +41,19 @@ struct Read {
 }
 
 /// The result of reading all of a member's partitions.
-struct Reads {
-    reads: Vec<Read>,
+struct MemberPollResult {
+    reads: Vec<PartitionPollResult>,
     /// The last error from a partition that could not be read.
     failed: Option<Error>,
 }
 
-impl Reads {
+impl MemberPollResult {
     fn are_empty(&self) -> bool {
         self.reads.iter().all(|read| read.found.batches.is_empty())
     }
 }
 
-impl Read {
+impl PartitionPollResult {
     /// Returns the step that advances the member to `next`, or `None` if its position does not change.
     ///
     /// # Panics
@@ -111,8 +111,10 @@ impl ConsumerGroups {
                 partitions: Vec::new(),
             };
             let nothing = |answer| Delivered { answer, number: begun.start.number, receipt: None };
-            let shown =
-                |read: &Read| PolledPartition { at: read.at.clone(), found: read.found.clone() };
+            let shown = |read: &PartitionPollResult| PolledPartition {
+                at: read.at.clone(),
+                found: read.found.clone(),
+            };
             polled.partitions.extend(read.reads.iter().map(shown));
             let (answer, taken) = render(&polled)?;
             let steps = read.reads.iter().zip(taken);
@@ -135,7 +137,7 @@ impl ConsumerGroups {
         }
     }
 
-    async fn begin(&self, poll: &Poll, deadline: Instant) -> Result<BegunPoll, Error> {
+    async fn begin(&self, poll: &Poll, deadline: Instant) -> Result<BeginPollReply, Error> {
         let Poll { group, member, delivered, .. } = poll;
         let begin = |received| BeginPoll { group: group.clone(), member: member.clone(), received };
         let Some(number) = delivered else {
@@ -152,7 +154,7 @@ impl ConsumerGroups {
     async fn end(
         &self,
         poll: &Poll,
-        begun: &BegunPoll,
+        begun: &BeginPollReply,
         advances: Vec<Advance>,
         deadline: Instant,
     ) -> Result<Result<u64, Denied>, Error> {
@@ -167,7 +169,11 @@ impl ConsumerGroups {
     }
 
     /// Reads the available records without waiting, and stops once it has `bytes_max` bytes.
-    async fn read_now(&self, begun: &BegunPoll, bytes_max: usize) -> Result<Reads, Error> {
+    async fn read_now(
+        &self,
+        begun: &BeginPollReply,
+        bytes_max: usize,
+    ) -> Result<MemberPollResult, Error> {
         let positions = &begun.start.positions;
         let count = positions.len().max(1);
         let turn = usize::try_from(begun.start.ticket).unwrap_or(0) % count;
@@ -180,13 +186,14 @@ impl ConsumerGroups {
                 (at, before, found)
             })
             .buffered(AT_ONCE);
-        let mut reads = Reads { reads: Vec::with_capacity(positions.len()), failed: None };
+        let mut reads =
+            MemberPollResult { reads: Vec::with_capacity(positions.len()), failed: None };
         let mut bytes = 0;
         while let Some((at, before, found)) = reading.next().await {
             match found {
                 Ok(found) => {
                     bytes += found.batches.iter().map(|batch| batch.bytes().len()).sum::<usize>();
-                    reads.reads.push(Read { at, before, found });
+                    reads.reads.push(PartitionPollResult { at, before, found });
                 }
                 Err(error) if error.kind == ErrorKind::OffsetOutOfRange => return Err(error),
                 Err(error) => {
@@ -242,8 +249,8 @@ impl ConsumerGroups {
     async fn wait_for_more(
         &self,
         poll: &Poll,
-        begun: &BegunPoll,
-        read: &mut Reads,
+        begun: &BeginPollReply,
+        read: &mut MemberPollResult,
         until: Instant,
     ) -> Result<bool, Error> {
         let slice_end = until.min(Instant::now() + begun.beat_every);
@@ -281,12 +288,12 @@ impl ConsumerGroups {
     }
 
     /// Waits until the member's assignment changes, or until `until`.
-    async fn news(&self, poll: &Poll, begun: &BegunPoll, until: Instant) -> Result<(), Error> {
+    async fn news(&self, poll: &Poll, begun: &BeginPollReply, until: Instant) -> Result<(), Error> {
         let Ok(_place) = self.waiting_beats.try_acquire() else {
             sleep_until(until).await;
             return Ok(());
         };
-        let beat = Beat {
+        let beat = MemberHeartbeat {
             group: poll.group.clone(),
             member: poll.member.clone(),
             generation: Some(begun.assignment.generation),

@@ -28,23 +28,23 @@ const ANSWER_BYTES: usize = 512;
 const UNDERWAY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Checks whether a connection has failed, even if no read has detected that yet.
-type IsBroken = Arc<dyn Fn() -> bool + Send + Sync>;
+type ConnectionFailureCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The delivery state of a response.
 #[derive(Clone)]
 enum ReceiptState {
     Underway,
-    Written(IsBroken),
+    Written(ConnectionFailureCheck),
     Received,
     Lost,
 }
 
 /// A member of a group.
-type Whose = (GroupName, MemberId);
+type GroupMemberKey = (GroupName, MemberId);
 
 /// The last poll response to a member.
 #[derive(Clone)]
-struct Answer {
+struct LastPollResponse {
     /// The number of the delivery that the response contains.
     number: u64,
     fate: watch::Receiver<ReceiptState>,
@@ -52,21 +52,21 @@ struct Answer {
 
 /// The last poll response that this node sent to each member.
 #[derive(Default)]
-pub(super) struct Receipts(Mutex<Generations>);
+pub(super) struct Receipts(Mutex<GenerationalReceipts>);
 
 /// Two generations of entries. When the young one is full, it replaces the old one.
 #[derive(Default)]
-struct Generations {
-    young: BTreeMap<Whose, Answer>,
-    old: BTreeMap<Whose, Answer>,
+struct GenerationalReceipts {
+    young: BTreeMap<GroupMemberKey, LastPollResponse>,
+    old: BTreeMap<GroupMemberKey, LastPollResponse>,
 }
 
 /// A handle for reporting whether a response was delivered. If the last clone is dropped without a report, the response
 /// counts as lost.
 #[derive(Debug, Clone)]
-pub struct Receipt(Arc<Teller>);
+pub struct Receipt(Arc<ReceiptNotifier>);
 
-struct Teller(watch::Sender<ReceiptState>);
+struct ReceiptNotifier(watch::Sender<ReceiptState>);
 
 impl Receipt {
     /// Reports that the whole response was written. `is_broken` is called later to check whether the connection has
@@ -86,7 +86,7 @@ impl Receipt {
     }
 }
 
-impl fmt::Debug for Teller {
+impl fmt::Debug for ReceiptNotifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fate = match *self.0.borrow() {
             ReceiptState::Underway => "underway",
@@ -98,7 +98,7 @@ impl fmt::Debug for Teller {
     }
 }
 
-impl Drop for Teller {
+impl Drop for ReceiptNotifier {
     fn drop(&mut self) {
         self.0.send_if_modified(|fate| {
             let is_underway = matches!(fate, ReceiptState::Underway);
@@ -110,7 +110,7 @@ impl Drop for Teller {
     }
 }
 
-impl Answer {
+impl LastPollResponse {
     /// Returns whether the client received the response, as far as this node can determine.
     async fn arrived(mut self) -> bool {
         let settled = self.fate.wait_for(|fate| !matches!(fate, ReceiptState::Underway));
@@ -132,8 +132,8 @@ impl Receipts {
         if known.young.len() >= ANSWERS_MAX / 2 {
             known.old = std::mem::take(&mut known.young);
         }
-        known.young.insert((group.clone(), member.clone()), Answer { number, fate });
-        Receipt(Arc::new(Teller(teller)))
+        known.young.insert((group.clone(), member.clone()), LastPollResponse { number, fate });
+        Receipt(Arc::new(ReceiptNotifier(teller)))
     }
 
     /// Returns the estimated memory use of the receipts.
@@ -143,7 +143,7 @@ impl Receipts {
         MemoryPart::new("poll_receipts", answers * ANSWER_BYTES, ANSWERS_MAX * ANSWER_BYTES)
     }
 
-    fn last(&self, group: &GroupName, member: &MemberId) -> Option<Answer> {
+    fn last(&self, group: &GroupName, member: &MemberId) -> Option<LastPollResponse> {
         let whose = (group.clone(), member.clone());
         let known = self.0.lock();
         known.young.get(&whose).or_else(|| known.old.get(&whose)).cloned()

@@ -3,12 +3,12 @@
 use super::ConsumerGroups;
 use super::bulk::CommitForward;
 use super::calls::{
-    Beat, BeginPoll, BegunPoll, Commit, CommitReceived, DeleteGroup, DeleteOffsets, DescribeGroup,
-    DescribedBy, EndPoll, GetCommitted, GetPositions, GroupList, HasArrived, Join, Leave,
-    ListGroups, Seek, Subscribe,
+    BeginPoll, BeginPollReply, CheckPollDelivery, Commit, CommitReceived, DeleteGroup,
+    DeleteOffsets, DescribeGroup, DescribeGroupReply, EndPoll, GetCommitted, GetPositions,
+    GroupList, Join, Leave, ListGroups, MemberHeartbeat, Seek, Subscribe,
 };
-use super::coordinator::{LOOK_AGAIN, Session, now_ms};
-use super::describe::{Described, Row};
+use super::coordinator::{CoordinatorContext, LOOK_AGAIN, now_ms};
+use super::describe::{GroupListingRow, GroupSnapshot};
 use super::request::{AUTO_COMMIT, OffsetReset, begins_late, reset_of};
 use crate::broker::routing::{Call, NotServed, Serve, Target};
 use crate::coordinator::{
@@ -37,12 +37,12 @@ pub(super) fn beat_every(session_timeout_ms: u32) -> Duration {
 }
 
 /// The context of one call for one group on its coordinator.
-struct Serving<'a> {
-    session: Session<'a>,
+struct GroupCallContext<'a> {
+    session: CoordinatorContext<'a>,
     name: &'a GroupName,
 }
 
-/// Dispatches each call to a method of [`Serving`].
+/// Dispatches each call to a method of [`GroupCallContext`].
 macro_rules! serve {
     ($($call:ty => $method:ident),* $(,)?) => { $(
         impl Serve<$call> for ConsumerGroups {
@@ -53,8 +53,8 @@ macro_rules! serve {
                 deadline: Instant,
             ) -> Result<<$call as Call>::Reply, NotServed> {
                 let coordinator = self.coordinator(target.group)?;
-                let session = Session { groups: self, coordinator: &coordinator, target, deadline };
-                Serving { session, name: &call.group }.$method(&call).await
+                let session = CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
+                GroupCallContext { session, name: &call.group }.$method(&call).await
             }
         }
     )* };
@@ -62,7 +62,7 @@ macro_rules! serve {
 
 serve! {
     Join => join,
-    Beat => beat,
+    MemberHeartbeat => beat,
     Subscribe => subscribe,
     Leave => leave,
     Commit => commit,
@@ -86,25 +86,31 @@ impl Serve<ListGroups> for ConsumerGroups {
         deadline: Instant,
     ) -> Result<GroupList, NotServed> {
         let coordinator = self.coordinator(target.group)?;
-        let session = Session { groups: self, coordinator: &coordinator, target, deadline };
+        let session =
+            CoordinatorContext { groups: self, coordinator: &coordinator, target, deadline };
         let term = session.confirm().await?;
         let row = |name: GroupName| {
             let now = coordinator.classics.group_now(term, &name);
             // Skip a group that was deleted in the meantime.
-            Some(Row::of(&name, &now.ok()?))
+            Some(GroupListingRow::of(&name, &now.ok()?))
         };
         let rows = coordinator.classics.all_names().into_iter().filter_map(row).collect();
         Ok(GroupList { leader: self.router.id(), rows })
     }
 }
 
-impl Serve<HasArrived> for ConsumerGroups {
-    async fn serve(&self, _: &Target, call: HasArrived, _: Instant) -> Result<bool, NotServed> {
+impl Serve<CheckPollDelivery> for ConsumerGroups {
+    async fn serve(
+        &self,
+        _: &Target,
+        call: CheckPollDelivery,
+        _: Instant,
+    ) -> Result<bool, NotServed> {
         Ok(self.receipts.arrived(&call.group, &call.member, call.number).await)
     }
 }
 
-impl Serving<'_> {
+impl GroupCallContext<'_> {
     fn members(&self) -> Result<Arc<Group>, Error> {
         self.session.coordinator.members(self.name)
     }
@@ -192,8 +198,8 @@ impl Serving<'_> {
     }
 
     /// Handles a heartbeat. Waits for an assignment change for up to `wait`, but not beyond the heartbeat interval.
-    async fn beat(&self, call: &Beat) -> Result<MemberAssignment, NotServed> {
-        let Beat { member, generation, wait, .. } = call;
+    async fn beat(&self, call: &MemberHeartbeat) -> Result<MemberAssignment, NotServed> {
+        let MemberHeartbeat { member, generation, wait, .. } = call;
         let (coordinator, generation) = (self.session.coordinator, *generation);
         let mut term = self.session.confirm().await?;
         let mut memberships = coordinator.groups.changes();
@@ -301,12 +307,12 @@ impl Serving<'_> {
         self.session.decide(&Command::DeleteGroup { group: self.name.clone() }).await.map(drop)
     }
 
-    async fn describe(&self, _: &DescribeGroup) -> Result<DescribedBy, NotServed> {
+    async fn describe(&self, _: &DescribeGroup) -> Result<DescribeGroupReply, NotServed> {
         let term = self.session.confirm().await?;
         let coordinator = self.session.coordinator;
         let now = coordinator.classics.group_now(term, self.name)?;
-        let group = coordinator.groups.look(|groups| Described::of(groups, self.name, now));
-        Ok(DescribedBy { leader: self.session.groups.router.id(), group })
+        let group = coordinator.groups.look(|groups| GroupSnapshot::of(groups, self.name, now));
+        Ok(DescribeGroupReply { leader: self.session.groups.router.id(), group })
     }
 
     /// Returns the group's committed offsets. An unknown group has none.
@@ -430,7 +436,7 @@ impl Serving<'_> {
     async fn begin_poll(
         &self,
         call: &BeginPoll,
-    ) -> Result<Result<BegunPoll, Unsettled>, NotServed> {
+    ) -> Result<Result<BeginPollReply, Unsettled>, NotServed> {
         let BeginPoll { member, received, .. } = call;
         let (term, group) = self.read_for(member).await?;
         let known = group.member(member)?;
@@ -473,7 +479,7 @@ impl Serving<'_> {
             reader.deliveries.begin_poll(&assignment.assigned, |at| stored.get(at).copied())
         });
         let (reset, beat_every) = (reset_of(spec), beat_every(spec.session_timeout_ms));
-        Ok(Ok(BegunPoll { assignment, start, reset, beat_every }))
+        Ok(Ok(BeginPollReply { assignment, start, reset, beat_every }))
     }
 
     /// Ends a poll by advancing the member's positions, and returns the delivery number.

@@ -1,7 +1,7 @@
 //! Calls that depend on whether a member's last delivery arrived, which only the node that served the poll knows.
 
 use super::ConsumerGroups;
-use super::calls::HasArrived;
+use super::calls::CheckPollDelivery;
 use crate::broker::routing::{Call, Serve};
 use crate::coordinator::{GroupName, MemberId, Received, Unsettled};
 use crate::error::Error;
@@ -51,7 +51,7 @@ impl ConsumerGroups {
         if by == self.router.id() {
             return self.receipts.arrived(group, member, number).await;
         }
-        let question = HasArrived { group: group.clone(), member: member.clone(), number };
+        let question = CheckPollDelivery { group: group.clone(), member: member.clone(), number };
         let deadline = Instant::now() + ASK_PATIENCE;
         let answer = self.router.ask(by, METADATA_GROUP, question, deadline).await;
         matches!(answer, Ok(Ok(true)))

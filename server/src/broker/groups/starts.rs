@@ -2,7 +2,7 @@
 //! and at the latest on the first poll.
 
 use super::ConsumerGroups;
-use super::coordinator::{Session, now_ms};
+use super::coordinator::{CoordinatorContext, now_ms};
 use super::request::begins_late;
 use crate::broker::routing::NotServed;
 use crate::coordinator::{
@@ -51,7 +51,7 @@ impl ConsumerGroups {
     }
 }
 
-impl Session<'_> {
+impl CoordinatorContext<'_> {
     /// Stores a group's start offset in every partition that needs one. `newcomer` is the member that is joining, if
     /// any.
     pub(super) async fn store_starts(

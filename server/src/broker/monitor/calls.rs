@@ -1,6 +1,6 @@
 //! Inter-broker calls that collect monitoring data.
 
-use crate::broker::routing::{Call, Repeat, plain_messages};
+use crate::broker::routing::{Call, RetrySafety, plain_messages};
 use protocol::api::{EventView, LagSample, NodeActivity};
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,8 @@ impl Call for GetActivity {
     type Reply = NodeActivity;
     const KIND: u8 = 23;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -27,8 +27,8 @@ impl Call for GetEvents {
     type Reply = Vec<EventView>;
     const KIND: u8 = 24;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -42,8 +42,8 @@ impl Call for GetLagHistory {
     type Reply = Vec<LagSample>;
     const KIND: u8 = 28;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 

@@ -67,7 +67,7 @@ impl EventLog {
 }
 
 /// A snapshot of the state from which events are derived.
-struct Seen {
+struct EventStateSnapshot {
     image: Arc<Image>,
     /// The terms in which this node leads groups.
     led: BTreeMap<GroupId, u64>,
@@ -87,7 +87,7 @@ impl Monitor {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let version = crate::metadata::Software::here(0).version;
         self.events.add("started", format!("node {} runs version {version}", self.router.id()));
-        let mut before: Option<Seen> = None;
+        let mut before: Option<EventStateSnapshot> = None;
         loop {
             let at = looks.tick().await;
             if let Some(text) = self.slow.look(at.into_std()) {
@@ -107,7 +107,7 @@ impl Monitor {
         }
     }
 
-    fn see(&self) -> Seen {
+    fn see(&self) -> EventStateSnapshot {
         let (image, node) = (self.router.image(), self.router.node());
         let groups = node.groups();
         let led = groups.iter().filter_map(|group| match group.role() {
@@ -116,7 +116,7 @@ impl Monitor {
         });
         let setbacks = groups.iter().filter_map(|group| Some((group.id(), group.setback()?)));
         let brokers = image.brokers().map(|broker| broker.id);
-        Seen {
+        EventStateSnapshot {
             led: led.collect(),
             setbacks: setbacks.collect(),
             stopped: node.broken().into_iter().map(|(group, _)| group).collect(),
@@ -127,7 +127,7 @@ impl Monitor {
         }
     }
 
-    fn tell_of_node(&self, before: &Seen, now: &Seen) {
+    fn tell_of_node(&self, before: &EventStateSnapshot, now: &EventStateSnapshot) {
         let (node, events) = (self.router.id(), &self.events);
         let names = |groups: Vec<GroupId>| -> Vec<String> {
             groups.into_iter().map(|group| self.router.name_of(group)).collect()
@@ -170,7 +170,7 @@ impl Monitor {
         }
     }
 
-    fn tell_of_cluster(&self, before: &Seen, now: &Seen) {
+    fn tell_of_cluster(&self, before: &EventStateSnapshot, now: &EventStateSnapshot) {
         let events = &self.events;
         let nodes = |nodes: Vec<NodeId>| -> Vec<String> {
             nodes.into_iter().map(|node| format!("node {node}")).collect()

@@ -27,7 +27,7 @@ const HISTORY_MAX: usize = 60;
 #[derive(Debug, Default)]
 pub(super) struct Lags {
     now: Mutex<Arc<Vec<GroupLagView>>>,
-    ends: Mutex<BTreeMap<GroupId, Ends>>,
+    ends: Mutex<BTreeMap<GroupId, HighWatermarkSamples>>,
     history: Mutex<History>,
 }
 
@@ -60,9 +60,9 @@ impl History {
 
 /// The high watermark samples of a partition, oldest first.
 #[derive(Debug, Default)]
-struct Ends(VecDeque<(Instant, u64)>);
+struct HighWatermarkSamples(VecDeque<(Instant, u64)>);
 
-impl Ends {
+impl HighWatermarkSamples {
     fn note(&mut self, now: Instant, end: u64) {
         // Only the first time at which an offset was seen matters.
         if self.0.back().is_some_and(|(_, last)| *last == end) {
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_group_waits_since_the_log_ended_beyond_it() {
-        let (mut ends, start) = (Ends::default(), Instant::now());
+        let (mut ends, start) = (HighWatermarkSamples::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         for (second, end) in [(0, 10), (10, 10), (20, 15), (30, 40)] {
             ends.note(at(second), end);

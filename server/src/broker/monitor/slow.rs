@@ -1,7 +1,7 @@
 //! Requests that took longer than `slow-request-ms`, and what they waited for.
 
 use crate::config::LiveConfig;
-use crate::stages::{Part, Stage, Stages, critical_path};
+use crate::stages::{Stage, StageInterval, Stages, critical_path};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -38,11 +38,11 @@ pub struct RequestView {
 #[derive(Debug)]
 pub(super) struct SlowRequests {
     live: LiveConfig,
-    told: Mutex<Told>,
+    told: Mutex<SlowRequestLogState>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct SlowRequestLogState {
     /// The number of lines logged in the current second.
     lines: u32,
     left_out: u64,
@@ -56,7 +56,7 @@ struct Told {
 
 /// The breakdown of a slow request's duration.
 #[derive(Debug, PartialEq, Eq)]
-struct Account {
+struct LatencyBreakdown {
     took: Duration,
     /// The time that each stage contributed to the critical path.
     stages: BTreeMap<Stage, Duration>,
@@ -66,10 +66,10 @@ struct Account {
     node: Option<u64>,
 }
 
-impl Account {
+impl LatencyBreakdown {
     /// Returns the breakdown of a request if it was slow. Time spent waiting for new records or throttled by a quota is
     /// intended and does not count.
-    fn of(parts: &[Part], took: Duration, slow: Duration) -> Option<Self> {
+    fn of(parts: &[StageInterval], took: Duration, slow: Duration) -> Option<Self> {
         let path = critical_path(parts, took);
         let mut stages: BTreeMap<Stage, Duration> = BTreeMap::new();
         for share in &path {
@@ -79,12 +79,12 @@ impl Account {
         if took.saturating_sub(by_design.map(|(_, took)| *took).sum()) < slow {
             return None;
         }
-        let longest = |counts: &dyn Fn(&Part) -> bool| {
+        let longest = |counts: &dyn Fn(&StageInterval) -> bool| {
             let counted = path.iter().filter(|share| counts(&share.part));
             counted.max_by_key(|share| share.took).map(|share| share.part)
         };
         let mut waited = longest(&|part| !part.stage.is_by_design());
-        if let Some(Part { stage: Stage::Leader, began, .. }) = waited {
+        if let Some(StageInterval { stage: Stage::Leader, began, .. }) = waited {
             // A wait for a leader is attributed to the unresponsive node that was tried before it.
             waited = longest(&|part| part.began < began && part.peer.is_some());
         }
@@ -125,7 +125,7 @@ impl SlowRequests {
         if took < slow || slow.is_zero() {
             return;
         }
-        let Some(account) = Account::of(&stages.parts(), took, slow) else { return };
+        let Some(account) = LatencyBreakdown::of(&stages.parts(), took, slow) else { return };
         let (view, main) = (describe(), account.main());
         let may_tell = {
             let mut told = self.told.lock();
@@ -179,7 +179,7 @@ impl SlowRequests {
 }
 
 /// Logs one slow request. Stages that took no time are omitted.
-fn tell(view: &RequestView, account: &Account, partition: Option<&str>) {
+fn tell(view: &RequestView, account: &LatencyBreakdown, partition: Option<&str>) {
     let ms = |took: &Duration| u64::try_from(took.as_millis()).ok().filter(|ms| *ms > 0);
     let of = |stage: Stage| account.stages.get(&stage).and_then(ms);
     let address = view.address.map(|address| address.to_string());
@@ -217,19 +217,20 @@ mod tests {
     use crate::config::Config;
     use raft::NodeId;
 
-    fn part(stage: Stage, began: u64, took: u64) -> Part {
+    fn part(stage: Stage, began: u64, took: u64) -> StageInterval {
         let (began, took) = (Duration::from_millis(began), Duration::from_millis(took));
         let group = Some(GroupId::new(7));
-        Part { stage, group, node: None, peer: None, span: None, began, took }
+        StageInterval { stage, group, node: None, peer: None, span: None, began, took }
     }
 
     #[test]
     fn a_wait_for_records_or_for_a_quota_is_not_slow() {
-        let account =
-            |parts: &[Part]| Account::of(parts, Duration::from_secs(1), Duration::from_millis(100));
+        let account = |parts: &[StageInterval]| {
+            LatencyBreakdown::of(parts, Duration::from_secs(1), Duration::from_millis(100))
+        };
         assert_eq!(account(&[part(Stage::Wait, 0, 950)]), None);
         assert_eq!(account(&[part(Stage::Quota, 0, 500), part(Stage::Wait, 500, 450)]), None);
-        let far = Part { node: Some(NodeId(2)), ..part(Stage::Log, 500, 300) };
+        let far = StageInterval { node: Some(NodeId(2)), ..part(Stage::Log, 500, 300) };
         let slow = account(&[part(Stage::Quota, 0, 500), far]).unwrap();
         assert_eq!(slow.main(), ("log", Duration::from_millis(300)));
         assert_eq!((slow.group, slow.node), (Some(GroupId::new(7)), Some(2)));
@@ -239,15 +240,15 @@ mod tests {
 
     #[test]
     fn the_node_that_was_waited_for_longest_is_named() {
-        let node_of = |parts: &[Part]| {
-            let took = parts.iter().map(Part::ended).max().unwrap();
-            Account::of(parts, took, Duration::from_millis(100)).unwrap().node
+        let node_of = |parts: &[StageInterval]| {
+            let took = parts.iter().map(StageInterval::ended).max().unwrap();
+            LatencyBreakdown::of(parts, took, Duration::from_millis(100)).unwrap().node
         };
         let asked = |node, began, took| {
             let peer = Some(NodeId(node));
-            Part { peer, ..part(Stage::Forward, began, took) }
+            StageInterval { peer, ..part(Stage::Forward, began, took) }
         };
-        let there = |node, part| Part { node: Some(NodeId(node)), ..part };
+        let there = |node, part| StageInterval { node: Some(NodeId(node)), ..part };
         let after_succession = [
             asked(2, 0, 2000),
             part(Stage::Leader, 2000, 2500),
@@ -257,7 +258,8 @@ mod tests {
         assert_eq!(node_of(&after_succession), Some(2), "the one that hung, not its successor");
         assert_eq!(node_of(&after_succession[1..]), None, "no node was tried before the wait");
         // A slow follower, and then a slow local disk.
-        let replicated = |took| Part { peer: Some(NodeId(1)), ..part(Stage::Replicate, 20, took) };
+        let replicated =
+            |took| StageInterval { peer: Some(NodeId(1)), ..part(Stage::Replicate, 20, took) };
         assert_eq!(node_of(&[asked(2, 0, 1000), there(2, replicated(900))]), Some(1));
         assert_eq!(node_of(&[part(Stage::Log, 0, 900), replicated(10)]), None);
     }
@@ -284,7 +286,7 @@ mod tests {
         assert_eq!(requests.look(now), None);
         (0..LINES_PER_SECOND_MAX).for_each(|_| ask(60_000));
         (0..3).for_each(|_| ask(100_000));
-        let told = |of: fn(&Told) -> u64| of(&requests.told.lock());
+        let told = |of: fn(&SlowRequestLogState) -> u64| of(&requests.told.lock());
         assert_eq!(told(|told| told.left_out), 3);
         let event = requests.look(now).unwrap();
         assert!(event.starts_with("13 requests; the slowest: GET /100000 took 100"), "{event}");

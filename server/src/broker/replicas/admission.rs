@@ -12,12 +12,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The limits on concurrent fetches and on in-flight produce bytes.
 #[derive(Debug, Clone)]
 pub(in crate::broker) struct Admission {
-    fetches: Bound,
-    produce_bytes: Bound,
+    fetches: AdmissionLimit,
+    produce_bytes: AdmissionLimit,
 }
 
 #[derive(Debug, Clone)]
-struct Bound {
+struct AdmissionLimit {
     free: Arc<Semaphore>,
     max: usize,
     what: &'static str,
@@ -26,8 +26,8 @@ struct Bound {
 impl Admission {
     pub(in crate::broker) fn new(fetches_max: usize, produce_bytes_max: usize) -> Self {
         Self {
-            fetches: Bound::new(fetches_max, "fetches"),
-            produce_bytes: Bound::new(produce_bytes_max, "bytes of produce requests"),
+            fetches: AdmissionLimit::new(fetches_max, "fetches"),
+            produce_bytes: AdmissionLimit::new(produce_bytes_max, "bytes of produce requests"),
         }
     }
 
@@ -48,12 +48,12 @@ impl Admission {
 
     /// Returns the memory used by in-flight produce batches.
     pub(in crate::broker) fn memory(&self) -> MemoryPart {
-        let Bound { free, max, .. } = &self.produce_bytes;
+        let AdmissionLimit { free, max, .. } = &self.produce_bytes;
         MemoryPart::new("produce_requests", max - free.available_permits(), *max)
     }
 }
 
-impl Bound {
+impl AdmissionLimit {
     fn new(max: usize, what: &'static str) -> Self {
         Self { free: Arc::new(Semaphore::new(max)), max, what }
     }

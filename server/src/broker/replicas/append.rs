@@ -19,7 +19,7 @@
 //! compression a record of any size is tried, in a batch of its own.
 
 use super::normalize::without_key;
-use super::sticky_partitioner::Turn;
+use super::sticky_partitioner::RoundRobinSlot;
 use super::{AppendBatch, Durability, Idempotence, Produced, Replicas};
 use crate::broker::routing::Target;
 use crate::error::{Error, ErrorKind};
@@ -74,19 +74,19 @@ pub struct Append<'a> {
     compression: Compression,
     now_ms: i64,
     idempotence: Idempotence,
-    keyless: Keyless,
-    turn: Option<Turn>,
+    keyless: KeylessPartition,
+    turn: Option<RoundRobinSlot>,
     /// The request's trace context, which is added to its records as a header for consumers.
     trace: Option<Arc<str>>,
     /// The batches of the partitions that have records, in ascending order. It is sparse, so that the cost of a request
     /// does not depend on the partition count.
-    lanes: Vec<(u32, Lane)>,
-    placed: Vec<Place>,
+    lanes: Vec<(u32, PartitionAppend)>,
+    placed: Vec<RecordLocation>,
 }
 
 /// The records for one partition.
 #[derive(Default)]
-struct Lane {
+struct PartitionAppend {
     sealed: Vec<RecordBatch>,
     open: BatchBuilder,
     /// The records of the open batch that came with a trace of their own.
@@ -96,11 +96,11 @@ struct Lane {
 /// The partition for all keyless records of a request. It is chosen lazily, so that a request in which every record has
 /// a key does not advance the round-robin.
 #[derive(Debug, Default)]
-struct Keyless(Option<PartitionId>);
+struct KeylessPartition(Option<PartitionId>);
 
 /// The position of a record: its partition, its batch, and its offset within the batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct RecordLocation {
     partition: u32,
     batch: u32,
     delta: u32,
@@ -121,7 +121,7 @@ pub struct RecordResult<'a> {
 pub struct AppendResult {
     /// The result of each batch, grouped by partition.
     lanes: Vec<(u32, Vec<Result<Produced, Error>>)>,
-    placed: Vec<Place>,
+    placed: Vec<RecordLocation>,
     /// The total size of the batches in bytes.
     pub bytes: usize,
 }
@@ -144,9 +144,11 @@ impl<'a> Append<'a> {
             known(&name, fixed.0, partitions)?;
         }
         let keyless = match (&idempotence, fixed) {
-            (Idempotence::Key(key), None) => Keyless(Some(Murmur2.partition(key, partitions))),
+            (Idempotence::Key(key), None) => {
+                KeylessPartition(Some(Murmur2.partition(key, partitions)))
+            }
             (Idempotence::None | Idempotence::Producer { .. } | Idempotence::Key(_), _) => {
-                Keyless::default()
+                KeylessPartition::default()
             }
         };
         Ok(Self {
@@ -233,7 +235,7 @@ impl<'a> Append<'a> {
             lane.sealed.push(std::mem::take(&mut lane.open).finish(self.compression));
             lane.own_traces.clear();
         }
-        self.placed.push(Place {
+        self.placed.push(RecordLocation {
             partition,
             batch: u32::try_from(lane.sealed.len()).expect("the batch count fits in 32 bits"),
             delta: lane.open.record_count(),
@@ -265,7 +267,7 @@ impl<'a> Append<'a> {
                 );
                 return Err(Error::new(ErrorKind::RecordTooLarge, message));
             }
-            self.placed.push(Place { partition, batch: number, delta: 0 });
+            self.placed.push(RecordLocation { partition, batch: number, delta: 0 });
         }
         lane_of(&mut self.lanes, partition).sealed = batches;
         Ok(())
@@ -282,7 +284,7 @@ impl<'a> Append<'a> {
                 "no records: at least one is needed",
             ));
         }
-        let seal = |lane: Lane| lane.seal(compression, &idempotence, batch_bytes_max);
+        let seal = |lane: PartitionAppend| lane.seal(compression, &idempotence, batch_bytes_max);
         let lanes: Vec<_> =
             lanes.into_iter().map(|(partition, lane)| (partition, seal(lane))).collect();
         let sizes = lanes.iter().flat_map(|(_, lane)| lane).map(|batch| batch.bytes().len());
@@ -340,22 +342,22 @@ impl<'a> Append<'a> {
 }
 
 /// Returns the lane of a partition, and inserts it in sorted order if it is new.
-fn lane_of(lanes: &mut Vec<(u32, Lane)>, partition: u32) -> &mut Lane {
+fn lane_of(lanes: &mut Vec<(u32, PartitionAppend)>, partition: u32) -> &mut PartitionAppend {
     let found = lanes.binary_search_by_key(&partition, |(partition, _)| *partition);
     let at = found.unwrap_or_else(|at| {
-        lanes.insert(at, (partition, Lane::default()));
+        lanes.insert(at, (partition, PartitionAppend::default()));
         at
     });
     &mut lanes.get_mut(at).expect("the lane was found or inserted").1
 }
 
-impl Keyless {
+impl KeylessPartition {
     fn partition(&mut self, next: impl FnOnce() -> PartitionId) -> PartitionId {
         *self.0.get_or_insert_with(next)
     }
 }
 
-impl Lane {
+impl PartitionAppend {
     /// Removes the trace header that was appended to the records of the open batch. Records that had their own trace
     /// header keep it.
     fn remove_traces(&mut self) {
@@ -412,7 +414,7 @@ impl Replicas {
     }
 
     /// Chooses the partition for a request's keyless records, round-robin over the topic's partitions.
-    fn next_partition(&self, topic: &Topic) -> (Turn, PartitionId) {
+    fn next_partition(&self, topic: &Topic) -> (RoundRobinSlot, PartitionId) {
         let turn = self.turns.take(topic.id, &self.router.image());
         let partition = PartitionId(turn.number % topic.partition_count().max(1));
         (turn, partition)
@@ -479,7 +481,7 @@ impl AppendResult {
         self.lanes.iter().flat_map(|(_, answers)| answers)
     }
 
-    fn answer(&self, place: Place) -> &Result<Produced, Error> {
+    fn answer(&self, place: RecordLocation) -> &Result<Produced, Error> {
         let lane = self.lanes.binary_search_by_key(&place.partition, |(partition, _)| *partition);
         let lane = lane.ok().and_then(|at| self.lanes.get(at));
         let batch = usize::try_from(place.batch).ok();
@@ -521,7 +523,7 @@ mod tests {
     fn records_without_a_key_stay_together_until_the_next_request() {
         let mut turns = 0..;
         let mut request = |records: usize| {
-            let mut keyless = Keyless::default();
+            let mut keyless = KeylessPartition::default();
             let mut partition = || {
                 let next = || PartitionId(turns.next().expect("the range is unbounded"));
                 keyless.partition(next).0

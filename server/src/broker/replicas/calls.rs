@@ -1,7 +1,7 @@
 //! Inter-broker calls that a partition leader serves, and disk space notifications.
 
 use super::{Fetched, Produced};
-use crate::broker::routing::{Call, Message, Repeat, no_batches, plain_messages};
+use crate::broker::routing::{Call, Message, RetrySafety, no_batches, plain_messages};
 use crate::error::{Due, Error};
 use crate::partition::{FetchFrom, Freshness, LogEnds};
 use bytes::Bytes;
@@ -25,10 +25,10 @@ impl Call for AppendBatch {
     type Reply = Produced;
     const KIND: u8 = 2;
 
-    fn repeat(&self) -> Repeat {
+    fn repeat(&self) -> RetrySafety {
         match self.batch.sequenced() {
-            Some(_) => Repeat::DoesOnce,
-            None => Repeat::Harms,
+            Some(_) => RetrySafety::DoesOnce,
+            None => RetrySafety::Harms,
         }
     }
 
@@ -68,8 +68,8 @@ impl Call for FetchBatches {
     type Reply = Fetched;
     const KIND: u8 = 3;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn wait(&self) -> Duration {
@@ -122,8 +122,8 @@ impl Call for GetTail {
     type Reply = LogEnds;
     const KIND: u8 = 4;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
@@ -137,20 +137,20 @@ impl Call for TrimLog {
     type Reply = LogEnds;
     const KIND: u8 = 5;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::Harms
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::Harms
     }
 }
 
 /// The disk usage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct DiskNote {
+pub(in crate::broker) struct DiskUsageReport {
     pub(in crate::broker) state: DiskState,
     pub(in crate::broker) free: u64,
     pub(in crate::broker) total: u64,
 }
 
-impl From<DiskSpace> for DiskNote {
+impl From<DiskSpace> for DiskUsageReport {
     fn from(space: DiskSpace) -> Self {
         Self { state: space.state, free: space.free, total: space.total }
     }
@@ -158,18 +158,18 @@ impl From<DiskSpace> for DiskNote {
 
 /// Notifies another broker of the caller's disk usage.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::broker) struct NoteDisk(pub(in crate::broker) DiskNote);
+pub(in crate::broker) struct ReportDiskUsage(pub(in crate::broker) DiskUsageReport);
 
-impl Call for NoteDisk {
+impl Call for ReportDiskUsage {
     type Reply = ();
     const KIND: u8 = 6;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 
-plain_messages!(FetchBatches, GetTail, TrimLog, NoteDisk, Produced, LogEnds);
+plain_messages!(FetchBatches, GetTail, TrimLog, ReportDiskUsage, Produced, LogEnds);
 
 fn stored(bytes: Bytes) -> io::Result<RecordBatch> {
     RecordBatch::stored(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
@@ -216,9 +216,9 @@ mod tests {
             let batch = batch(b"x", sequence);
             AppendBatch { batch, acks: Acks::Quorum, expected_end: None }
         };
-        assert_eq!(append(None).repeat(), Repeat::Harms);
+        assert_eq!(append(None).repeat(), RetrySafety::Harms);
         let fifth = append(Some(5));
-        assert_eq!(fifth.repeat(), Repeat::DoesOnce);
+        assert_eq!(fifth.repeat(), RetrySafety::DoesOnce);
         let due = |due| Error::new(ErrorKind::OutOfOrderSequence, "").with_due(Due::Sequence(due));
         assert!(fifth.settles_earlier_copies(&due(3)), "the batch before it is missing");
         assert!(!fifth.settles_earlier_copies(&due(9)));

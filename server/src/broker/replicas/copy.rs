@@ -14,7 +14,7 @@
 use super::Replicas;
 use super::normalize::checked_copies;
 use super::serve::await_in_sync;
-use crate::broker::routing::{Call, Message, NotServed, Repeat, Serve, Target};
+use crate::broker::routing::{Call, Message, NotServed, RetrySafety, Serve, Target};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::settings::BATCH_BYTES_MAX;
 use crate::partition::{Freshness, LogEnds};
@@ -44,8 +44,8 @@ impl Call for CopyBatches {
     type Reply = LogEnds;
     const KIND: u8 = 7;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::DoesOnce
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::DoesOnce
     }
 }
 

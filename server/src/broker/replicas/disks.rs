@@ -12,7 +12,7 @@
 //! automatically once the condition clears.
 
 use super::Replicas;
-use super::calls::{DiskNote, NoteDisk};
+use super::calls::{DiskUsageReport, ReportDiskUsage};
 use crate::broker::routing::Target;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::METADATA_GROUP;
@@ -35,10 +35,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The last disk report of each other broker whose disk is low or full.
 #[derive(Debug, Default)]
-pub(super) struct Disks(Mutex<BTreeMap<NodeId, (DiskNote, Instant)>>);
+pub(super) struct Disks(Mutex<BTreeMap<NodeId, (DiskUsageReport, Instant)>>);
 
 impl Disks {
-    pub(super) fn note(&self, node: NodeId, disk: DiskNote) {
+    pub(super) fn note(&self, node: NodeId, disk: DiskUsageReport) {
         let mut told = self.0.lock();
         told.retain(|other, (_, at)| *other != node && at.elapsed() < TOLD_FOR);
         if disk.state != DiskState::Ample {
@@ -51,7 +51,7 @@ impl Disks {
         self.0.lock().is_empty()
     }
 
-    fn of(&self, node: NodeId) -> Option<DiskNote> {
+    fn of(&self, node: NodeId) -> Option<DiskUsageReport> {
         let told = self.0.lock();
         told.get(&node).filter(|(_, at)| at.elapsed() < TOLD_FOR).map(|(note, _)| *note)
     }
@@ -86,15 +86,19 @@ impl Replicas {
     }
 
     /// Records another broker's disk report.
-    pub(in crate::broker) fn note_disk(&self, broker: NodeId, NoteDisk(note): NoteDisk) {
+    pub(in crate::broker) fn note_disk(
+        &self,
+        broker: NodeId,
+        ReportDiskUsage(note): ReportDiskUsage,
+    ) {
         self.disks.note(broker, note);
     }
 
-    async fn tell_others(&self, note: DiskNote) {
+    async fn tell_others(&self, note: DiskUsageReport) {
         let (image, deadline) = (self.router.image(), Instant::now() + EVERY);
         let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.router.id());
-        let told =
-            others.map(|broker| self.router.ask(broker, METADATA_GROUP, NoteDisk(note), deadline));
+        let told = others
+            .map(|broker| self.router.ask(broker, METADATA_GROUP, ReportDiskUsage(note), deadline));
         // A broker that misses this report gets the next one a second later.
         drop(join_all(told).await);
     }
@@ -117,7 +121,7 @@ impl Replicas {
     }
 
     /// Returns a broker's disk usage if its disk is known to be low or full.
-    pub(in crate::broker) fn disk_of(&self, broker: NodeId) -> Option<DiskNote> {
+    pub(in crate::broker) fn disk_of(&self, broker: NodeId) -> Option<DiskUsageReport> {
         let disk = if broker == self.router.id() {
             Some(self.store.space().into())
         } else {
@@ -158,7 +162,7 @@ fn is_refused(leader: NodeId, replicas: usize, full: &[NodeId]) -> bool {
 }
 
 /// Describes a broker's disk usage for errors and health reports.
-pub(in crate::broker) fn describe(node: NodeId, disk: DiskNote) -> String {
+pub(in crate::broker) fn describe(node: NodeId, disk: DiskUsageReport) -> String {
     let what = match disk.state {
         DiskState::Ample => "has enough free space",
         DiskState::Low => "is low on space",
@@ -206,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_broker_is_named_with_what_it_has_left() {
-        let note = DiskNote { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
+        let note = DiskUsageReport { state: DiskState::Full, free: 7 << 20, total: 48 << 20 };
         let said = describe(NodeId(3), note);
         assert_eq!(said, "the disk of broker 3 is full: 7 of 48 MiB are free");
     }

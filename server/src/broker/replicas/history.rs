@@ -1,7 +1,7 @@
 //! Reports the leader epochs and the compaction of a partition, by which a copy recognizes its source.
 
 use super::{READ_DEADLINE, Replicas};
-use crate::broker::routing::{Call, NotServed, Repeat, Serve, Target, plain_messages};
+use crate::broker::routing::{Call, NotServed, RetrySafety, Serve, Target, plain_messages};
 use crate::compaction::Goal;
 use crate::error::Error;
 use crate::partition::Freshness;
@@ -18,8 +18,8 @@ impl Call for GetHistory {
     type Reply = PartitionHistory;
     const KIND: u8 = 8;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 }
 

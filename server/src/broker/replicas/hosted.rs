@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// The state of each replica that this node has or should have.
-pub(super) struct Hosted {
+pub(super) struct HostedReplicas {
     held: watch::Sender<BTreeMap<GroupId, Held>>,
     /// The incarnation and the metadata revision of each replica that a move placed on this node.
     arrivals: Mutex<BTreeMap<GroupId, Arrival>>,
@@ -25,7 +25,7 @@ pub(super) struct Hosted {
     reopening: Notify,
 }
 
-impl Hosted {
+impl HostedReplicas {
     /// Loads the replicas that are on disk at startup. All begin as closed.
     pub(super) fn on_disk(store: &Store) -> io::Result<Self> {
         let groups = store.groups()?.into_iter().filter(|group| *group != METADATA_GROUP);

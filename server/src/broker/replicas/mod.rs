@@ -31,7 +31,7 @@ mod traffic;
 
 pub(super) use admission::Admission;
 pub use append::{Append, AppendResult, AppendTerms, NewRecord, RecordResult};
-pub(super) use calls::{AppendBatch, FetchBatches, GetTail, NoteDisk, TrimLog};
+pub(super) use calls::{AppendBatch, FetchBatches, GetTail, ReportDiskUsage, TrimLog};
 pub(super) use copy::CopyBatches;
 pub(super) use disks::describe;
 pub(super) use history::GetHistory;
@@ -46,7 +46,7 @@ use crate::error::{Error, ErrorKind};
 use crate::metadata::Topic;
 use crate::partition::{Freshness, LogEnds, Replicated};
 use disks::Disks;
-use hosted::Hosted;
+use hosted::HostedReplicas;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::{Compression, RecordBatch};
 use protocol::{PartitionId, TopicName};
@@ -55,7 +55,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use sticky_partitioner::Turns;
+use sticky_partitioner::RoundRobinSlots;
 use storage::{MemoryPart, Store};
 use tokio::time::Instant;
 use traffic::Traffic;
@@ -75,11 +75,11 @@ pub struct Replicas {
     copies: Copies,
     /// The disk usage of other brokers.
     disks: Disks,
-    hosted: Hosted,
+    hosted: HostedReplicas,
     /// The replicated state of each partition that is open on this node.
     replicated: Mutex<BTreeMap<GroupId, Replicated>>,
     /// The sticky partitioner for records without a key.
-    turns: Turns,
+    turns: RoundRobinSlots,
     traffic: Traffic,
 }
 
@@ -92,14 +92,14 @@ impl Replicas {
         copies: Copies,
     ) -> io::Result<Self> {
         Ok(Self {
-            hosted: Hosted::on_disk(&store)?,
+            hosted: HostedReplicas::on_disk(&store)?,
             router,
             store,
             admission,
             copies,
             disks: Disks::default(),
             replicated: Mutex::default(),
-            turns: Turns::default(),
+            turns: RoundRobinSlots::default(),
             traffic: Traffic::default(),
         })
     }

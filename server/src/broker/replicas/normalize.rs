@@ -34,14 +34,14 @@ const INVALID_RECORDS_MAX: usize = 1000;
 
 /// The requirements that a topic's settings place on a batch.
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct BatchRequirements {
     keys: bool,
     codec: Compression,
     /// The timestamp bounds and the current time. Every record is checked only if there is a lower bound.
     times: Option<(TimestampBounds, i64)>,
 }
 
-impl Asked {
+impl BatchRequirements {
     fn of(settings: &Settings, codec: Compression, now_ms: i64) -> Self {
         Self {
             keys: settings.cleaning().is_some(),
@@ -114,7 +114,7 @@ pub(super) async fn normalized(
     now_ms: i64,
 ) -> Result<RecordBatch, Error> {
     let codec = batch.compression();
-    let asked = Asked::of(settings, codec, now_ms);
+    let asked = BatchRequirements::of(settings, codec, now_ms);
     if let Some((bounds, _)) = asked.times.filter(|(b, now)| !b.allow(batch.max_timestamp(), *now))
     {
         return Err(out_of_time(name, batch.max_timestamp(), bounds));
@@ -150,7 +150,7 @@ impl Replicas {
             return Vec::new();
         }
         let Ok(batch) = RecordBatch::stored(batch) else { return Vec::new() };
-        let asked = Asked::of(settings, batch.compression(), self.now_ms());
+        let asked = BatchRequirements::of(settings, batch.compression(), self.now_ms());
         let name = self.router.name_of(group);
         let _turn = CHECKS.acquire().await.expect("the semaphore is never closed");
         let invalid = blocking(move || {
@@ -171,7 +171,7 @@ fn unreadable(name: &str, error: &BatchError) -> Error {
     Error::new(error.into(), format!("{name}: {error}"))
 }
 
-fn conform(name: &str, batch: RecordBatch, asked: Asked) -> Result<RecordBatch, Error> {
+fn conform(name: &str, batch: RecordBatch, asked: BatchRequirements) -> Result<RecordBatch, Error> {
     let unreadable = |error: BatchError| unreadable(name, &error);
     if asked.keys || asked.each_time() {
         let records = batch.decode(INFLATED_BATCH_BYTES_MAX).map_err(unreadable)?;

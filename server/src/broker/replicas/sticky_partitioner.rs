@@ -16,10 +16,10 @@ const TURN_BYTES_MAX: usize = 16 << 10;
 
 /// The latest round-robin slot of each topic, by topic ID.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<BTreeMap<Uuid, Last>>);
+pub(super) struct RoundRobinSlots(Mutex<BTreeMap<Uuid, LatestRoundRobinSlot>>);
 
 #[derive(Debug, Default)]
-struct Last {
+struct LatestRoundRobinSlot {
     /// The number of slots started so far.
     count: u32,
     /// The bytes in the current slot, available while the request that started it is in flight.
@@ -28,17 +28,17 @@ struct Last {
 
 /// The round-robin slot assigned to a request.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct RoundRobinSlot {
     pub(super) number: u32,
     bytes: Weak<AtomicUsize>,
     /// Keeps the slot open, if this request started it.
     _open: Option<Arc<AtomicUsize>>,
 }
 
-impl Turns {
+impl RoundRobinSlots {
     /// Returns the slot for a request to `topic`. Entries of deleted topics are dropped once they outnumber the
     /// existing topics.
-    pub(super) fn take(&self, topic: Uuid, image: &Image) -> Turn {
+    pub(super) fn take(&self, topic: Uuid, image: &Image) -> RoundRobinSlot {
         let mut turns = self.0.lock();
         if turns.len() > 2 * image.topic_count() {
             let ids: Vec<Uuid> = image.topics().map(|(_, topic)| topic.id).collect();
@@ -48,19 +48,23 @@ impl Turns {
     }
 }
 
-impl Last {
-    fn take(&mut self) -> Turn {
+impl LatestRoundRobinSlot {
+    fn take(&mut self) -> RoundRobinSlot {
         // A slot with zero bytes is not shared, because its request is still being read and may be large.
         let bytes = self.bytes.upgrade().map_or(0, |bytes| bytes.load(Ordering::Relaxed));
         let open = (!(1..TURN_BYTES_MAX).contains(&bytes)).then(Arc::default);
         if let Some(open) = &open {
             *self = Self { count: self.count.wrapping_add(1), bytes: Arc::downgrade(open) };
         }
-        Turn { number: self.count.wrapping_sub(1), bytes: Weak::clone(&self.bytes), _open: open }
+        RoundRobinSlot {
+            number: self.count.wrapping_sub(1),
+            bytes: Weak::clone(&self.bytes),
+            _open: open,
+        }
     }
 }
 
-impl Turn {
+impl RoundRobinSlot {
     /// Adds the request's bytes to the slot.
     pub(super) fn count(&self, more: usize) {
         if let Some(bytes) = self.bytes.upgrade() {
@@ -73,7 +77,7 @@ impl Turn {
 mod tests {
     use super::*;
 
-    fn request(last: &mut Last, bytes: usize) -> Turn {
+    fn request(last: &mut LatestRoundRobinSlot, bytes: usize) -> RoundRobinSlot {
         let turn = last.take();
         turn.count(bytes);
         turn
@@ -81,20 +85,20 @@ mod tests {
 
     #[test]
     fn requests_one_after_the_other_have_a_turn_each() {
-        let mut last = Last::default();
+        let mut last = LatestRoundRobinSlot::default();
         assert_eq!([(); 3].map(|()| request(&mut last, 100).number), [0, 1, 2]);
     }
 
     #[test]
     fn requests_at_the_same_time_share_a_turn_until_it_is_full() {
-        let mut last = Last::default();
+        let mut last = LatestRoundRobinSlot::default();
         let turns = [(); 5].map(|()| request(&mut last, TURN_BYTES_MAX / 2));
         assert_eq!(turns.map(|turn| turn.number), [0, 0, 1, 1, 2]);
     }
 
     #[test]
     fn a_turn_ends_with_the_request_that_began_it() {
-        let mut last = Last::default();
+        let mut last = LatestRoundRobinSlot::default();
         let [first, second] = [(); 2].map(|()| request(&mut last, 100));
         drop(first);
         assert_eq!((second.number, request(&mut last, 100).number), (0, 1));

@@ -15,13 +15,13 @@ pub(super) struct Traffic(Mutex<HashMap<Uuid, Arc<Counts>>>);
 
 #[derive(Debug, Default)]
 struct Counts {
-    produced: Flow,
-    fetched: Flow,
+    produced: RecordByteCounts,
+    fetched: RecordByteCounts,
 }
 
 /// A record count and a byte count.
 #[derive(Debug, Default)]
-struct Flow {
+struct RecordByteCounts {
     records: AtomicU64,
     bytes: AtomicU64,
 }
@@ -35,7 +35,7 @@ pub(in crate::broker) struct TopicTraffic {
     pub(in crate::broker) fetched: (u64, u64),
 }
 
-impl Flow {
+impl RecordByteCounts {
     fn add(&self, records: u64, bytes: usize) {
         self.records.fetch_add(records, Ordering::Relaxed);
         self.bytes.fetch_add(u64::try_from(bytes).unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -14,7 +14,7 @@
 //! each other.
 
 use crate::error::{Error, ErrorKind};
-use crate::stages::{Elsewhere, Stages};
+use crate::stages::{RemoteStages, Stages};
 use bytes::Bytes;
 use protocol::batch::RecordBatch;
 use raft::NodeId;
@@ -33,7 +33,7 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
     const KIND: u8;
 
     /// Returns whether the call is safe to retry after a lost response.
-    fn repeat(&self) -> Repeat;
+    fn repeat(&self) -> RetrySafety;
 
     /// Returns how long the serving broker may hold the call while it waits for an event.
     fn wait(&self) -> Duration {
@@ -64,7 +64,7 @@ pub(in crate::broker) trait Call: Message + Clone + Sync + 'static {
 
 /// Whether a call is safe to retry after a lost response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::broker) enum Repeat {
+pub(in crate::broker) enum RetrySafety {
     /// A retry would apply the call twice. It is never retried, and its outcome is unknown.
     Harms,
     /// The call is idempotent, so it is retried. If no attempt gets a response, its outcome is unknown.
@@ -141,7 +141,7 @@ pub(in crate::broker) fn no_batches(rest: &Bytes) -> io::Result<()> {
 
 /// The context that accompanies every call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::broker) struct Terms {
+pub(in crate::broker) struct CallContext {
     /// How long the caller waits for the reply.
     pub(in crate::broker) budget: Duration,
     /// The trace ID, if the request is being traced.
@@ -149,20 +149,20 @@ pub(in crate::broker) struct Terms {
 }
 
 /// Encodes a request as a list of buffers.
-pub(super) fn encode_request<C: Call>(call: C, terms: Terms) -> Vec<Bytes> {
+pub(super) fn encode_request<C: Call>(call: C, terms: CallContext) -> Vec<Bytes> {
     let (control, batches) = call.into_parts();
     pieces(&(control, terms), batches)
 }
 
 /// Decodes a request and its terms.
-pub(in crate::broker) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, Terms)> {
+pub(in crate::broker) fn decode_request<C: Call>(body: Bytes) -> io::Result<(C, CallContext)> {
     let ((control, terms), batches) = split(body)?;
     Ok((C::from_parts(control, batches)?, terms))
 }
 
 /// Prepends the timing breakdown to an encoded reply.
 pub(in crate::broker) fn with_stages(stages: &Stages, mut reply: Vec<Bytes>) -> Vec<Bytes> {
-    let elsewhere = Elsewhere::from(stages);
+    let elsewhere = RemoteStages::from(stages);
     let head = if elsewhere.is_empty() {
         Bytes::from_static(&[0; LENGTH_BYTES])
     } else {
@@ -186,10 +186,10 @@ pub(in crate::broker) fn encode_not_served(why: &NotServed) -> Vec<Bytes> {
 /// Decodes the timing breakdown, and the reply or its error.
 pub(super) fn decode_reply<R: Message>(
     body: Bytes,
-) -> io::Result<(Elsewhere, Result<R, NotServed>)> {
+) -> io::Result<(RemoteStages, Result<R, NotServed>)> {
     let (stages, body) = cut(body)?;
     let stages =
-        if stages.is_empty() { Elsewhere::default() } else { storage::codec::decode(&stages)? };
+        if stages.is_empty() { RemoteStages::default() } else { storage::codec::decode(&stages)? };
     let (reply, batches): (Result<R::Control, NotServed>, Bytes) = split(body)?;
     let reply = match reply {
         Ok(control) => Ok(R::from_parts(control, batches)?),
@@ -270,8 +270,8 @@ mod tests {
         type Reply = bool;
         const KIND: u8 = 0;
 
-        fn repeat(&self) -> Repeat {
-            Repeat::ChangesNothing
+        fn repeat(&self) -> RetrySafety {
+            RetrySafety::ChangesNothing
         }
     }
 
@@ -281,14 +281,14 @@ mod tests {
 
     #[test]
     fn a_request_comes_with_its_budget_and_a_reply_with_its_type() {
-        let terms = Terms { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
+        let terms = CallContext { budget: Duration::from_millis(50), trace: Some(u128::MAX) };
         let body = joined(&encode_request(Ping(7), terms));
         assert_eq!(decode_request::<Ping>(body.clone()).unwrap(), (Ping(7), terms));
         let longer = joined(&[body, Bytes::from_static(b"x")]);
         assert!(decode_request::<Ping>(longer).is_err());
         let stages = Stages::since(Instant::now());
         let quick = joined(&with_stages(&stages, encode_reply(true)));
-        assert_eq!(decode_reply::<bool>(quick).unwrap(), (Elsewhere::default(), Ok(true)));
+        assert_eq!(decode_reply::<bool>(quick).unwrap(), (RemoteStages::default(), Ok(true)));
         let began = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
         stages.note(Stage::Log, (began, Instant::now()));
         let slow = joined(&with_stages(&stages, encode_reply(true)));

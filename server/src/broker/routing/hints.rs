@@ -9,9 +9,9 @@ const HINTS_MAX: usize = 16 * 1024;
 
 /// The last known leader of each group.
 #[derive(Debug, Default)]
-pub(super) struct Hints(Mutex<BTreeMap<GroupId, NodeId>>);
+pub(super) struct LeaderHints(Mutex<BTreeMap<GroupId, NodeId>>);
 
-impl Hints {
+impl LeaderHints {
     pub(super) fn get(&self, group: GroupId) -> Option<NodeId> {
         self.leaders().get(&group).copied()
     }
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn hints_are_bounded() {
-        let hints = Hints::default();
+        let hints = LeaderHints::default();
         let last = GroupId::new(u64::try_from(HINTS_MAX).unwrap());
         for group in 0..=last.get() {
             hints.note(GroupId::new(group), NodeId(1));

@@ -5,7 +5,7 @@
 //! election, which takes a few hundred milliseconds. It stops waiting for an election that does not succeed, which
 //! would otherwise delay every lookup.
 
-use super::{Call, NotServed, Repeat, Router, Serve, Target, plain_messages};
+use super::{Call, NotServed, RetrySafety, Router, Serve, Target, plain_messages};
 use crate::metadata::{METADATA_GROUP, Placement};
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
@@ -42,8 +42,8 @@ impl Call for GetLeaders {
     type Reply = Leaders;
     const KIND: u8 = 21;
 
-    fn repeat(&self) -> Repeat {
-        Repeat::ChangesNothing
+    fn repeat(&self) -> RetrySafety {
+        RetrySafety::ChangesNothing
     }
 
     fn is_abandoned(&self) -> bool {
@@ -65,9 +65,9 @@ pub enum WantedLeader {
 
 /// For each group without a leader, the times of the first and the latest lookup.
 #[derive(Debug, Default)]
-pub(super) struct Missed(Mutex<BTreeMap<(GroupId, WantedLeader), (Instant, Instant)>>);
+pub(super) struct FailedLeaderLookups(Mutex<BTreeMap<(GroupId, WantedLeader), (Instant, Instant)>>);
 
-impl Missed {
+impl FailedLeaderLookups {
     /// Records a lookup that found no leader, and returns the time of the first such lookup.
     fn since(&self, group: GroupId, wanted: WantedLeader, now: Instant) -> Instant {
         let mut groups = self.0.lock();
@@ -224,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_leader_is_missed_from_the_first_question_until_there_is_one() {
-        let (missed, group, first) = (Missed::default(), GroupId::new(1), Instant::now());
+        let (missed, group, first) =
+            (FailedLeaderLookups::default(), GroupId::new(1), Instant::now());
         let later = first + ELECTION_PATIENCE;
         let since = |wanted, now| missed.since(group, wanted, now);
         assert_eq!(since(WantedLeader::Any, first), first);

@@ -30,7 +30,7 @@ mod search;
 
 pub use call::NotServed;
 pub(in crate::broker) use call::{
-    Call, Message, Repeat, decode_request, encode_not_served, encode_reply, no_batches,
+    Call, Message, RetrySafety, decode_request, encode_not_served, encode_reply, no_batches,
     plain_messages, unreadable, with_stages,
 };
 #[cfg(fuzzing)]
@@ -43,12 +43,12 @@ pub(in crate::broker) use peers::Peers;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::{Image, METADATA_GROUP, Placement};
 use crate::stages::{self, Stage};
-use call::Terms;
-use hints::Hints;
-use leaders::Missed;
+use call::CallContext;
+use hints::LeaderHints;
+use leaders::FailedLeaderLookups;
 use protocol::{PartitionId, TopicName};
 use raft::{CallError, Group, GroupId, Lane, Node, NodeId, Role};
-use search::{AttemptFailure, Search};
+use search::{AttemptFailure, LeaderSearch};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,8 +97,8 @@ pub(in crate::broker) struct Router {
     node: Node,
     images: watch::Receiver<Arc<Image>>,
     peers: Arc<Peers>,
-    hints: Hints,
-    missed: Missed,
+    hints: LeaderHints,
+    missed: FailedLeaderLookups,
     waiting_elsewhere: Semaphore,
 }
 
@@ -121,7 +121,7 @@ impl Router {
         peers: Arc<Peers>,
     ) -> Self {
         let waiting_elsewhere = Semaphore::new(WAITING_ELSEWHERE_MAX);
-        let (hints, missed) = (Hints::default(), Missed::default());
+        let (hints, missed) = (LeaderHints::default(), FailedLeaderLookups::default());
         Self { node, images, peers, hints, missed, waiting_elsewhere }
     }
 
@@ -176,7 +176,7 @@ impl Router {
         deadline: Instant,
     ) -> Result<C::Reply, Error> {
         let repeat = repeat(&call);
-        let mut search = Search::default();
+        let mut search = LeaderSearch::default();
         loop {
             let likely = [self.local_leader(target.group), self.hints.get(target.group)];
             if let Some(broker) = search.next(&likely, &target.candidates) {
@@ -227,8 +227,8 @@ impl Router {
         let answer = if broker == self.id() {
             // An isolated leader must not use up the whole deadline.
             let deadline = match repeat {
-                Repeat::DoesOnce => deadline.min(Instant::now() + ANSWER_PATIENCE),
-                Repeat::Harms | Repeat::ChangesNothing => deadline,
+                RetrySafety::DoesOnce => deadline.min(Instant::now() + ANSWER_PATIENCE),
+                RetrySafety::Harms | RetrySafety::ChangesNothing => deadline,
             };
             // Boxed, because every caller's future would otherwise embed the handler's future.
             Ok(Box::pin(here.serve(target, call.clone(), deadline)).await)
@@ -241,7 +241,7 @@ impl Router {
         match answer {
             Ok(Ok(reply)) => Ok(Ok(reply)),
             Ok(Err(NotServed::Failed(error)))
-                if error.kind == ErrorKind::OutcomeUnknown && repeat == Repeat::DoesOnce =>
+                if error.kind == ErrorKind::OutcomeUnknown && repeat == RetrySafety::DoesOnce =>
             {
                 Err((AttemptFailure::Unanswered(error.message), None))
             }
@@ -254,7 +254,7 @@ impl Router {
                 let why = format!("broker {to} cannot be reached: {why}");
                 Err((AttemptFailure::NotSent(why), None))
             }
-            Err(CallError::Unanswered { to, why }) if repeat == Repeat::Harms => {
+            Err(CallError::Unanswered { to, why }) if repeat == RetrySafety::Harms => {
                 let message = format!("{}: broker {to} did not respond: {why}", target.name);
                 Ok(Err(Error::new(ErrorKind::OutcomeUnknown, message)))
             }
@@ -288,8 +288,8 @@ impl Router {
         }
         let now = Instant::now();
         let (deadline, patience) = match repeat(&call) {
-            Repeat::Harms => (deadline, SUCCEEDED_PATIENCE_IF_REPEAT_HARMS),
-            Repeat::DoesOnce | Repeat::ChangesNothing => {
+            RetrySafety::Harms => (deadline, SUCCEEDED_PATIENCE_IF_REPEAT_HARMS),
+            RetrySafety::DoesOnce | RetrySafety::ChangesNothing => {
                 let image = self.image();
                 let transfer_time =
                     image.group(group).map(|(_, _, topic, _)| topic.settings.transfer_time());
@@ -299,7 +299,7 @@ impl Router {
         };
         let lane = if call.is_abandoned() { Lane::Read } else { Lane::Call };
         let (budget, waits) = (deadline.saturating_duration_since(now), !call.wait().is_zero());
-        let terms = Terms { budget, trace: stages::recorded_trace() };
+        let terms = CallContext { budget, trace: stages::recorded_trace() };
         let body = call::encode_request(call, terms);
         // If the caller cancels a long poll, its time counts as waiting for records rather than as forwarding.
         let stage = if waits { Stage::Wait } else { Stage::Forward };
@@ -390,7 +390,11 @@ impl Router {
 }
 
 /// Returns whether the call is safe to retry.
-fn repeat(call: &impl Call) -> Repeat {
+fn repeat(call: &impl Call) -> RetrySafety {
     let repeat = call.repeat();
-    if repeat == Repeat::Harms && planted!(RetryUnknown) { Repeat::DoesOnce } else { repeat }
+    if repeat == RetrySafety::Harms && planted!(RetryUnknown) {
+        RetrySafety::DoesOnce
+    } else {
+        repeat
+    }
 }

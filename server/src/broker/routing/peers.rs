@@ -26,10 +26,10 @@ use uuid::Uuid;
 
 /// This node's identity and the registrations of its peers.
 #[derive(Debug)]
-pub(in crate::broker) struct Peers(Mutex<Known>);
+pub(in crate::broker) struct Peers(Mutex<PeerRegistrations>);
 
 #[derive(Debug)]
-struct Known {
+struct PeerRegistrations {
     me: Identity,
     peers: BTreeMap<NodeId, Registration>,
 }
@@ -40,7 +40,7 @@ impl Peers {
         peers: impl IntoIterator<Item = Registration>,
     ) -> Self {
         let peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        Self(Mutex::new(Known { me, peers }))
+        Self(Mutex::new(PeerRegistrations { me, peers }))
     }
 
     /// Records a peer's registration, and returns whether it changed.
@@ -97,7 +97,7 @@ impl Peers {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, PeerRegistrations> {
         self.0.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! The state of a leader search: which broker to try next, and which error the failed attempts add up to.
 
 use super::Target;
-use super::call::Repeat;
+use super::call::RetrySafety;
 use crate::error::{Error, ErrorKind};
 use crate::metadata::METADATA_GROUP;
 use raft::NodeId;
@@ -25,7 +25,7 @@ pub(super) enum AttemptFailure {
 
 /// The state of one call's search for a leader.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct LeaderSearch {
     /// The brokers tried in this round.
     asked: Vec<NodeId>,
     /// The leader that the last broker named.
@@ -38,7 +38,7 @@ pub(super) struct Search {
     doubt: Option<String>,
 }
 
-impl Search {
+impl LeaderSearch {
     /// Returns the next broker to try in this round: first the leader that was named, then the likely leaders, then the
     /// candidates.
     pub(super) fn next(
@@ -55,9 +55,14 @@ impl Search {
 
     /// Records why an attempt failed. A not-leader response is more informative than an unreachable broker, so it takes
     /// precedence.
-    pub(super) fn note(&mut self, failure: AttemptFailure, leader: Option<NodeId>, repeat: Repeat) {
+    pub(super) fn note(
+        &mut self,
+        failure: AttemptFailure,
+        leader: Option<NodeId>,
+        repeat: RetrySafety,
+    ) {
         self.named = leader;
-        if let (AttemptFailure::Unanswered(why), Repeat::DoesOnce) = (&failure, repeat) {
+        if let (AttemptFailure::Unanswered(why), RetrySafety::DoesOnce) = (&failure, repeat) {
             self.doubt = Some(why.clone());
         }
         let is_less = matches!(failure, AttemptFailure::NotSent(_))
@@ -141,20 +146,20 @@ mod tests {
 
     #[test]
     fn the_named_leader_is_asked_first_and_every_broker_once_a_round() {
-        let mut search = Search::default();
+        let mut search = LeaderSearch::default();
         let order: Vec<NodeId> =
             std::iter::from_fn(|| search.next(&[Some(B), None], &[A, B, C])).collect();
         assert_eq!(order, [B, A, C]);
         search.end_round();
-        search.note(AttemptFailure::NotLeader, Some(C), Repeat::Harms);
+        search.note(AttemptFailure::NotLeader, Some(C), RetrySafety::Harms);
         assert_eq!(search.next(&[Some(B)], &[A, B, C]), Some(C));
     }
 
     #[test]
     fn a_broker_is_not_asked_again_because_others_name_it() {
-        let mut search = Search::default();
-        let names_a = |search: &mut Search| {
-            search.note(AttemptFailure::NotLeader, Some(A), Repeat::Harms);
+        let mut search = LeaderSearch::default();
+        let names_a = |search: &mut LeaderSearch| {
+            search.note(AttemptFailure::NotLeader, Some(A), RetrySafety::Harms);
         };
         assert_eq!(search.next(&[], &[A, B]), Some(A));
         names_a(&mut search);
@@ -165,21 +170,21 @@ mod tests {
 
     #[test]
     fn a_replica_that_does_not_lead_says_more_than_one_that_is_gone() {
-        let mut search = Search::default();
-        search.note(not_sent(), None, Repeat::Harms);
+        let mut search = LeaderSearch::default();
+        search.note(not_sent(), None, RetrySafety::Harms);
         assert_eq!(search.last, Some(not_sent()));
-        search.note(AttemptFailure::NotLeader, None, Repeat::Harms);
-        search.note(not_sent(), None, Repeat::Harms);
+        search.note(AttemptFailure::NotLeader, None, RetrySafety::Harms);
+        search.note(not_sent(), None, RetrySafety::Harms);
         assert_eq!(search.last, Some(AttemptFailure::NotLeader));
     }
 
     #[test]
     fn a_write_that_was_asked_again_and_never_answered_has_an_unknown_outcome() {
         for (repeat, kind) in [
-            (Repeat::DoesOnce, ErrorKind::OutcomeUnknown),
-            (Repeat::ChangesNothing, ErrorKind::NoLeader),
+            (RetrySafety::DoesOnce, ErrorKind::OutcomeUnknown),
+            (RetrySafety::ChangesNothing, ErrorKind::NoLeader),
         ] {
-            let mut search = Search::default();
+            let mut search = LeaderSearch::default();
             search.note(unanswered(), None, repeat);
             search.note(AttemptFailure::NotLeader, None, repeat);
             assert_eq!(search.failure(&target()).kind, kind);
@@ -190,10 +195,10 @@ mod tests {
     fn an_error_of_one_copy_is_no_answer_for_the_others() {
         let full = Error::new(ErrorKind::RecordTooLarge, "");
         let busy = Error::new(ErrorKind::Busy, "");
-        let settled = |search: &Search, error: &Error, is_settled| {
+        let settled = |search: &LeaderSearch, error: &Error, is_settled| {
             search.settle("t-0", error.clone(), is_settled).map(|error| error.kind)
         };
-        let mut search = Search::default();
+        let mut search = LeaderSearch::default();
         for error in [&full, &busy] {
             assert_eq!(
                 settled(&search, error, false),
@@ -201,7 +206,7 @@ mod tests {
                 "there was only one attempt"
             );
         }
-        search.note(unanswered(), None, Repeat::DoesOnce);
+        search.note(unanswered(), None, RetrySafety::DoesOnce);
         assert_eq!(settled(&search, &full, true), Some(ErrorKind::RecordTooLarge));
         assert_eq!(settled(&search, &full, false), Some(ErrorKind::OutcomeUnknown));
         assert_eq!(settled(&search, &busy, false), None);
@@ -210,7 +215,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_their_bound() {
-        let mut search = Search::default();
+        let mut search = LeaderSearch::default();
         let pauses: Vec<u128> = (0..7).map(|_| search.end_round().as_millis()).collect();
         assert_eq!(pauses, [10, 20, 40, 80, 160, 160, 160]);
     }

@@ -34,12 +34,12 @@ const LEFT_ALONE_FOR: Duration = Duration::from_secs(30);
 
 /// A sliding window of election counts.
 #[derive(Debug, Default)]
-struct Unrest {
+struct ElectionRateWindow {
     /// The total election count at the end of each recent round.
     counts: VecDeque<u64>,
 }
 
-impl Unrest {
+impl ElectionRateWindow {
     /// Records the total number of elections since the start, and returns whether unusually many were recent.
     fn note(&mut self, elections: u64, groups: u64) -> bool {
         if self.counts.len() > CALM_ROUNDS {
@@ -53,9 +53,9 @@ impl Unrest {
 
 /// The groups whose leadership was recently transferred, with the term in which this node led them.
 #[derive(Debug, Default)]
-struct HandedOver(BTreeMap<GroupId, (Term, Instant)>);
+struct RecentLeaderTransfers(BTreeMap<GroupId, (Term, Instant)>);
 
-impl HandedOver {
+impl RecentLeaderTransfers {
     fn note(&mut self, group: GroupId, term: Term, now: Instant) {
         self.0.retain(|_, (_, at)| now.duration_since(*at) < LEFT_ALONE_FOR);
         self.0.insert(group, (term, now));
@@ -83,7 +83,8 @@ impl Balancer {
         let mut rounds = interval(EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut up_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let (mut unrest, mut handed_over) = (Unrest::default(), HandedOver::default());
+        let (mut unrest, mut handed_over) =
+            (ElectionRateWindow::default(), RecentLeaderTransfers::default());
         loop {
             let now = rounds.tick().await;
             let image = self.router.image();
@@ -180,7 +181,7 @@ mod tests {
 
     #[test]
     fn many_elections_of_late_are_unrest_until_they_are_over() {
-        let mut unrest = Unrest::default();
+        let mut unrest = ElectionRateWindow::default();
         assert!(!unrest.note(500, 1000), "elections before the first sample do not count");
         assert!(!unrest.note(510, 1000));
         assert!(unrest.note(511, 1000));
@@ -191,7 +192,7 @@ mod tests {
     #[test]
     fn a_group_that_came_back_is_left_alone_for_a_while() {
         let (group, now) = (GroupId::new(7), Instant::now());
-        let mut handed_over = HandedOver::default();
+        let mut handed_over = RecentLeaderTransfers::default();
         handed_over.note(group, Term::new(3), now);
         assert!(!handed_over.came_back(group, Term::new(3), now), "the transfer never took effect");
         assert!(handed_over.came_back(group, Term::new(5), now));

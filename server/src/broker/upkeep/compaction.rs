@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// A replica of a compacted topic.
-struct Compacted {
+struct CompactedReplica {
     group: Group,
     kept: Replicated,
     cleaning: Cleaning,
@@ -98,7 +98,7 @@ impl Compactor {
         }
     }
 
-    fn compacted(&self, image: &Image) -> Vec<Compacted> {
+    fn compacted(&self, image: &Image) -> Vec<CompactedReplica> {
         let groups = self.router.node().groups().into_iter();
         groups
             .filter_map(|group| {
@@ -107,7 +107,7 @@ impl Compactor {
                 let kept = self.replicas.replicated(group.id())?;
                 let (lag, only) =
                     (topic.settings.compaction_lag(), topic.settings.is_compacted_only());
-                Some(Compacted { group, kept, cleaning, lag, only })
+                Some(CompactedReplica { group, kept, cleaning, lag, only })
             })
             .collect()
     }
@@ -115,11 +115,11 @@ impl Compactor {
     /// Adds a sample to the append times of each replica whose topic has a maximum lag, and drops all others.
     async fn sample_append_times(
         &self,
-        replicas: &[Compacted],
+        replicas: &[CompactedReplica],
         mut previous: BTreeMap<GroupId, AppendTimes>,
     ) -> BTreeMap<GroupId, AppendTimes> {
         let mut sampled = BTreeMap::new();
-        for Compacted { group, kept, lag, .. } in replicas {
+        for CompactedReplica { group, kept, lag, .. } in replicas {
             if lag.max_ms.is_none() {
                 continue;
             }
@@ -149,11 +149,11 @@ impl Compactor {
     /// Proposes a new compaction goal for a partition, if this node leads it and compaction is due.
     async fn decide_compaction(
         &self,
-        replica: &Compacted,
+        replica: &CompactedReplica,
         append_times: Option<&AppendTimes>,
         now_ms: i64,
     ) {
-        let Compacted { group, kept, cleaning, lag, .. } = replica;
+        let CompactedReplica { group, kept, cleaning, lag, .. } = replica;
         if !matches!(group.role(), Role::Leading { .. }) {
             return;
         }
@@ -184,7 +184,7 @@ impl Compactor {
     }
 
     /// Compacts a local replica up to its replicated goal.
-    async fn bring(&self, replica: &Compacted) {
+    async fn bring(&self, replica: &CompactedReplica) {
         let (group, goal) = (&replica.group, replica.kept.compactions.now().goal());
         let before = replica.kept.compactions.reached();
         if before == goal {

@@ -23,5 +23,5 @@ pub(super) use balance::Balancer;
 pub(super) use compaction::{Compactor, MemoryGauge};
 pub(super) use moves::Mover;
 pub(super) use reconcile::Reconciler;
-pub(super) use retention::Retainer;
+pub(super) use retention::RetentionEnforcer;
 pub(super) use scrub::Scrubber;

@@ -21,14 +21,14 @@ const TRIMS_AT_ONCE: usize = 16;
 const TRIM_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Trims logs that exceed their retention time or size.
-pub(in crate::broker) struct Retainer {
+pub(in crate::broker) struct RetentionEnforcer {
     pub(in crate::broker) router: Arc<Router>,
     pub(in crate::broker) cluster: Arc<Cluster>,
     /// The live settings, which include the interval between checks.
     pub(in crate::broker) live: LiveConfig,
 }
 
-impl Retainer {
+impl RetentionEnforcer {
     /// Enforces retention for the lifetime of the broker.
     pub(in crate::broker) async fn run(self) {
         // Sleep first, so that the other brokers' clock readings have arrived before the first check.

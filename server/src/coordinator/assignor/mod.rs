@@ -68,7 +68,7 @@ pub fn assign(assignor: Assignor, demand: Demand<'_>) -> Assignment {
 }
 
 /// The assignment of one partition to one member.
-type Share<'a> = (&'a MemberId, &'a TopicName, PartitionId);
+type PartitionOwnership<'a> = (&'a MemberId, &'a TopicName, PartitionId);
 
 impl<'a> Demand<'a> {
     /// Returns the subscribers of each existing topic, ordered by id. Topics without subscribers are omitted.

@@ -4,9 +4,9 @@
 //! not divide evenly, the first members get one extra. Topics with the same partition count and subscribers are split
 //! identically, so equal partition numbers go to the same member.
 
-use super::{Demand, Share};
+use super::{Demand, PartitionOwnership};
 
-pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
+pub(super) fn share(demand: Demand<'_>) -> Vec<PartitionOwnership<'_>> {
     let mut shares = Vec::new();
     for (topic, members) in demand.subscribers() {
         let partitions = demand.partitions(topic);

@@ -3,10 +3,10 @@
 //! It sorts all partitions by topic and number and assigns them in rotation to the members in id order, skipping
 //! members that do not subscribe to the topic.
 
-use super::{Demand, Share};
+use super::{Demand, PartitionOwnership};
 use std::collections::BTreeMap;
 
-pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
+pub(super) fn share(demand: Demand<'_>) -> Vec<PartitionOwnership<'_>> {
     let places: BTreeMap<_, usize> = demand.members.keys().zip(0..).collect();
     let mut shares = Vec::new();
     // The index, among all members, of the next member in the rotation.

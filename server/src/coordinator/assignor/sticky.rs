@@ -9,26 +9,26 @@
 //! number of moves. With several classes, a move in one class can enable a move in another, so step 3 repeats over all
 //! classes until nothing moves. It terminates because each move lowers the sum of the squared partition counts.
 
-use super::{Demand, Share};
+use super::{Demand, PartitionOwnership};
 use crate::coordinator::name::MemberId;
 use protocol::{PartitionId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition being assigned.
-type Piece<'a> = (&'a TopicName, PartitionId);
+type AssignablePartition<'a> = (&'a TopicName, PartitionId);
 
 /// A member's index in id order.
-type Place = usize;
+type MemberIndex = usize;
 
 /// A member's partitions within one class. The most recently assigned partition is the first to move.
 #[derive(Default)]
-struct Hand<'a> {
-    kept: Vec<Piece<'a>>,
-    given: Vec<Piece<'a>>,
+struct MemberPartitions<'a> {
+    kept: Vec<AssignablePartition<'a>>,
+    given: Vec<AssignablePartition<'a>>,
 }
 
-impl<'a> Hand<'a> {
-    fn pop(&mut self) -> Option<Piece<'a>> {
+impl<'a> MemberPartitions<'a> {
+    fn pop(&mut self) -> Option<AssignablePartition<'a>> {
         self.given.pop().or_else(|| self.kept.pop())
     }
 
@@ -39,30 +39,30 @@ impl<'a> Hand<'a> {
 
 /// A set of topics with the same subscribers.
 #[derive(Default)]
-struct Class<'a> {
+struct SubscriptionClass<'a> {
     /// The subscribers of these topics.
-    members: Vec<Place>,
+    members: Vec<MemberIndex>,
     /// The partitions without an owner.
-    open: Vec<Piece<'a>>,
-    hands: BTreeMap<Place, Hand<'a>>,
+    open: Vec<AssignablePartition<'a>>,
+    hands: BTreeMap<MemberIndex, MemberPartitions<'a>>,
 }
 
 /// The number of partitions that each member has across all classes.
 struct Loads(Vec<usize>);
 
 impl Loads {
-    fn of(&self, member: Place) -> usize {
+    fn of(&self, member: MemberIndex) -> usize {
         self.0.get(member).copied().unwrap_or(0)
     }
 
-    fn set(&mut self, member: Place, load: usize) {
+    fn set(&mut self, member: MemberIndex, load: usize) {
         if let Some(slot) = self.0.get_mut(member) {
             *slot = load;
         }
     }
 }
 
-pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
+pub(super) fn share(demand: Demand<'_>) -> Vec<PartitionOwnership<'_>> {
     let ids: Vec<&MemberId> = demand.members.keys().collect();
     let mut loads = Loads(vec![0; ids.len()]);
     let mut classes = classes(demand, &ids, &mut loads);
@@ -83,11 +83,15 @@ pub(super) fn share(demand: Demand<'_>) -> Vec<Share<'_>> {
 }
 
 /// Groups the topics into classes and records which current partitions each member may keep.
-fn classes<'a>(demand: Demand<'a>, ids: &[&'a MemberId], loads: &mut Loads) -> Vec<Class<'a>> {
-    let places: BTreeMap<&MemberId, Place> = ids.iter().copied().zip(0..).collect();
-    let mut by_members: BTreeMap<Vec<Place>, Class<'_>> = BTreeMap::new();
+fn classes<'a>(
+    demand: Demand<'a>,
+    ids: &[&'a MemberId],
+    loads: &mut Loads,
+) -> Vec<SubscriptionClass<'a>> {
+    let places: BTreeMap<&MemberId, MemberIndex> = ids.iter().copied().zip(0..).collect();
+    let mut by_members: BTreeMap<Vec<MemberIndex>, SubscriptionClass<'_>> = BTreeMap::new();
     for (topic, members) in demand.subscribers() {
-        let members: Vec<Place> =
+        let members: Vec<MemberIndex> =
             members.into_iter().filter_map(|id| places.get(id).copied()).collect();
         let class = by_members.entry(members.clone()).or_default();
         class.members = members;
@@ -106,7 +110,7 @@ fn classes<'a>(demand: Demand<'a>, ids: &[&'a MemberId], loads: &mut Loads) -> V
     by_members.into_values().collect()
 }
 
-impl Class<'_> {
+impl SubscriptionClass<'_> {
     /// Assigns the unowned partitions to the least loaded members.
     fn fill(&mut self, loads: &mut Loads) {
         let mut by_load = self.by_load(loads);
@@ -122,7 +126,7 @@ impl Class<'_> {
     /// Returns whether any partition moved.
     fn even(&mut self, loads: &mut Loads) -> bool {
         let mut takers = self.by_load(loads);
-        let mut givers: BTreeSet<(usize, Place)> = self
+        let mut givers: BTreeSet<(usize, MemberIndex)> = self
             .hands
             .iter()
             .filter(|(_, hand)| !hand.is_empty())
@@ -133,7 +137,9 @@ impl Class<'_> {
             if most.0 < least.0 + 2 {
                 break;
             }
-            let Some(piece) = self.hands.get_mut(&most.1).and_then(Hand::pop) else { break };
+            let Some(piece) = self.hands.get_mut(&most.1).and_then(MemberPartitions::pop) else {
+                break;
+            };
             let hand = self.hands.entry(least.1).or_default();
             hand.given.push(piece);
             has_moved = true;
@@ -154,7 +160,7 @@ impl Class<'_> {
         has_moved
     }
 
-    fn by_load(&self, loads: &Loads) -> BTreeSet<(usize, Place)> {
+    fn by_load(&self, loads: &Loads) -> BTreeSet<(usize, MemberIndex)> {
         self.members.iter().map(|place| (loads.of(*place), *place)).collect()
     }
 }

@@ -6,13 +6,13 @@ use proptest::prelude::*;
 
 /// An owned version of `Demand`.
 #[derive(Debug, Clone, Default)]
-struct Wants {
+struct OwnedDemand {
     members: BTreeMap<MemberId, BTreeSet<TopicName>>,
     topics: BTreeMap<TopicName, Vec<PartitionId>>,
     prior: BTreeMap<TopicPartition, MemberId>,
 }
 
-impl Wants {
+impl OwnedDemand {
     fn new(members: &[(&str, &[&str])], topics: &[(&str, u32)]) -> Self {
         let wanted = |names: &[&str]| names.iter().map(|name| topic(name)).collect();
         let numbers = |count| (0..count).map(PartitionId).collect();
@@ -56,20 +56,20 @@ fn shown(assignment: &Assignment) -> String {
 
 #[test]
 fn range_cuts_topics_of_one_size_alike() {
-    let wants = Wants::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
+    let wants = OwnedDemand::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
     assert_eq!(shown(&wants.assign(Assignor::Range)), "a: t-0 t-1 u-0 u-1, b: t-2 u-2");
 }
 
 #[test]
 fn round_robin_deals_over_the_topics() {
-    let wants = Wants::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
+    let wants = OwnedDemand::new(&[("a", &["t", "u"]), ("b", &["t", "u"])], &[("t", 3), ("u", 3)]);
     assert_eq!(shown(&wants.assign(Assignor::RoundRobin)), "a: t-0 t-2 u-1, b: t-1 u-0 u-2");
 }
 
 #[test]
 fn round_robin_passes_over_who_does_not_want_a_topic() {
     // The example of Kafka's RoundRobinAssignor.
-    let wants = Wants::new(
+    let wants = OwnedDemand::new(
         &[("c0", &["t0"]), ("c1", &["t0", "t1"]), ("c2", &["t0", "t1", "t2"])],
         &[("t0", 1), ("t1", 2), ("t2", 3)],
     );
@@ -79,7 +79,7 @@ fn round_robin_passes_over_who_does_not_want_a_topic() {
 
 #[test]
 fn sticky_is_evener_where_not_all_want_the_same() {
-    let wants = Wants::new(
+    let wants = OwnedDemand::new(
         &[("c0", &["t0"]), ("c1", &["t0", "t1"]), ("c2", &["t0", "t1", "t2"])],
         &[("t0", 1), ("t1", 2), ("t2", 3)],
     );
@@ -89,10 +89,10 @@ fn sticky_is_evener_where_not_all_want_the_same() {
 
 #[test]
 fn sticky_moves_only_the_share_of_a_member_that_comes() {
-    let two = Wants::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 6)]);
+    let two = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 6)]);
     let before = two.assign(Assignor::Sticky);
-    let three =
-        Wants::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)]).after(&before);
+    let three = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)])
+        .after(&before);
     let after = three.assign(Assignor::Sticky);
     assert_eq!(three.kept(&after), 4);
     assert!(after.values().all(|set| set.len() == 2), "{}", shown(&after));
@@ -100,9 +100,9 @@ fn sticky_moves_only_the_share_of_a_member_that_comes() {
 
 #[test]
 fn sticky_moves_only_the_share_of_a_member_that_goes() {
-    let three = Wants::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)]);
+    let three = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 6)]);
     let before = three.assign(Assignor::Sticky);
-    let two = Wants::new(&[("a", &["t"]), ("c", &["t"])], &[("t", 6)]).after(&before);
+    let two = OwnedDemand::new(&[("a", &["t"]), ("c", &["t"])], &[("t", 6)]).after(&before);
     let after = two.assign(Assignor::Sticky);
     assert_eq!(two.kept(&after), 4);
     assert!(after.values().all(|set| set.len() == 3), "{}", shown(&after));
@@ -110,14 +110,14 @@ fn sticky_moves_only_the_share_of_a_member_that_goes() {
 
 #[test]
 fn sticky_gives_new_partitions_to_who_has_least() {
-    let mut wants = Wants::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 4)]);
+    let mut wants = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"])], &[("t", 4)]);
     wants.prior = partitions("t", 0..2).into_iter().map(|it| (it, member("a"))).collect();
     assert_eq!(shown(&wants.assign(Assignor::Sticky)), "a: t-0 t-1, b: t-2 t-3");
 }
 
 #[test]
 fn what_a_member_no_longer_wants_is_not_kept() {
-    let mut wants = Wants::new(&[("a", &["u"]), ("b", &["t"])], &[("t", 1), ("u", 1)]);
+    let mut wants = OwnedDemand::new(&[("a", &["u"]), ("b", &["t"])], &[("t", 1), ("u", 1)]);
     wants.prior = BTreeMap::from([(tp("t", 0), member("a")), (tp("u", 0), member("gone"))]);
     assert_eq!(shown(&wants.assign(Assignor::Sticky)), "a: u-0, b: t-0");
 }
@@ -125,7 +125,7 @@ fn what_a_member_no_longer_wants_is_not_kept() {
 #[test]
 fn more_members_than_partitions_leaves_some_without() {
     for assignor in Assignor::ALL {
-        let wants = Wants::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 2)]);
+        let wants = OwnedDemand::new(&[("a", &["t"]), ("b", &["t"]), ("c", &["t"])], &[("t", 2)]);
         assert_eq!(shown(&wants.assign(*assignor)), "a: t-0, b: t-1, c: ", "{assignor}");
     }
 }
@@ -162,7 +162,7 @@ fn a_thousand_members_and_ten_thousand_partitions_are_assigned() {
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     let members: Vec<(&str, &[&str])> = ids.iter().map(|id| (id.as_str(), &*all)).collect();
     let topics: Vec<(&str, u32)> = all.iter().map(|name| (*name, 1000)).collect();
-    let wants = Wants::new(&members, &topics);
+    let wants = OwnedDemand::new(&members, &topics);
     for assignor in Assignor::ALL {
         assert!(wants.assign(*assignor).values().all(|set| set.len() == 10), "{assignor}");
     }
@@ -182,7 +182,7 @@ fn a_thousand_members_and_ten_thousand_partitions_are_assigned() {
 
 const NAMES: &[&str] = &["t", "u", "v", "w"];
 
-fn wants() -> impl Strategy<Value = Wants> {
+fn wants() -> impl Strategy<Value = OwnedDemand> {
     let subscriptions =
         prop::collection::vec(prop::collection::vec(any::<bool>(), NAMES.len()), 1..8);
     let counts = prop::collection::vec(0..9_u32, NAMES.len());
@@ -197,7 +197,7 @@ fn wants() -> impl Strategy<Value = Wants> {
             members.iter().zip(0..).map(|(flags, id)| (member(&format!("m{id}")), wanted(flags)));
         let topics = NAMES.iter().zip(counts).filter(|(_, count)| *count > 0);
         let numbers = |count| (0..count).map(PartitionId).collect();
-        Wants {
+        OwnedDemand {
             members: members.collect(),
             topics: topics.map(|(name, count)| (topic(name), numbers(count))).collect(),
             prior: prior
@@ -208,7 +208,7 @@ fn wants() -> impl Strategy<Value = Wants> {
     })
 }
 
-impl Wants {
+impl OwnedDemand {
     fn is_equal(&self) -> bool {
         self.members.values().all(|wanted| Some(wanted) == self.members.values().next())
     }
@@ -224,7 +224,7 @@ impl Wants {
     }
 }
 
-impl Wants {
+impl OwnedDemand {
     /// Returns a partition that would improve the balance if it moved to another subscriber.
     fn uneven<'a>(&self, assignment: &'a Assignment) -> Option<&'a TopicPartition> {
         let mut least: BTreeMap<&TopicName, usize> = BTreeMap::new();

@@ -32,15 +32,15 @@ enum State {
 
 /// The unreplicated state of a member.
 #[derive(Debug)]
-struct Presence {
+struct MemberRuntimeState {
     /// The start of the current session timeout, normally the time of the member's last request.
     heard: Instant,
-    step: Step,
+    step: MemberRebalanceStep,
 }
 
 /// A member's progress through a rebalance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum MemberRebalanceStep {
     /// The member has sent no request in the current phase.
     Absent,
     /// The member's `JoinGroup` request waits for the other members.
@@ -51,7 +51,7 @@ enum Step {
     Synced,
 }
 
-impl Step {
+impl MemberRebalanceStep {
     /// Returns whether the member waits for a response. It cannot send heartbeats meanwhile, so its session cannot
     /// expire.
     fn is_waiting(self) -> bool {
@@ -64,7 +64,7 @@ impl Step {
 pub struct Rebalancer {
     group: ClassicGroup,
     state: State,
-    presence: BTreeMap<String, Presence>,
+    presence: BTreeMap<String, MemberRuntimeState>,
     /// Member ids that were issued but have not been used to join yet, with their expiry times.
     pending: BTreeMap<String, Instant>,
     /// False while the group has a change that must be replicated.
@@ -80,7 +80,8 @@ pub struct Rebalancer {
 impl Rebalancer {
     /// Restores a group from its replicated state. Every member starts with a full session timeout.
     pub fn restore(group: ClassicGroup, first_delay: Duration, now: Instant) -> Self {
-        let presence = group.members.keys().map(|id| (id.clone(), Presence::new(now))).collect();
+        let presence =
+            group.members.keys().map(|id| (id.clone(), MemberRuntimeState::new(now))).collect();
         let state = if group.members.is_empty() { State::Empty } else { State::Stable };
         Self {
             group,
@@ -187,7 +188,7 @@ impl Rebalancer {
         if self.group.members.is_empty() {
             self.group.protocol_type.clone_from(&join.protocol_type);
         }
-        self.presence.insert(id.clone(), Presence::new(now));
+        self.presence.insert(id.clone(), MemberRuntimeState::new(now));
         self.group.members.insert(id.clone(), join.member);
         self.rebalance(now);
         self.wait(id, now)
@@ -210,7 +211,7 @@ impl Rebalancer {
         }
         let member = ClassicMember { assignment: before.assignment, ..join.member };
         self.group.members.insert(id.clone(), member);
-        self.presence.insert(id.clone(), Presence::new(now));
+        self.presence.insert(id.clone(), MemberRuntimeState::new(now));
         self.is_stored = false;
         if self.state != State::Stable || !keeps_assignment || !self.keeps_protocol() {
             self.rebalance(now);
@@ -239,7 +240,7 @@ impl Rebalancer {
 
     fn wait(&mut self, id: String, now: Instant) -> Joining {
         if let Some(presence) = self.presence.get_mut(&id) {
-            presence.step = Step::Joins;
+            presence.step = MemberRebalanceStep::Joins;
         }
         self.complete_join(now);
         self.joined(&id).map_or(Joining::Waits(id), Joining::Answer)
@@ -256,7 +257,10 @@ impl Rebalancer {
 
     /// Returns the `JoinGroup` response for a member, or `None` if the member is unknown or still waiting.
     pub fn joined(&self, id: &str) -> Option<JoinAnswer> {
-        let waits = self.presence.get(id).is_none_or(|presence| presence.step == Step::Joins);
+        let waits = self
+            .presence
+            .get(id)
+            .is_none_or(|presence| presence.step == MemberRebalanceStep::Joins);
         (!waits).then(|| self.answer(id, false))
     }
 
@@ -301,7 +305,11 @@ impl Rebalancer {
             State::Syncing { .. } | State::Stable => {}
         }
         if let Some(presence) = self.presence.get_mut(&sync.member_id) {
-            presence.step = if self.state == State::Stable { Step::Synced } else { Step::Syncs };
+            presence.step = if self.state == State::Stable {
+                MemberRebalanceStep::Synced
+            } else {
+                MemberRebalanceStep::Syncs
+            };
         }
         Ok(self.synced(&sync.member_id).map_or(Syncing::Waits, Syncing::Answer))
     }
@@ -464,7 +472,7 @@ impl Rebalancer {
         }
         let pending = self.pending.len();
         self.pending.retain(|_, until| *until > now);
-        let silent = |(id, presence): &(&String, &Presence)| {
+        let silent = |(id, presence): &(&String, &MemberRuntimeState)| {
             !presence.step.is_waiting() && presence.heard + self.session(id) <= now
         };
         let gone: Vec<_> = self.presence.iter().filter(silent).map(|(id, _)| id.clone()).collect();
@@ -477,8 +485,10 @@ impl Rebalancer {
             State::Joining { until } if until <= now => self.complete_join(now),
             State::Syncing { until } if until <= now && self.is_stored => {
                 // Remove the members that did not send `SyncGroup` in time.
-                let late =
-                    self.presence.iter().filter(|(_, presence)| presence.step != Step::Syncs);
+                let late = self
+                    .presence
+                    .iter()
+                    .filter(|(_, presence)| presence.step != MemberRebalanceStep::Syncs);
                 let late: Vec<String> = late.map(|(id, _)| id.clone()).collect();
                 self.remove(late, now);
             }
@@ -488,8 +498,12 @@ impl Rebalancer {
 
     /// Starts a full session for each member whose `SyncGroup` request has stopped waiting.
     fn end_syncs(&mut self, now: Instant) {
-        for presence in self.presence.values_mut().filter(|presence| presence.step == Step::Syncs) {
-            *presence = Presence { heard: now, step: Step::Synced };
+        for presence in self
+            .presence
+            .values_mut()
+            .filter(|presence| presence.step == MemberRebalanceStep::Syncs)
+        {
+            *presence = MemberRuntimeState { heard: now, step: MemberRebalanceStep::Synced };
         }
     }
 
@@ -528,7 +542,7 @@ impl Rebalancer {
         self.state = State::Joining { until };
         self.end_syncs(now);
         for presence in self.presence.values_mut() {
-            presence.step = Step::Absent;
+            presence.step = MemberRebalanceStep::Absent;
         }
     }
 
@@ -541,7 +555,8 @@ impl Rebalancer {
     /// removed, except static members, which stay until their session expires.
     fn complete_join(&mut self, now: Instant) {
         let State::Joining { until } = self.state else { return };
-        let all = self.presence.values().all(|presence| presence.step == Step::Joins);
+        let all =
+            self.presence.values().all(|presence| presence.step == MemberRebalanceStep::Joins);
         let is_first = self.group.leader.is_empty();
         let is_complete = all && self.pending.is_empty() && !is_first;
         if !is_complete && now < until {
@@ -550,7 +565,7 @@ impl Rebalancer {
         let absent: BTreeSet<String> = self
             .presence
             .iter()
-            .filter(|(_, presence)| presence.step != Step::Joins)
+            .filter(|(_, presence)| presence.step != MemberRebalanceStep::Joins)
             .map(|(id, _)| id.clone())
             .filter(|id| self.group.members.get(id).is_none_or(|it| it.instance.is_none()))
             .collect();
@@ -567,16 +582,19 @@ impl Rebalancer {
         let leads = self
             .presence
             .get(&self.group.leader)
-            .is_some_and(|presence| presence.step == Step::Joins);
+            .is_some_and(|presence| presence.step == MemberRebalanceStep::Joins);
         if !leads {
-            let first = self.presence.iter().find(|(_, presence)| presence.step == Step::Joins);
+            let first = self
+                .presence
+                .iter()
+                .find(|(_, presence)| presence.step == MemberRebalanceStep::Joins);
             let first = first.or_else(|| self.presence.iter().next());
             self.group.leader = first.map(|(id, _)| id.clone()).unwrap_or_default();
         }
         self.state = State::Syncing { until: now + self.longest_rebalance() };
         self.is_stored = true;
         for presence in self.presence.values_mut() {
-            presence.step = Step::Absent;
+            presence.step = MemberRebalanceStep::Absent;
             presence.heard = now;
         }
     }
@@ -658,8 +676,8 @@ impl Rebalancer {
     }
 }
 
-impl Presence {
+impl MemberRuntimeState {
     fn new(heard: Instant) -> Self {
-        Self { heard, step: Step::Absent }
+        Self { heard, step: MemberRebalanceStep::Absent }
     }
 }

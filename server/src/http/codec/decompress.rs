@@ -6,7 +6,7 @@
 //! on the thread.
 
 use crate::callers::AT_ONCE_BYTES;
-use crate::callers::{Budget, Share};
+use crate::callers::{Budget, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use bytes::Bytes;
 use protocol::batch::{BatchError, Compression, RecordBatch, Records};
@@ -21,7 +21,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
 /// The `Content-Encoding` of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::http) enum Coding {
+pub(in crate::http) enum ContentEncoding {
     /// gzip, RFC 1952.
     Gzip,
     /// RFC 1950, which HTTP calls deflate.
@@ -32,14 +32,14 @@ pub(in crate::http) enum Coding {
 
 /// The reason why a batch's records cannot be read.
 #[derive(Debug)]
-pub(in crate::http) enum Unreadable {
+pub(in crate::http) enum RecordDecodeError {
     /// No memory or decompression permit is available at the moment.
     Busy(Error),
     /// The records are corrupt or exceed the size limit.
     Batch(BatchError),
 }
 
-impl From<Error> for Unreadable {
+impl From<Error> for RecordDecodeError {
     fn from(error: Error) -> Self {
         Self::Busy(error)
     }
@@ -47,10 +47,10 @@ impl From<Error> for Unreadable {
 
 /// Decompresses a body to at most `most` bytes. `share` grows to cover the output as well as the input.
 pub(in crate::http) fn body(
-    coding: Coding,
+    coding: ContentEncoding,
     encoded: &Bytes,
     most: usize,
-    share: &mut Share,
+    share: &mut MemoryReservation,
 ) -> Result<Bytes, Error> {
     let few = most.min(AT_ONCE_BYTES);
     if let Some(inflated) = body_up_to(coding, encoded, few, share)? {
@@ -68,43 +68,45 @@ pub(in crate::http) fn body(
 }
 
 /// Returns whether the body's zstd frame header declares a size above `most`.
-fn says_more(coding: Coding, encoded: &[u8], most: usize) -> bool {
+fn says_more(coding: ContentEncoding, encoded: &[u8], most: usize) -> bool {
     let size = match coding {
-        Coding::Zstd => zstd::zstd_safe::get_frame_content_size(encoded).ok().flatten(),
-        Coding::Gzip | Coding::Zlib => None,
+        ContentEncoding::Zstd => zstd::zstd_safe::get_frame_content_size(encoded).ok().flatten(),
+        ContentEncoding::Gzip | ContentEncoding::Zlib => None,
     };
     size.is_some_and(|size| usize::try_from(size).map_or(true, |size| size > most))
 }
 
 /// Returns the decompressed body, or `None` if it exceeds `most` bytes.
 fn body_up_to(
-    coding: Coding,
+    coding: ContentEncoding,
     encoded: &[u8],
     most: usize,
-    share: &mut Share,
+    share: &mut MemoryReservation,
 ) -> Result<Option<Bytes>, Error> {
     let broken = |error: std::io::Error| {
         let message = format!("the body cannot be decompressed: {error}");
         Error::new(ErrorKind::InvalidRequest, message)
     };
     match coding {
-        Coding::Gzip => {
+        ContentEncoding::Gzip => {
             read(flate2::read::MultiGzDecoder::new(encoded), encoded.len(), most, share)
         }
-        Coding::Zlib => read(flate2::read::ZlibDecoder::new(encoded), encoded.len(), most, share),
-        Coding::Zstd => {
+        ContentEncoding::Zlib => {
+            read(flate2::read::ZlibDecoder::new(encoded), encoded.len(), most, share)
+        }
+        ContentEncoding::Zstd => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(encoded).map_err(broken)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(broken)?;
             read(decoder, encoded.len(), most, share)
         }
     }
     .map_err(|unread| match unread {
-        Unread::Busy(error) => error,
-        Unread::Broken(error) => broken(error),
+        DecompressionError::Busy(error) => error,
+        DecompressionError::Broken(error) => broken(error),
     })
 }
 
-enum Unread {
+enum DecompressionError {
     Busy(Error),
     Broken(std::io::Error),
 }
@@ -114,20 +116,24 @@ fn read(
     mut from: impl Read,
     held: usize,
     most: usize,
-    share: &mut Share,
-) -> Result<Option<Bytes>, Unread> {
+    share: &mut MemoryReservation,
+) -> Result<Option<Bytes>, DecompressionError> {
     let mut inflated: Vec<u8> = Vec::new();
     loop {
         if inflated.len() == inflated.capacity() {
             // Reading one byte past the limit detects output that is too large.
             let room = inflated.len().saturating_mul(2).max(STEP_BYTES).min(most.saturating_add(1));
-            share.cover(held.saturating_add(room)).map_err(Unread::Busy)?;
+            share.cover(held.saturating_add(room)).map_err(DecompressionError::Busy)?;
             inflated.reserve_exact(room.saturating_sub(inflated.len()));
         }
         let room = inflated.capacity().saturating_sub(inflated.len());
         let room = room.min(most.saturating_add(1).saturating_sub(inflated.len()));
         let limit = u64::try_from(room).unwrap_or(u64::MAX);
-        let count = from.by_ref().take(limit).read_to_end(&mut inflated).map_err(Unread::Broken)?;
+        let count = from
+            .by_ref()
+            .take(limit)
+            .read_to_end(&mut inflated)
+            .map_err(DecompressionError::Broken)?;
         if inflated.len() > most {
             return Ok(None);
         }
@@ -142,17 +148,17 @@ pub(in crate::http) fn records(
     batch: &RecordBatch,
     most: usize,
     budget: &Budget,
-) -> Result<(Records, Share), Unreadable> {
+) -> Result<(Records, MemoryReservation), RecordDecodeError> {
     let mut share = budget.share();
     if batch.compression() == Compression::None {
-        return Ok((batch.decode(most).map_err(Unreadable::Batch)?, share));
+        return Ok((batch.decode(most).map_err(RecordDecodeError::Batch)?, share));
     }
     let few = most.min(AT_ONCE_BYTES);
     share.cover(few)?;
     match batch.decode(few) {
         Ok(records) => return Ok((records, share)),
         Err(BatchError::TooLarge(_)) if few < most => {}
-        Err(error) => return Err(Unreadable::Batch(error)),
+        Err(error) => return Err(RecordDecodeError::Batch(error)),
     }
     let records = budget.inflations.aside(|| {
         let mut room = few;
@@ -161,7 +167,7 @@ pub(in crate::http) fn records(
             share.cover(room)?;
             match batch.decode(room) {
                 Err(BatchError::TooLarge(_)) if room < most => {}
-                decoded => return decoded.map_err(Unreadable::Batch),
+                decoded => return decoded.map_err(RecordDecodeError::Batch),
             }
         }
     })??;
@@ -171,32 +177,32 @@ pub(in crate::http) fn records(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::callers::Inflations;
-    use crate::callers::Purse;
+    use crate::callers::DecompressionLimiter;
+    use crate::callers::MemoryPool;
     use protocol::batch::BatchBuilder;
     use std::io::Write;
     use std::sync::Arc;
     use std::time::Duration;
 
     fn budget(most: usize) -> Budget {
-        let inflations = Arc::new(Inflations::new(1, Duration::from_mins(1)));
-        Budget::new(vec![Purse::new(most, "the test's bytes")], inflations)
+        let inflations = Arc::new(DecompressionLimiter::new(1, Duration::from_mins(1)));
+        Budget::new(vec![MemoryPool::new(most, "the test's bytes")], inflations)
     }
 
-    fn encoded(coding: Coding, plain: &[u8]) -> Bytes {
+    fn encoded(coding: ContentEncoding, plain: &[u8]) -> Bytes {
         let level = flate2::Compression::default();
         match coding {
-            Coding::Gzip => {
+            ContentEncoding::Gzip => {
                 let mut to = flate2::write::GzEncoder::new(Vec::new(), level);
                 to.write_all(plain).unwrap();
                 to.finish().unwrap().into()
             }
-            Coding::Zlib => {
+            ContentEncoding::Zlib => {
                 let mut to = flate2::write::ZlibEncoder::new(Vec::new(), level);
                 to.write_all(plain).unwrap();
                 to.finish().unwrap().into()
             }
-            Coding::Zstd => {
+            ContentEncoding::Zstd => {
                 // A streamed frame does not declare its size.
                 let mut to = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
                 to.write_all(plain).unwrap();
@@ -207,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_body_is_inflated_to_at_most_its_limit() {
-        for coding in [Coding::Gzip, Coding::Zlib, Coding::Zstd] {
+        for coding in [ContentEncoding::Gzip, ContentEncoding::Zlib, ContentEncoding::Zstd] {
             for size in [0, 1, 1000, STEP_BYTES, STEP_BYTES + 1, AT_ONCE_BYTES + 1, 3_000_000] {
                 let plain = vec![7; size];
                 let encoded = encoded(coding, &plain);
@@ -226,10 +232,11 @@ mod tests {
 
     #[test]
     fn what_a_body_inflates_to_fits_into_the_budget_or_is_not_made() {
-        let bomb = encoded(Coding::Zstd, &vec![0; 8_000_000]);
+        let bomb = encoded(ContentEncoding::Zstd, &vec![0; 8_000_000]);
         assert!(bomb.len() < 10_000);
         let budget = budget(2_000_000);
-        let error = body(Coding::Zstd, &bomb, 100_000_000, &mut budget.share()).unwrap_err();
+        let error =
+            body(ContentEncoding::Zstd, &bomb, 100_000_000, &mut budget.share()).unwrap_err();
         assert_eq!(error.kind, ErrorKind::Busy);
         assert!(error.message.contains("the test's bytes"), "{error}");
         // The whole reservation has been released.
@@ -243,7 +250,8 @@ mod tests {
         to.write_all(&vec![0; 100_000]).unwrap();
         let encoded = to.finish().unwrap().into();
         let error =
-            body(Coding::Zstd, &encoded, 1_000_000, &mut budget(9_000_000).share()).unwrap_err();
+            body(ContentEncoding::Zstd, &encoded, 1_000_000, &mut budget(9_000_000).share())
+                .unwrap_err();
         assert_eq!(error.kind, ErrorKind::InvalidRequest);
     }
 
@@ -258,10 +266,10 @@ mod tests {
             assert_eq!(decoded.iter().next().unwrap().unwrap().value, Some(&long[..]));
             drop(share);
             let full = records(&batch, 5_000_000, &budget(2_000_000));
-            assert!(matches!(full, Err(Unreadable::Busy(_))), "{codec:?}");
+            assert!(matches!(full, Err(RecordDecodeError::Busy(_))), "{codec:?}");
             let limited = records(&batch, 2_000_000, &budget(9_000_000));
             assert!(
-                matches!(limited, Err(Unreadable::Batch(BatchError::TooLarge(_)))),
+                matches!(limited, Err(RecordDecodeError::Batch(BatchError::TooLarge(_)))),
                 "{codec:?}"
             );
         }
@@ -270,7 +278,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_encoded_body_panics(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..100)) {
-            for coding in [Coding::Gzip, Coding::Zlib, Coding::Zstd] {
+            for coding in [ContentEncoding::Gzip, ContentEncoding::Zlib, ContentEncoding::Zstd] {
                 let encoded = Bytes::from(bytes.clone());
                 let _either = body(coding, &encoded, 1000, &mut budget(9_000_000).share());
             }

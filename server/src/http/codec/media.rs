@@ -64,12 +64,12 @@ impl Media {
     /// Returns the type in `offered` that the `Accept` header ranks highest. On a tie, or without the header, the first
     /// one wins.
     pub(in crate::http) fn accepted(headers: &HeaderMap, offered: &[Self]) -> Result<Self, Error> {
-        let wishes: Vec<Wish<'_>> = headers
+        let wishes: Vec<AcceptRange<'_>> = headers
             .get_all(header::ACCEPT)
             .iter()
             .filter_map(|value| value.to_str().ok())
             .flat_map(elements)
-            .filter_map(Wish::read)
+            .filter_map(AcceptRange::read)
             .collect();
         let mut best: Option<(Self, u16)> = None;
         for media in offered {
@@ -104,7 +104,7 @@ pub(in crate::http) fn asks_for(headers: &HeaderMap, name: &str) -> bool {
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(elements)
-        .filter_map(Wish::read)
+        .filter_map(AcceptRange::read)
         .any(|wish| wish.weight > 0 && wish.range.eq_ignore_ascii_case(name))
 }
 
@@ -158,12 +158,12 @@ fn elements(value: &str) -> impl Iterator<Item = &str> {
 
 /// One element of `Accept`: a range and its weight in thousandths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Wish<'a> {
+struct AcceptRange<'a> {
     range: &'a str,
     weight: u16,
 }
 
-impl<'a> Wish<'a> {
+impl<'a> AcceptRange<'a> {
     fn read(element: &'a str) -> Option<Self> {
         let mut parts = element.split(';').map(str::trim);
         let range = parts.next().filter(|range| !range.is_empty())?;
@@ -211,7 +211,7 @@ impl<'a> Wish<'a> {
 }
 
 /// Returns the weight of the most specific matching range, or 1000 if there are no ranges.
-fn weight_of(wishes: &[Wish<'_>], name: &str) -> u16 {
+fn weight_of(wishes: &[AcceptRange<'_>], name: &str) -> u16 {
     if wishes.is_empty() {
         return 1000;
     }

@@ -15,23 +15,23 @@ const KEPT_AS_IT_IS: &str = "$serde_json::private::";
 /// Deserializes a complete JSON document, accepting only objects for structs.
 pub fn from_slice<'de, T: Deserialize<'de>>(text: &'de [u8]) -> serde_json::Result<T> {
     let mut json = serde_json::Deserializer::from_slice(text);
-    let value = T::deserialize(Objects(&mut json))?;
+    let value = T::deserialize(StrictObjects(&mut json))?;
     json.end()?;
     Ok(value)
 }
 
 /// A wrapper that applies the strict rule to a serde deserializer, seed, visitor or accessor.
-pub(in crate::http) struct Objects<T>(pub(in crate::http) T);
+pub(in crate::http) struct StrictObjects<T>(pub(in crate::http) T);
 
 macro_rules! forward {
     ($($method:ident($($arg:ident: $kind:ty),*);)*) => {
         $(fn $method<V: Visitor<'de>>(self, $($arg: $kind,)* visitor: V) -> Result<V::Value, Self::Error> {
-            self.0.$method($($arg,)* Objects(visitor))
+            self.0.$method($($arg,)* StrictObjects(visitor))
         })*
     };
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Objects<D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictObjects<D> {
     type Error = D::Error;
 
     forward! {
@@ -54,7 +54,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Objects<D> {
         if name.starts_with(KEPT_AS_IT_IS) {
             self.0.deserialize_newtype_struct(name, visitor)
         } else {
-            self.0.deserialize_newtype_struct(name, Objects(visitor))
+            self.0.deserialize_newtype_struct(name, StrictObjects(visitor))
         }
     }
 
@@ -64,7 +64,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Objects<D> {
         _fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_map(Objects(visitor))
+        self.0.deserialize_map(StrictObjects(visitor))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -80,7 +80,7 @@ macro_rules! visit {
     };
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Objects<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for StrictObjects<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -106,19 +106,19 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Objects<V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, some: D) -> Result<V::Value, D::Error> {
-        self.0.visit_some(Objects(some))
+        self.0.visit_some(StrictObjects(some))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.0.visit_newtype_struct(Objects(inner))
+        self.0.visit_newtype_struct(StrictObjects(inner))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<V::Value, A::Error> {
-        self.0.visit_seq(Objects(seq))
+        self.0.visit_seq(StrictObjects(seq))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(Objects(map))
+        self.0.visit_map(StrictObjects(map))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<V::Value, A::Error> {
@@ -126,14 +126,14 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Objects<V> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Objects<A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for StrictObjects<A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, A::Error> {
-        self.0.next_element_seed(Objects(seed))
+        self.0.next_element_seed(StrictObjects(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -141,7 +141,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Objects<A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Objects<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for StrictObjects<A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -152,7 +152,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Objects<A> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
-        self.0.next_value_seed(Objects(seed))
+        self.0.next_value_seed(StrictObjects(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -160,11 +160,11 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Objects<A> {
     }
 }
 
-impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Objects<T> {
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for StrictObjects<T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<T::Value, D::Error> {
-        self.0.deserialize(Objects(deserializer))
+        self.0.deserialize(StrictObjects(deserializer))
     }
 }
 
@@ -202,9 +202,9 @@ where
 
 /// A setting's value as text. It deserializes from a JSON string, number or boolean.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::http) struct Scalar(pub(in crate::http) String);
+pub(in crate::http) struct SettingText(pub(in crate::http) String);
 
-impl<'de> Deserialize<'de> for Scalar {
+impl<'de> Deserialize<'de> for SettingText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match serde_json::Value::deserialize(deserializer)? {
             serde_json::Value::String(text) => Ok(Self(text)),
@@ -219,7 +219,7 @@ impl<'de> Deserialize<'de> for Scalar {
     }
 }
 
-impl serde::Serialize for Scalar {
+impl serde::Serialize for SettingText {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.0)
     }
@@ -255,7 +255,7 @@ mod tests {
         newtype: Option<Newtype>,
         pair: Option<(u32, u32)>,
         kind: Option<Kind>,
-        scalar: Option<Scalar>,
+        scalar: Option<SettingText>,
         any: Option<serde_json::Value>,
         #[serde(deserialize_with = "at_most::<2, _, _>")]
         few: Vec<u32>,
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(read.map["x"], Inner { a: 3 });
         assert_eq!(read.newtype, Some(Newtype(Inner { a: 4 })));
         assert_eq!((read.pair, read.kind), (Some((5, 6)), Some(Kind::One)));
-        assert_eq!(read.scalar, Some(Scalar("7".to_owned())));
+        assert_eq!(read.scalar, Some(SettingText("7".to_owned())));
         assert_eq!(read.any, Some(serde_json::json!([[{"b": []}]])));
         assert_eq!(read.few, [1, 2]);
         assert_eq!(from_slice::<Outer>(b"{\"one\":null}").unwrap(), Outer::default());

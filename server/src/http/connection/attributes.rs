@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 /// The connection of a request.
 #[derive(Debug, Clone)]
-pub(in crate::http) struct Connected {
+pub(in crate::http) struct ConnectionInfo {
     /// The client's address.
     pub(in crate::http) ip: IpAddr,
     /// The identity in the client certificate, if there is one.

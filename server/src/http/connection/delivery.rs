@@ -36,10 +36,10 @@ const WRITTEN_MAX: usize = 128;
 
 /// A shared handle to the delivery state of a connection.
 #[derive(Debug, Clone)]
-pub(in crate::http) struct Wire(Arc<State>);
+pub(in crate::http) struct DeliveryTracker(Arc<DeliveryTrackerState>);
 
 #[derive(Debug)]
-struct State {
+struct DeliveryTrackerState {
     /// The socket, used to check whether the peer is still connected. The check is skipped in a simulation.
     stream: Weak<TcpStream>,
     flushes: AtomicU64,
@@ -50,31 +50,31 @@ struct State {
 struct Receipts {
     handed_over: Vec<Receipt>,
     written: VecDeque<Receipt>,
-    kept: Vec<Kept>,
+    kept: Vec<FlushGuard>,
 }
 
 /// A value that is dropped once everything handed over before it has been written, or the write has failed.
-struct Kept(#[expect(dead_code, reason = "held for its drop alone")] Box<dyn Send>);
+struct FlushGuard(#[expect(dead_code, reason = "held for its drop alone")] Box<dyn Send>);
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for FlushGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Kept")
     }
 }
 
-impl Wire {
+impl DeliveryTracker {
     /// Returns the delivery state for a socket, and the wrapped socket that must be used for all further I/O.
-    pub(in crate::http) fn of(socket: Socket) -> (Self, Watched) {
+    pub(in crate::http) fn of(socket: Socket) -> (Self, TrackedSocket) {
         let (stream, socket) = match socket {
             Socket::Tcp(stream) => {
                 let stream = Arc::new(stream);
-                (Arc::downgrade(&stream), Shared::Tcp(stream))
+                (Arc::downgrade(&stream), SharedSocket::Tcp(stream))
             }
-            Socket::Simulated(stream) => (Weak::new(), Shared::Simulated(stream)),
+            Socket::Simulated(stream) => (Weak::new(), SharedSocket::Simulated(stream)),
         };
         let (flushes, receipts) = (AtomicU64::new(0), Mutex::default());
-        let wire = Self(Arc::new(State { stream, flushes, receipts }));
-        (wire.clone(), Watched { socket, wire })
+        let wire = Self(Arc::new(DeliveryTrackerState { stream, flushes, receipts }));
+        (wire.clone(), TrackedSocket { socket, wire })
     }
 
     /// Returns the number of times that the connection has been completely flushed.
@@ -89,7 +89,7 @@ impl Wire {
 
     /// Keeps a value until all responses handed to the connection so far have been written.
     pub(in crate::http) fn keep_until_written(&self, it: impl Send + 'static) {
-        self.receipts().kept.push(Kept(Box::new(it)));
+        self.receipts().kept.push(FlushGuard(Box::new(it)));
     }
 
     /// Marks all responses handed over so far as written.
@@ -136,14 +136,14 @@ impl Wire {
     }
 }
 
-/// A socket that reports its flushes and errors to its [`Wire`].
-pub(in crate::http) struct Watched {
-    socket: Shared,
-    wire: Wire,
+/// A socket that reports its flushes and errors to its [`DeliveryTracker`].
+pub(in crate::http) struct TrackedSocket {
+    socket: SharedSocket,
+    wire: DeliveryTracker,
 }
 
-/// A socket that is shared with its [`Wire`].
-enum Shared {
+/// A socket that is shared with its [`DeliveryTracker`].
+enum SharedSocket {
     Tcp(Arc<TcpStream>),
     Simulated(Box<dyn Stream>),
 }
@@ -187,7 +187,7 @@ fn poll_read_by(
     }
 }
 
-impl Watched {
+impl TrackedSocket {
     /// Returns the result of a read or write. On an error, marks the unconfirmed responses as lost.
     fn note<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if matches!(done, Poll::Ready(Err(_))) {
@@ -197,29 +197,29 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for TrackedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = match &mut self.socket {
-            Shared::Tcp(stream) => poll_read_by(stream, cx, to),
-            Shared::Simulated(stream) => Pin::new(stream).poll_read(cx, to),
+            SharedSocket::Tcp(stream) => poll_read_by(stream, cx, to),
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_read(cx, to),
         };
         self.note(read)
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for TrackedSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         from: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = match &mut self.socket {
-            Shared::Tcp(stream) => poll_write_by(stream, cx, |stream| stream.try_write(from)),
-            Shared::Simulated(stream) => Pin::new(stream).poll_write(cx, from),
+            SharedSocket::Tcp(stream) => poll_write_by(stream, cx, |stream| stream.try_write(from)),
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write(cx, from),
         };
         self.note(written)
     }
@@ -230,10 +230,10 @@ impl AsyncWrite for Watched {
         from: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = match &mut self.socket {
-            Shared::Tcp(stream) => {
+            SharedSocket::Tcp(stream) => {
                 poll_write_by(stream, cx, |stream| stream.try_write_vectored(from))
             }
-            Shared::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, from),
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, from),
         };
         self.note(written)
     }
@@ -249,13 +249,15 @@ impl AsyncWrite for Watched {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.socket {
-            Shared::Tcp(stream) => Poll::Ready(SockRef::from(&**stream).shutdown(Shutdown::Write)),
-            Shared::Simulated(stream) => Pin::new(stream).poll_shutdown(cx),
+            SharedSocket::Tcp(stream) => {
+                Poll::Ready(SockRef::from(&**stream).shutdown(Shutdown::Write))
+            }
+            SharedSocket::Simulated(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }
 
-impl Drop for Watched {
+impl Drop for TrackedSocket {
     fn drop(&mut self) {
         *self.wire.receipts() = Receipts::default();
     }
@@ -265,7 +267,7 @@ impl Drop for Watched {
 struct Followed {
     body: Body,
     receipt: Receipt,
-    wire: Wire,
+    wire: DeliveryTracker,
     is_whole: bool,
 }
 

@@ -19,19 +19,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const LINE_BYTES_KEPT: usize = 256;
 
 /// The scanner state of one connection.
-pub(in crate::http) struct Lines {
+pub(in crate::http) struct RequestHeaderScanner {
     state: State,
     line: Vec<u8>,
     /// Whether the current line was truncated to `LINE_BYTES_KEPT`.
     is_cut: bool,
-    body: Body,
+    body: BodyFraming,
     heads: u64,
-    told: Arc<Told>,
+    told: Arc<HeaderScanFindings>,
 }
 
 /// The scanner's findings, shared with the code that serves the connection.
 #[derive(Debug, Default)]
-pub(in crate::http) struct Told {
+pub(in crate::http) struct HeaderScanFindings {
     /// The 1-based number of the first request with a bare LF in its headers, or 0 if there is none.
     bad_head: AtomicU64,
     /// Whether a request has been partially received.
@@ -60,13 +60,13 @@ enum State {
 
 /// How a request's body is delimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Body {
+enum BodyFraming {
     Length(u64),
     Chunked,
     Unclear,
 }
 
-impl Told {
+impl HeaderScanFindings {
     /// Returns whether the request with this 1-based number must be rejected: it or an earlier one had a bare LF.
     pub(in crate::http) fn is_bad(&self, number: u64) -> bool {
         let bad = self.bad_head.load(Ordering::Acquire);
@@ -79,10 +79,10 @@ impl Told {
     }
 }
 
-impl Lines {
+impl RequestHeaderScanner {
     /// Creates a scanner for a new connection.
-    pub(in crate::http) fn new(told: Arc<Told>) -> Self {
-        let (state, body) = (State::Between, Body::Length(0));
+    pub(in crate::http) fn new(told: Arc<HeaderScanFindings>) -> Self {
+        let (state, body) = (State::Between, BodyFraming::Length(0));
         Self { state, line: Vec::new(), is_cut: false, body, heads: 0, told }
     }
 
@@ -149,16 +149,16 @@ impl Lines {
             State::Between | State::Trailer if line.is_empty() => State::Between,
             State::Between if self.heads == 0 && line == b"PRI * HTTP/2.0" => State::Http2,
             State::Between => {
-                self.body = Body::Length(0);
+                self.body = BodyFraming::Length(0);
                 State::Head
             }
             State::Head if line.is_empty() => {
                 self.heads += 1;
                 match self.body {
-                    Body::Length(0) => State::Between,
-                    Body::Length(bytes) => State::Body(bytes),
-                    Body::Chunked => State::Size,
-                    Body::Unclear => State::Lost,
+                    BodyFraming::Length(0) => State::Between,
+                    BodyFraming::Length(bytes) => State::Body(bytes),
+                    BodyFraming::Chunked => State::Size,
+                    BodyFraming::Unclear => State::Lost,
                 }
             }
             State::Head => {
@@ -183,13 +183,16 @@ impl Lines {
         let value = value.get(1..).unwrap_or_default().trim_ascii();
         if name.eq_ignore_ascii_case(b"transfer-encoding") {
             let chunked = value.eq_ignore_ascii_case(b"chunked");
-            self.body = if chunked && !self.is_cut { Body::Chunked } else { Body::Unclear };
+            self.body =
+                if chunked && !self.is_cut { BodyFraming::Chunked } else { BodyFraming::Unclear };
         } else if name.eq_ignore_ascii_case(b"content-length") {
             let length = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
             self.body = match (self.body, length) {
-                (Body::Chunked, _) => Body::Chunked,
-                (Body::Length(_), Some(length)) if !self.is_cut => Body::Length(length),
-                _ => Body::Unclear,
+                (BodyFraming::Chunked, _) => BodyFraming::Chunked,
+                (BodyFraming::Length(_), Some(length)) if !self.is_cut => {
+                    BodyFraming::Length(length)
+                }
+                _ => BodyFraming::Unclear,
             };
         }
     }
@@ -206,8 +209,8 @@ mod tests {
     use super::*;
 
     fn seen(bytes: &[u8], step: usize) -> (u64, bool, u64) {
-        let told = Arc::new(Told::default());
-        let mut lines = Lines::new(Arc::clone(&told));
+        let told = Arc::new(HeaderScanFindings::default());
+        let mut lines = RequestHeaderScanner::new(Arc::clone(&told));
         for part in bytes.chunks(step) {
             lines.see(part);
         }
@@ -250,8 +253,8 @@ mod tests {
 
     #[test]
     fn what_came_before_a_bad_head_is_served() {
-        let told = Arc::new(Told::default());
-        let mut lines = Lines::new(Arc::clone(&told));
+        let told = Arc::new(HeaderScanFindings::default());
+        let mut lines = RequestHeaderScanner::new(Arc::clone(&told));
         lines.see(b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\nHost: a\n\n");
         assert!(!told.is_bad(1));
         assert!(told.is_bad(2));

@@ -6,7 +6,7 @@
 //!   sent. If a request is incomplete, the socket therefore shuts down its write side first and discards further input,
 //!   up to limits (lingering close, RFC 9112 §9.6).
 
-use super::lines::{Lines, Told};
+use super::lines::{HeaderScanFindings, RequestHeaderScanner};
 use crate::http::limits::Limits;
 use std::future::Future;
 use std::io;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The timeouts and byte limits of a socket.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::http) struct Patience {
+pub(in crate::http) struct SocketLimits {
     /// The time within which a blocked write must make progress.
     pause_max: Duration,
     /// The number of bytes that count as progress.
@@ -32,7 +32,7 @@ pub(in crate::http) struct Patience {
     linger_pause_max: Duration,
 }
 
-impl From<&Limits> for Patience {
+impl From<&Limits> for SocketLimits {
     fn from(limits: &Limits) -> Self {
         Self {
             pause_max: limits.answer_pause_max,
@@ -48,19 +48,19 @@ impl From<&Limits> for Patience {
 /// limits.
 pub(in crate::http) struct Socket<S> {
     stream: S,
-    patience: Patience,
-    lines: Lines,
-    told: Arc<Told>,
+    patience: SocketLimits,
+    lines: RequestHeaderScanner,
+    told: Arc<HeaderScanFindings>,
     /// The timer for a blocked write and for the lingering close.
     alarm: Pin<Box<Sleep>>,
     /// While a write is blocked, the number of bytes that the peer must still read before the timer restarts.
     waiting: Option<usize>,
-    ending: Ending,
+    ending: SocketShutdownState,
 }
 
 /// The shutdown state of a socket.
 #[derive(Debug, Clone, Copy)]
-enum Ending {
+enum SocketShutdownState {
     /// The connection is in use.
     Open,
     /// The write side is closed. Up to `bytes_left` bytes of input are discarded, until the deadline `until`.
@@ -73,10 +73,22 @@ enum Ending {
 
 impl<S> Socket<S> {
     /// Wraps `stream` with the given limits. The findings from scanning its input are published in `told`.
-    pub(in crate::http) fn new(stream: S, patience: Patience, told: Arc<Told>) -> Self {
+    pub(in crate::http) fn new(
+        stream: S,
+        patience: SocketLimits,
+        told: Arc<HeaderScanFindings>,
+    ) -> Self {
         let alarm = Box::pin(sleep_until(Instant::now()));
-        let lines = Lines::new(Arc::clone(&told));
-        Self { stream, patience, lines, told, alarm, waiting: None, ending: Ending::Open }
+        let lines = RequestHeaderScanner::new(Arc::clone(&told));
+        Self {
+            stream,
+            patience,
+            lines,
+            told,
+            alarm,
+            waiting: None,
+            ending: SocketShutdownState::Open,
+        }
     }
 
     /// Returns the result of a write, or a timeout error if it has been blocked too long. `taken` extracts the number
@@ -115,7 +127,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     /// Discards further input until EOF, an error or a limit. In each case the connection is then closed.
     fn linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         const AT_ONCE: usize = 16 * 1024;
-        let Ending::Lingering { mut bytes_left, until } = self.ending else {
+        let SocketShutdownState::Lingering { mut bytes_left, until } = self.ending else {
             return Poll::Ready(());
         };
         let mut room = [0; AT_ONCE];
@@ -130,11 +142,11 @@ impl<S: AsyncRead + Unpin> Socket<S> {
                 break;
             }
             bytes_left = bytes_left.saturating_sub(to.filled().len());
-            self.ending = Ending::Lingering { bytes_left, until };
+            self.ending = SocketShutdownState::Lingering { bytes_left, until };
             let pause = Instant::now() + self.patience.linger_pause_max;
             self.alarm.as_mut().reset(until.min(pause));
         }
-        self.ending = Ending::Over;
+        self.ending = SocketShutdownState::Over;
         Poll::Ready(())
     }
 }
@@ -187,7 +199,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if matches!(self.ending, Ending::Open) {
+        if matches!(self.ending, SocketShutdownState::Open) {
             let shut = Pin::new(&mut self.stream).poll_shutdown(cx);
             std::task::ready!(self.watch(shut, |()| 0, cx))?;
             let now = Instant::now();
@@ -196,9 +208,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
             self.alarm.as_mut().reset(until.min(pause));
             let bytes_left = self.patience.linger_bytes_max;
             self.ending = if self.told.is_open() {
-                Ending::Lingering { bytes_left, until }
+                SocketShutdownState::Lingering { bytes_left, until }
             } else {
-                Ending::Over
+                SocketShutdownState::Over
             };
         }
         self.linger(cx).map(Ok)
@@ -210,12 +222,12 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
-    fn patient(pause_max: Duration) -> Patience {
-        let patience = Patience::from(&Limits::DEFAULT);
-        Patience { pause_max, progress_bytes: 2, ..patience }
+    fn patient(pause_max: Duration) -> SocketLimits {
+        let patience = SocketLimits::from(&Limits::DEFAULT);
+        SocketLimits { pause_max, progress_bytes: 2, ..patience }
     }
 
-    fn socket<S>(stream: S, patience: Patience) -> Socket<S> {
+    fn socket<S>(stream: S, patience: SocketLimits) -> Socket<S> {
         Socket::new(stream, patience, Arc::default())
     }
 
@@ -246,7 +258,7 @@ mod tests {
 
     /// Shuts a socket down after `request` while the peer keeps sending. Returns how many more bytes the peer could
     /// send.
-    async fn sent_after_the_end(request: &[u8], patience: Patience) -> usize {
+    async fn sent_after_the_end(request: &[u8], patience: SocketLimits) -> usize {
         let (ours, mut theirs) = duplex(8);
         let mut socket = socket(ours, patience);
         let mut room = vec![0; request.len()];
@@ -269,10 +281,10 @@ mod tests {
     #[tokio::test]
     async fn what_is_still_sent_of_a_request_is_passed_over_up_to_a_bound() {
         let half = b"POST / HTTP/1.1\r\nContent-Length: 9999\r\n\r\n";
-        let bounded = Patience { linger_bytes_max: 100, ..patient(Duration::from_hours(1)) };
+        let bounded = SocketLimits { linger_bytes_max: 100, ..patient(Duration::from_hours(1)) };
         let sent = sent_after_the_end(half, bounded).await;
         assert!((90..200).contains(&sent), "{sent}");
-        let generous = Patience { linger_bytes_max: 2000, ..bounded };
+        let generous = SocketLimits { linger_bytes_max: 2000, ..bounded };
         assert_eq!(sent_after_the_end(half, generous).await, 1000);
         // No more input is expected after a complete request.
         let whole = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -282,7 +294,7 @@ mod tests {
     #[tokio::test]
     async fn a_peer_who_pauses_at_the_end_is_not_waited_for() {
         let short = Duration::from_millis(20);
-        let patience = Patience { linger_pause_max: short, ..patient(Duration::from_hours(1)) };
+        let patience = SocketLimits { linger_pause_max: short, ..patient(Duration::from_hours(1)) };
         let (ours, mut theirs) = duplex(100);
         let mut socket = socket(ours, patience);
         theirs.write_all(b"POST / HTTP/1.1\r\n").await.unwrap();

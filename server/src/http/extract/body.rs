@@ -1,8 +1,8 @@
 //! Reading and decompressing request bodies within size and time limits.
 
-use crate::callers::Share;
+use crate::callers::MemoryReservation;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::decompress::{self, Coding};
+use crate::http::codec::decompress::{self, ContentEncoding};
 use crate::http::limits::Limits;
 use crate::http::state::HttpState;
 use crate::stages::{self, Stage};
@@ -14,15 +14,15 @@ use futures::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
 /// A request body and its share of the memory budget, which is released on drop.
-pub(in crate::http) struct Received {
+pub(in crate::http) struct ReceivedBody {
     /// The decompressed body.
     pub(in crate::http) bytes: Bytes,
-    share: Share,
+    share: MemoryReservation,
 }
 
 /// The size limits of a body, as sent and after decompression.
 #[derive(Debug, Clone, Copy)]
-struct Bounds {
+struct BodySizeLimits {
     sent: usize,
     inflated: usize,
 }
@@ -32,9 +32,9 @@ pub(in crate::http) async fn receive(
     state: &HttpState,
     head: &Parts,
     body: Body,
-) -> Result<Received, Error> {
+) -> Result<ReceivedBody, Error> {
     let Limits { body_bytes_max: sent, inflated_bytes_max: inflated, .. } = state.limits;
-    receive_within(state, head, body, Bounds { sent, inflated }).await
+    receive_within(state, head, body, BodySizeLimits { sent, inflated }).await
 }
 
 /// Reads the complete body of an admin request, and reserves memory for its parsed form.
@@ -42,11 +42,11 @@ pub(in crate::http) async fn receive_document(
     state: &HttpState,
     head: &Parts,
     body: Body,
-) -> Result<Received, Error> {
+) -> Result<ReceivedBody, Error> {
     /// The worst-case ratio of a parsed JSON value's memory to the length of its text.
     const GROWTH: usize = 16;
     let most = state.limits.document_bytes_max.min(state.limits.body_bytes_max);
-    let bounds = Bounds { sent: most, inflated: most };
+    let bounds = BodySizeLimits { sent: most, inflated: most };
     let mut received = receive_within(state, head, body, bounds).await?;
     received.share.cover(received.bytes.len().saturating_mul(GROWTH))?;
     Ok(received)
@@ -56,8 +56,8 @@ async fn receive_within(
     state: &HttpState,
     head: &Parts,
     body: Body,
-    most: Bounds,
-) -> Result<Received, Error> {
+    most: BodySizeLimits,
+) -> Result<ReceivedBody, Error> {
     let coding = coding(&head.headers)?;
     let mut share = state.bodies(&head.extensions).share();
     let bytes = read(state, (&head.headers, most.sent), body, &mut share).await?;
@@ -65,12 +65,12 @@ async fn receive_within(
         None => bytes,
         Some(coding) => decompress::body(coding, &bytes, most.inflated, &mut share)?,
     };
-    Ok(Received { bytes, share })
+    Ok(ReceivedBody { bytes, share })
 }
 
-impl Received {
+impl ReceivedBody {
     /// Returns the body's share of the budget, which also covers data derived from the body.
-    pub(in crate::http) fn share(&self) -> &Share {
+    pub(in crate::http) fn share(&self) -> &MemoryReservation {
         &self.share
     }
 }
@@ -79,7 +79,7 @@ async fn read(
     state: &HttpState,
     (headers, most): (&HeaderMap, usize),
     body: Body,
-    share: &mut Share,
+    share: &mut MemoryReservation,
 ) -> Result<Bytes, Error> {
     let too_large = |bytes: u64| {
         let message = format!("the body has {bytes} bytes or more; the limit is {most}");
@@ -149,14 +149,14 @@ pub(in crate::http) fn plain(headers: &HeaderMap) -> Result<(), Error> {
     Err(Error::new(ErrorKind::UnsupportedType, message))
 }
 
-fn coding(headers: &HeaderMap) -> Result<Option<Coding>, Error> {
+fn coding(headers: &HeaderMap) -> Result<Option<ContentEncoding>, Error> {
     let Some(value) = headers.get(header::CONTENT_ENCODING) else { return Ok(None) };
     let name = value.to_str().unwrap_or("").trim().to_ascii_lowercase();
     match name.as_str() {
         "" | "identity" => Ok(None),
-        "gzip" | "x-gzip" => Ok(Some(Coding::Gzip)),
-        "deflate" => Ok(Some(Coding::Zlib)),
-        "zstd" => Ok(Some(Coding::Zstd)),
+        "gzip" | "x-gzip" => Ok(Some(ContentEncoding::Gzip)),
+        "deflate" => Ok(Some(ContentEncoding::Zlib)),
+        "zstd" => Ok(Some(ContentEncoding::Zstd)),
         other => {
             let message = format!(
                 "Content-Encoding {other:?} is not supported; supported: gzip, deflate, zstd"
@@ -175,10 +175,10 @@ mod tests {
         let mut headers = HeaderMap::new();
         assert_eq!(coding(&headers), Ok(None));
         for (value, expected) in [
-            ("gzip", Coding::Gzip),
-            ("GZIP", Coding::Gzip),
-            ("deflate", Coding::Zlib),
-            ("zstd", Coding::Zstd),
+            ("gzip", ContentEncoding::Gzip),
+            ("GZIP", ContentEncoding::Gzip),
+            ("deflate", ContentEncoding::Zlib),
+            ("zstd", ContentEncoding::Zstd),
         ] {
             headers.insert(header::CONTENT_ENCODING, value.parse().unwrap());
             assert_eq!(coding(&headers), Ok(Some(expected)));

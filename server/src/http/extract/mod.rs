@@ -11,24 +11,24 @@ use protocol::{PartitionId, TopicName};
 use serde::de::DeserializeOwned;
 
 /// The topic in the request path.
-pub(super) struct AtTopic(pub(super) TopicName);
+pub(super) struct TopicPath(pub(super) TopicName);
 
 /// The topic and partition in the request path.
-pub(super) struct AtPartition(pub(super) TopicName, pub(super) PartitionId);
+pub(super) struct PartitionPath(pub(super) TopicName, pub(super) PartitionId);
 
 /// The consumer group in the request path.
-pub(super) struct AtGroup(pub(super) GroupName);
+pub(super) struct GroupPath(pub(super) GroupName);
 
 /// The consumer group and member in the request path.
-pub(super) struct AtMember(pub(super) GroupName, pub(super) MemberId);
+pub(super) struct MemberPath(pub(super) GroupName, pub(super) MemberId);
 
 /// A parsed query string. Unknown parameters are rejected if `T` denies unknown fields.
 pub(super) struct QueryParams<T>(pub(super) T);
 
 /// All parameters of the request path, by name.
-pub(super) struct Named(RawPathParams);
+pub(super) struct NamedPathParams(RawPathParams);
 
-impl Named {
+impl NamedPathParams {
     /// Returns the path parameter `name`.
     pub(super) fn get(&self, name: &str) -> Result<&str, Error> {
         let found = self.0.iter().find(|(each, _)| *each == name).map(|(_, value)| value);
@@ -62,7 +62,7 @@ impl Named {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Named {
+impl<S: Send + Sync> FromRequestParts<S> for NamedPathParams {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
         RawPathParams::from_request_parts(parts, state).await.map(Self).map_err(|rejection| {
@@ -71,32 +71,32 @@ impl<S: Send + Sync> FromRequestParts<S> for Named {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for AtTopic {
+impl<S: Send + Sync> FromRequestParts<S> for TopicPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        Ok(Self(Named::from_request_parts(parts, state).await?.topic()?))
+        Ok(Self(NamedPathParams::from_request_parts(parts, state).await?.topic()?))
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for AtPartition {
+impl<S: Send + Sync> FromRequestParts<S> for PartitionPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = Named::from_request_parts(parts, state).await?;
+        let named = NamedPathParams::from_request_parts(parts, state).await?;
         Ok(Self(named.topic()?, named.partition()?))
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for AtGroup {
+impl<S: Send + Sync> FromRequestParts<S> for GroupPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        Ok(Self(Named::from_request_parts(parts, state).await?.group()?))
+        Ok(Self(NamedPathParams::from_request_parts(parts, state).await?.group()?))
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for AtMember {
+impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
     type Rejection = Error;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = Named::from_request_parts(parts, state).await?;
+        let named = NamedPathParams::from_request_parts(parts, state).await?;
         Ok(Self(named.group()?, named.member()?))
     }
 }

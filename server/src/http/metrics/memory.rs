@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::callers::Budget;
-use crate::http::options::TellMemory;
+use crate::http::options::MemoryReporter;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -15,7 +15,7 @@ pub(in crate::http) struct NodeMemory {
     broker: Broker,
     bodies: Budget,
     answers: Budget,
-    others: Option<TellMemory>,
+    others: Option<MemoryReporter>,
 }
 
 impl NodeMemory {
@@ -23,7 +23,7 @@ impl NodeMemory {
     pub(in crate::http) fn new(
         broker: Broker,
         (bodies, answers): (Budget, Budget),
-        others: Option<TellMemory>,
+        others: Option<MemoryReporter>,
     ) -> Self {
         Self { broker, bodies, answers, others }
     }

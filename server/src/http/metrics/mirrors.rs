@@ -12,9 +12,9 @@ use std::fmt;
 const MIRROR_SERIES_MAX: usize = 1000;
 
 /// A gauge: its name, its help, and how it is read.
-type Figure = (&'static str, &'static str, fn(&MirrorView) -> Option<f64>);
+type MirrorGauge = (&'static str, &'static str, fn(&MirrorView) -> Option<f64>);
 
-const FIGURES: [Figure; 5] = [
+const FIGURES: [MirrorGauge; 5] = [
     ("mirror_up", "Whether a mirror is copying the topic without errors", |view| {
         Some(f64::from(u8::from(view.state == "mirroring")))
     }),

@@ -37,7 +37,7 @@ const BUCKETS: [f64; 14] =
 /// The counters of the HTTP interface.
 pub(in crate::http) struct HttpMetrics {
     registry: Registry,
-    requests: Family<Answered, Histogram>,
+    requests: Family<RequestDurationLabels, Histogram>,
     in_flight: Gauge,
     connections: Gauge,
     produced_records: Counter,
@@ -48,7 +48,7 @@ pub(in crate::http) struct HttpMetrics {
 
 /// The labels of the request duration histogram.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Answered {
+struct RequestDurationLabels {
     /// The route template, never the actual path.
     route: String,
     /// A known method, or `other`, so that clients cannot create permanent series with arbitrary method names.
@@ -58,16 +58,16 @@ struct Answered {
 }
 
 /// A guard that increments a gauge until it is dropped.
-pub(in crate::http) struct Counted(Gauge);
+pub(in crate::http) struct GaugeGuard(Gauge);
 
-impl Counted {
+impl GaugeGuard {
     fn new(gauge: &Gauge) -> Self {
         gauge.inc();
         Self(gauge.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -85,8 +85,9 @@ impl HttpMetrics {
         let mut root = Registry::default();
         root.register_collector(Box::new(ProcessMetrics { started: Timestamp::now().as_second() }));
         let registry = root.sub_registry_with_prefix("ottla");
-        let requests =
-            Family::<Answered, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let requests = Family::<RequestDurationLabels, Histogram>::new_with_constructor(|| {
+            Histogram::new(BUCKETS)
+        });
         let in_flight = Gauge::default();
         let connections = Gauge::default();
         let (produced_records, produced_bytes) = (Counter::default(), Counter::default());
@@ -149,7 +150,7 @@ impl HttpMetrics {
         status: u16,
         took: Duration,
     ) {
-        let answered = Answered {
+        let answered = RequestDurationLabels {
             route: route.to_owned(),
             method: known(method),
             status: format!("{}xx", status / 100),
@@ -158,13 +159,13 @@ impl HttpMetrics {
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(in crate::http) fn request(&self) -> Counted {
-        Counted::new(&self.in_flight)
+    pub(in crate::http) fn request(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.in_flight)
     }
 
     /// Counts a connection as open until the returned guard is dropped.
-    pub(in crate::http) fn connection(&self) -> Counted {
-        Counted::new(&self.connections)
+    pub(in crate::http) fn connection(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.connections)
     }
 
     /// Counts produced records and their batch bytes.

@@ -9,9 +9,9 @@ use prometheus_client::registry::Registry;
 use std::fmt;
 
 /// A partition metric: name, help text and accessor.
-type Figure = (&'static str, &'static str, fn(&LedPartition) -> u64);
+type PartitionMetricSpec = (&'static str, &'static str, fn(&LedPartition) -> u64);
 
-const FIGURES: [Figure; 5] = [
+const FIGURES: [PartitionMetricSpec; 5] = [
     ("partition_log_start_offset", "The first offset that can be read", |it| it.log_start),
     ("partition_high_watermark", "The offset after the last committed record", |it| {
         it.high_watermark

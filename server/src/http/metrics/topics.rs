@@ -16,9 +16,9 @@ const TOPIC_SERIES_MAX: usize = 1000;
 const OTHERS: &str = "all others";
 
 /// A topic metric: name, help text, type and accessor.
-type Figure = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
+type TopicMetricSpec = (&'static str, &'static str, MetricType, fn(&TopicActivity) -> u64);
 
-const FIGURES: [Figure; 7] = [
+const FIGURES: [TopicMetricSpec; 7] = [
     (
         "topic_produced_records",
         "Records appended to partitions that this node leads",

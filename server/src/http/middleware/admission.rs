@@ -8,11 +8,11 @@ use crate::broker::{AuditOutcome, LoginPolicy, Meter};
 use crate::callers::Caller;
 use crate::coordinator::MemberId;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::{Who, identify};
+use crate::http::auth::{RequestPrincipal, identify};
 use crate::http::codec::media::goes_on;
-use crate::http::connection::attributes::Connected;
-use crate::http::extract::Named;
-use crate::http::permissions::{self, Need};
+use crate::http::connection::attributes::ConnectionInfo;
+use crate::http::extract::NamedPathParams;
+use crate::http::permissions::{self, RequiredPermission};
 use crate::http::state::HttpState;
 use crate::metadata::AccessTable;
 use crate::security::quota::Measured;
@@ -50,9 +50,9 @@ pub(in crate::http) struct Permit {
 /// The client of a request and the permission that admitted it.
 struct Grant {
     state: HttpState,
-    who: Who,
-    need: Need,
-    named: Named,
+    who: RequestPrincipal,
+    need: RequiredPermission,
+    named: NamedPathParams,
     /// The users and ACLs as they were before the client was authenticated.
     table: Arc<AccessTable>,
     /// Why the request body was cut off, if it was.
@@ -71,10 +71,12 @@ pub(in crate::http) async fn admit(
     let need = permissions::of(&parts.method, route.as_str());
     let need = need.ok_or_else(|| permissions::not_taken(&parts.uri, &parts.method))?;
     let access = state.broker.access();
-    if need == Need::Nothing || (access.has_public_metrics() && route.as_str() == "/metrics") {
+    if need == RequiredPermission::Nothing
+        || (access.has_public_metrics() && route.as_str() == "/metrics")
+    {
         return Ok((Request::from_parts(parts, body), None));
     }
-    let connected = parts.extensions.get::<Connected>().cloned();
+    let connected = parts.extensions.get::<ConnectionInfo>().cloned();
     let connected = connected.ok_or_else(|| {
         Error::new(ErrorKind::Internal, "the request has no connection information")
     })?;
@@ -94,8 +96,8 @@ pub(in crate::http) async fn admit(
     if let Some(caller) = parts.extensions.get::<Caller>() {
         caller.admit();
     }
-    let named = Named::from_request_parts(&mut parts, &()).await?;
-    let who = Who::new(state, identity, connected.ip);
+    let named = NamedPathParams::from_request_parts(&mut parts, &()).await?;
+    let who = RequestPrincipal::new(state, identity, connected.ip);
     who.check(need, &named).map_err(|error| denied(&parts, &who.identity.user, error))?;
     let measured = need.measured(&parts.method);
     let metered = |measured| access.meter((who.identity.user.as_str(), ""), measured);
@@ -222,7 +224,9 @@ impl Grant {
     /// Checks that the client may still read the topics of the group member that the path names, if it names one.
     async fn check_member(&self) -> Result<(), Error> {
         let member = self.named.get("member").or_else(|_| self.named.get("instance"));
-        let (Need::Group(Operation::Read), Ok(member)) = (self.need, member) else { return Ok(()) };
+        let (RequiredPermission::Group(Operation::Read), Ok(member)) = (self.need, member) else {
+            return Ok(());
+        };
         let (group, member) = (self.named.group()?, MemberId::new(member)?);
         self.who.refreshed(&self.state).check_member(&self.state, &group, &member).await
     }

@@ -20,7 +20,7 @@ const SHORT_BYTES: u16 = 16 * 1024;
 const SHORT_TIME: Duration = Duration::from_secs(1);
 
 /// Tracks whether a request's body was read to the end.
-pub(in crate::http) struct Left(Option<Arc<Mutex<BodyState>>>);
+pub(in crate::http) struct BodyReadTracker(Option<Arc<Mutex<BodyState>>>);
 
 /// How far a request body has been consumed.
 #[derive(Default)]
@@ -32,12 +32,12 @@ enum BodyState {
     Dropped(Body),
 }
 
-struct Watched {
+struct TrackedBody {
     body: Body,
     fate: Arc<Mutex<BodyState>>,
 }
 
-impl Left {
+impl BodyReadTracker {
     /// Starts tracking a request's body, unless it is empty or the request uses HTTP/2 or later.
     pub(in crate::http) fn watch(request: Request) -> (Request, Self) {
         if request.body().is_end_stream() || request.version() >= Version::HTTP_2 {
@@ -45,7 +45,7 @@ impl Left {
         }
         let fate = Arc::default();
         let watched = Arc::clone(&fate);
-        let request = request.map(|body| Body::new(Watched { body, fate: watched }));
+        let request = request.map(|body| Body::new(TrackedBody { body, fate: watched }));
         (request, Self(Some(fate)))
     }
 
@@ -67,7 +67,7 @@ impl Left {
     }
 }
 
-impl HttpBody for Watched {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -91,7 +91,7 @@ impl HttpBody for Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
         let mut fate = self.fate.lock();
         if matches!(*fate, BodyState::Reading) && !self.body.is_end_stream() {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use futures::StreamExt;
 
-    async fn told(left: &Left) -> bool {
+    async fn told(left: &BodyReadTracker) -> bool {
         let mut response = Response::new(Body::empty());
         left.tell(&mut response).await;
         response.headers().contains_key(header::CONNECTION)
@@ -118,18 +118,18 @@ mod tests {
     #[tokio::test]
     async fn an_answer_says_whether_the_connection_goes_on() {
         let long = usize::from(SHORT_BYTES) + 1;
-        let (whole, left) = Left::watch(request(long));
+        let (whole, left) = BodyReadTracker::watch(request(long));
         assert!(!told(&left).await, "the body is still being read");
         let mut chunks = whole.into_body().into_data_stream();
         while chunks.next().await.is_some() {}
         drop(chunks);
         assert!(!told(&left).await, "the body was read to the end");
 
-        let (dropped, left) = Left::watch(request(long));
+        let (dropped, left) = BodyReadTracker::watch(request(long));
         drop(dropped);
         assert!(told(&left).await);
 
-        let (short, left) = Left::watch(request(long - 1));
+        let (short, left) = BodyReadTracker::watch(request(long - 1));
         drop(short);
         assert!(!told(&left).await, "a short remainder is drained");
     }

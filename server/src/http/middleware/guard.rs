@@ -2,17 +2,17 @@
 //! headers, rendering of errors, latency metrics, and recovery from a handler's panic.
 
 use super::admission;
-use super::body_drain::Left;
+use super::body_drain::BodyReadTracker;
 use super::event_source::EventSource;
-use super::measure::Measured;
+use super::measure::RequestMeasurement;
 use crate::callers::timed;
 use crate::error::{Error, ErrorKind};
 use crate::http::auth;
-use crate::http::connection::attributes::Connected;
+use crate::http::connection::attributes::ConnectionInfo;
 use crate::http::console;
-use crate::http::cors::Page;
+use crate::http::cors::BrowserRequest;
 use crate::http::permissions;
-use crate::http::response::Asked;
+use crate::http::response::ErrorRenderContext;
 use crate::http::state::HttpState;
 use crate::security::UserName;
 use axum::extract::{MatchedPath, Request, State};
@@ -28,11 +28,11 @@ use tokio::sync::Semaphore;
 
 /// The semaphore that limits the requests in flight on one connection.
 #[derive(Clone)]
-pub(in crate::http) struct Lanes(pub(in crate::http) Arc<Semaphore>);
+pub(in crate::http) struct ConnectionRequestLimit(pub(in crate::http) Arc<Semaphore>);
 
 /// Marks a request whose request line or header lines end in a bare LF.
 #[derive(Clone, Copy)]
-pub(in crate::http) struct BadHead;
+pub(in crate::http) struct BareLineFeedMarker;
 
 /// Handles a request, and measures it until its response has been written.
 pub(in crate::http) async fn guard(
@@ -40,8 +40,8 @@ pub(in crate::http) async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
-    let asked = Asked::of(request.method(), request.version(), request.headers());
-    let measured = Measured::begin(&state, &request, &asked);
+    let asked = ErrorRenderContext::of(request.method(), request.version(), request.headers());
+    let measured = RequestMeasurement::begin(&state, &request, &asked);
     let answering = guarded(&state, measured.stages().began(), (asked, request), next);
     let (response, user) = measured.stages().follow(answering).await;
     measured.end(user, response)
@@ -51,19 +51,19 @@ pub(in crate::http) async fn guard(
 async fn guarded(
     state: &HttpState,
     began: Instant,
-    (asked, request): (Asked, Request),
+    (asked, request): (ErrorRenderContext, Request),
     next: Next,
 ) -> (Response, Option<UserName>) {
     let mut user = None;
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
-    let page = Page::of(&state.access, &request);
+    let page = BrowserRequest::of(&state.access, &request);
     let counted = state.metrics.request();
-    let is_bad = request.extensions().get::<BadHead>().is_some();
+    let is_bad = request.extensions().get::<BareLineFeedMarker>().is_some();
     let is_of_console = request.headers().contains_key(console::MARK);
     let event_source = EventSource::of(&request);
-    let is_tls = request.extensions().get::<Connected>().is_some_and(|it| it.is_tls);
-    let (request, left) = Left::watch(request);
+    let is_tls = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
+    let (request, left) = BodyReadTracker::watch(request);
     let admitted = admit(state, &page, &request);
     let refused = match &admitted {
         Err(error) => Some(error.clone().into_response()),
@@ -127,7 +127,7 @@ async fn guarded(
     (response, user)
 }
 
-async fn answer(asked: &Asked, request: Request, next: Next) -> Response {
+async fn answer(asked: &ErrorRenderContext, request: Request, next: Next) -> Response {
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|panic| {
         let why = panic
             .downcast_ref::<&str>()
@@ -142,8 +142,12 @@ async fn answer(asked: &Asked, request: Request, next: Next) -> Response {
 }
 
 /// Runs the admission checks for a request, and returns the concurrency permits to hold while it is handled.
-fn admit(state: &HttpState, page: &Page, request: &Request) -> Result<impl Sized + use<>, Error> {
-    if request.extensions().get::<BadHead>().is_some() {
+fn admit(
+    state: &HttpState,
+    page: &BrowserRequest,
+    request: &Request,
+) -> Result<impl Sized + use<>, Error> {
+    if request.extensions().get::<BareLineFeedMarker>().is_some() {
         let message = "a request header line ends in a bare LF; it must end in CRLF";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
@@ -154,13 +158,15 @@ fn admit(state: &HttpState, page: &Page, request: &Request) -> Result<impl Sized
         return Err(HttpState::closing());
     }
     head_fits(state, request.headers())?;
-    let lane = request.extensions().get::<Lanes>().map(|Lanes(lanes)| {
-        Arc::clone(lanes).try_acquire_owned().map_err(|_full| {
-            let most = state.limits.requests_per_connection_max;
-            let message = format!("{most} requests are already in flight on this connection");
-            Error::new(ErrorKind::Busy, message)
-        })
-    });
+    let lane = request.extensions().get::<ConnectionRequestLimit>().map(
+        |ConnectionRequestLimit(lanes)| {
+            Arc::clone(lanes).try_acquire_owned().map_err(|_full| {
+                let most = state.limits.requests_per_connection_max;
+                let message = format!("{most} requests are already in flight on this connection");
+                Error::new(ErrorKind::Busy, message)
+            })
+        },
+    );
     Ok((lane.transpose()?, state.admit(request)?))
 }
 

@@ -2,9 +2,9 @@
 
 use crate::broker::RequestView;
 use crate::http::codec::media::goes_on;
-use crate::http::connection::attributes::Connected;
-use crate::http::connection::delivery::Wire;
-use crate::http::response::Asked;
+use crate::http::connection::attributes::ConnectionInfo;
+use crate::http::connection::delivery::DeliveryTracker;
+use crate::http::response::ErrorRenderContext;
 use crate::http::state::HttpState;
 use crate::security::UserName;
 use crate::stages::{Stage, Stages, TRACE_PARENT};
@@ -22,7 +22,7 @@ use std::time::Instant;
 const SHORT_BYTES: u64 = 64 * 1024;
 
 /// The measurement of a request in flight. It ends on drop, including when the client disconnects before the response.
-pub(in crate::http) struct Measured {
+pub(in crate::http) struct RequestMeasurement {
     state: HttpState,
     stages: Stages,
     id: HeaderValue,
@@ -31,16 +31,20 @@ pub(in crate::http) struct Measured {
     uri: Uri,
     agent: Option<HeaderValue>,
     address: Option<IpAddr>,
-    wire: Option<Wire>,
+    wire: Option<DeliveryTracker>,
     user: Option<UserName>,
     status: Option<StatusCode>,
     /// When a large response was handed to the connection. `None` for small responses.
     answered: Option<Instant>,
 }
 
-impl Measured {
+impl RequestMeasurement {
     /// Starts measuring a request whose headers have been received.
-    pub(in crate::http) fn begin(state: &HttpState, request: &Request, asked: &Asked) -> Self {
+    pub(in crate::http) fn begin(
+        state: &HttpState,
+        request: &Request,
+        asked: &ErrorRenderContext,
+    ) -> Self {
         let extensions = request.extensions();
         let trace = request.headers().get(TRACE_PARENT).and_then(|value| value.to_str().ok());
         Self {
@@ -51,8 +55,8 @@ impl Measured {
             method: request.method().clone(),
             uri: request.uri().clone(),
             agent: request.headers().get(header::USER_AGENT).cloned(),
-            address: extensions.get::<Connected>().map(|connected| connected.ip),
-            wire: extensions.get::<Wire>().cloned(),
+            address: extensions.get::<ConnectionInfo>().map(|connected| connected.ip),
+            wire: extensions.get::<DeliveryTracker>().cloned(),
             user: None,
             status: None,
             answered: None,
@@ -74,7 +78,7 @@ impl Measured {
             return response;
         }
         self.answered = Some(Instant::now());
-        response.map(|body| Body::new(Followed { body, request: Some(self) }))
+        response.map(|body| Body::new(MeasuredBody { body, request: Some(self) }))
     }
 
     fn describe(&self) -> RequestView {
@@ -92,7 +96,7 @@ impl Measured {
     }
 }
 
-impl Drop for Measured {
+impl Drop for RequestMeasurement {
     fn drop(&mut self) {
         if let Some(answered) = self.answered {
             self.stages.note(Stage::Answer, (answered, Instant::now()));
@@ -102,12 +106,12 @@ impl Drop for Measured {
 }
 
 /// A response body that is measured to its end. Work done while producing it is attributed to the request.
-struct Followed {
+struct MeasuredBody {
     body: Body,
-    request: Option<Measured>,
+    request: Option<RequestMeasurement>,
 }
 
-impl HttpBody for Followed {
+impl HttpBody for MeasuredBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -131,7 +135,7 @@ impl HttpBody for Followed {
     }
 }
 
-impl Drop for Followed {
+impl Drop for MeasuredBody {
     fn drop(&mut self) {
         let Some(mut request) = self.request.take() else { return };
         if let Some(wire) = request.wire.take() {

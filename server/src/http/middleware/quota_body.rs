@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 const PREPAID_BYTES_MAX: usize = 1 << 20;
 
 /// A body that charges its frames to a quota and, if it is a stream, delays them to stay within the quota.
-struct Charged {
+struct QuotaChargedBody {
     body: Body,
     meter: Meter,
     /// Bytes that have been charged but have not arrived yet.
@@ -29,16 +29,16 @@ pub(in crate::http) fn charged(body: Body, meter: Meter, goes_on: bool) -> Body 
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let prepaid = announced.min(PREPAID_BYTES_MAX);
     meter.take(prepaid);
-    Body::new(Charged { body, meter, prepaid, goes_on, pause: None })
+    Body::new(QuotaChargedBody { body, meter, prepaid, goes_on, pause: None })
 }
 
-impl Drop for Charged {
+impl Drop for QuotaChargedBody {
     fn drop(&mut self) {
         self.meter.put_back(self.prepaid);
     }
 }
 
-impl HttpBody for Charged {
+impl HttpBody for QuotaChargedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

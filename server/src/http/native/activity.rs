@@ -4,7 +4,7 @@ use super::framing::Framing;
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::extract::QueryParams;
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -71,7 +71,7 @@ pub(super) struct Activity {
 pub(super) async fn events(
     State(state): State<HttpState>,
     QueryParams(asks): QueryParams<EventsParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let limit = asks.limit.unwrap_or(EVENTS);
@@ -85,7 +85,7 @@ pub(super) async fn events(
     };
     let place = budget.follow()?;
     let since_ms = asks.since_ms.unwrap_or_else(|| Timestamp::now().as_millisecond());
-    let mut told = Told { since_ms, last: BTreeMap::new() };
+    let mut told = EventStreamCursor { since_ms, last: BTreeMap::new() };
     if let Some(id) = headers.get("last-event-id").and_then(|id| id.to_str().ok()) {
         told.resume(&state, id).await;
     }
@@ -101,7 +101,7 @@ pub(super) async fn events(
 }
 
 /// The position of an event stream: the events that it has already sent.
-struct Told {
+struct EventStreamCursor {
     since_ms: i64,
     /// The time and number of the last event sent for each node. The time is needed because numbers restart with the
     /// node.
@@ -109,14 +109,14 @@ struct Told {
 }
 
 /// The position as an event id: `SINCE_MS,NODE:AT_MS:NUMBER,…`. Unlike an event's own id, it survives the restart of a node.
-impl fmt::Display for Told {
+impl fmt::Display for EventStreamCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.since_ms)?;
         self.last.iter().try_for_each(|(node, (at, number))| write!(f, ",{node}:{at}:{number}"))
     }
 }
 
-impl Told {
+impl EventStreamCursor {
     fn parse(id: &str) -> Option<Self> {
         let mut parts = id.split(',');
         let since_ms = parts.next()?.parse().ok()?;

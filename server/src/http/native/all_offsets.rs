@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use crate::coordinator::GroupName;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::QueryParams;
 use crate::http::extract::document::Document;
 use crate::http::state::HttpState;
@@ -40,7 +40,7 @@ pub(super) struct PageParams {
 )]
 pub(super) async fn export(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     QueryParams(asks): QueryParams<PageParams>,
 ) -> Result<Json<OffsetsPage>, Error> {
     let mut page = state.broker.groups().export_offsets(asks.page.unwrap_or(0)).await?;
@@ -66,7 +66,7 @@ pub(super) async fn export(
 )]
 pub(super) async fn import(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(OffsetsImport { offsets, mode }): Document<OffsetsImport>,
 ) -> Result<Json<OffsetsImported>, Error> {
@@ -99,7 +99,7 @@ pub(super) async fn import(
 }
 
 /// Checks that the caller may read the topics. A topic that it may not describe is reported as unknown, without its name.
-fn check_topics(who: &Who, image: &Image, rows: &[GroupOffset]) -> Result<(), Error> {
+fn check_topics(who: &RequestPrincipal, image: &Image, rows: &[GroupOffset]) -> Result<(), Error> {
     rows.iter().try_for_each(|row| match image.topic_of(row.topic_id) {
         Some((name, _)) if who.sees(ResourceKind::Topic, name.as_str()) => {
             who.check_topics(Operation::Read, [name])

@@ -3,7 +3,7 @@
 use super::topic::TimeParams;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::document::Document;
-use crate::http::extract::{Named, QueryParams};
+use crate::http::extract::{NamedPathParams, QueryParams};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::BrokerState;
@@ -41,7 +41,7 @@ pub(super) struct BrokerChange {
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(change): Document<BrokerChange>,
 ) -> Result<Json<BrokerView>, Error> {
@@ -65,7 +65,7 @@ pub(super) async fn alter(
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let broker = id(&named)?;
@@ -84,13 +84,13 @@ pub(super) async fn remove(
 )]
 pub(super) async fn safe_to_stop(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<StopView>, Error> {
     state.broker.cluster().safe_to_stop(id(&named)?).await.map(Json)
 }
 
 /// Returns the broker id in the request path.
-fn id(named: &Named) -> Result<NodeId, Error> {
+fn id(named: &NamedPathParams) -> Result<NodeId, Error> {
     let text = named.get("broker")?;
     text.parse().map(NodeId).map_err(|_not_a_number| {
         let message = format!("broker {text:?} in the path is not a positive integer");

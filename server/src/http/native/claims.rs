@@ -3,9 +3,9 @@
 use super::topic::TimeParams;
 use crate::broker::Created;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtTopic, Named, QueryParams};
+use crate::http::extract::{NamedPathParams, QueryParams, TopicPath};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
@@ -52,8 +52,8 @@ pub(super) struct Promotion {
 )]
 pub(super) async fn claim(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(name): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(name): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(claim): Document<Claim>,
 ) -> Result<Json<TopicSummary>, Error> {
@@ -80,7 +80,7 @@ pub(super) async fn claim(
 )]
 pub(super) async fn record_epochs(
     State(state): State<HttpState>,
-    AtTopic(name): AtTopic,
+    TopicPath(name): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(EpochsUpdate { session, epochs }): Document<EpochsUpdate>,
 ) -> Result<StatusCode, Error> {
@@ -98,8 +98,8 @@ pub(super) async fn record_epochs(
 )]
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,
-    who: Who,
-    named: Named,
+    who: RequestPrincipal,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(CopyHeartbeat { mut report }): Document<CopyHeartbeat>,
 ) -> Result<StatusCode, Error> {
@@ -131,7 +131,7 @@ pub(super) async fn heartbeat(
 )]
 pub(super) async fn release(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
@@ -147,7 +147,7 @@ pub(super) async fn release(
 )]
 pub(super) async fn mirrors(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<Json<Mirrors>, Error> {
     let mut topics = state.broker.copies().mirrors(state.deadline(asks.timeout_ms)?).await?;
@@ -166,7 +166,7 @@ pub(super) async fn mirrors(
 )]
 pub(super) async fn promote(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Promotion { topics }): Document<Promotion>,
 ) -> Result<StatusCode, Error> {

@@ -3,7 +3,7 @@
 use super::config::Settings;
 use super::topic::{TimeParams, plain};
 use crate::error::Error;
-use crate::http::codec::strict_json::Scalar;
+use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::QueryParams;
 use crate::http::extract::document::Document;
 use crate::http::response::in_body;
@@ -32,7 +32,7 @@ pub(super) async fn show(State(state): State<HttpState>) -> Json<Settings> {
 pub(super) async fn alter(
     State(state): State<HttpState>,
     QueryParams(asks): QueryParams<TimeParams>,
-    Document(changes): Document<BTreeMap<String, Option<Scalar>>>,
+    Document(changes): Document<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     let cluster = state.broker.cluster();

@@ -2,9 +2,9 @@
 
 use super::topic::{TimeParams, plain};
 use crate::error::Error;
-use crate::http::codec::strict_json::Scalar;
+use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtTopic, QueryParams};
+use crate::http::extract::{QueryParams, TopicPath};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use axum::Json;
@@ -29,7 +29,7 @@ pub(super) struct Settings {
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<Settings>, Error> {
     Ok(Json(Settings { config: state.broker.cluster().settings(&topic)? }))
 }
@@ -43,9 +43,9 @@ pub(super) async fn show(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
-    Document(changes): Document<BTreeMap<String, Option<Scalar>>>,
+    Document(changes): Document<BTreeMap<String, Option<SettingText>>>,
 ) -> Result<Json<Settings>, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     state.broker.cluster().alter_topic(&topic, plain(changes), deadline).await.map_err(in_body)?;

@@ -4,7 +4,7 @@ use super::trim::Ends;
 use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::extract::body;
-use crate::http::extract::{AtPartition, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::{Request, State};
@@ -47,7 +47,7 @@ pub(super) struct CopyParams {
 )]
 pub(super) async fn copy(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<CopyParams>,
     request: Request,
 ) -> Result<Json<Ends>, Error> {

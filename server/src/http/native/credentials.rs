@@ -4,7 +4,7 @@ use super::topic::TimeParams;
 use super::users::{check_roles, check_token_name};
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::document::Document;
-use crate::http::extract::{Named, QueryParams};
+use crate::http::extract::{NamedPathParams, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
 use crate::security::{Password, Token, TokenHash, UserName};
@@ -64,7 +64,7 @@ pub(super) async fn export(State(state): State<HttpState>) -> Result<Json<Creden
 )]
 pub(super) async fn import(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<UserCredentials>,
 ) -> Result<StatusCode, Error> {

@@ -3,18 +3,18 @@
 //! A full page at a fixed offset may be kept by the client's own cache, which must revalidate it by its `ETag`: the topic may
 //! have been trimmed, compacted or recreated since. All other pages are `no-store`.
 
-use super::follow::{self, Wanted};
+use super::follow::{self, FollowStreamOptions};
 use super::redirect;
-use super::seen::Seen;
+use super::seen::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Answer, Budget, counted};
+use crate::callers::{Budget, ResponseBuffer, counted};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{Page, V2Fetched};
 use crate::http::codec::record::{BASE64, native};
-use crate::http::extract::{AtPartition, QueryParams};
-use crate::http::records::{Bounds, End, Source, comma, fill, v2_page, wait};
+use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::records::{PageBounds, PageEnd, PartitionRecords, comma, fill, v2_page, wait};
 use crate::http::response::typed;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -119,8 +119,8 @@ impl FetchParams {
     }
 
     /// Returns the limits at which the page ends.
-    pub(super) fn bounds(&self, state: &HttpState) -> Bounds {
-        Bounds {
+    pub(super) fn bounds(&self, state: &HttpState) -> PageBounds {
+        PageBounds {
             records_max: self.max_records.unwrap_or(u64::MAX),
             page_bytes_max: state.limits.page_bytes_max,
             inflated_bytes_max: state.limits.inflated_bytes_max,
@@ -169,7 +169,7 @@ impl FetchParams {
 )]
 pub(super) async fn fetch(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<FetchParams>,
     head: Parts,
 ) -> Result<Response, Error> {
@@ -181,15 +181,16 @@ pub(super) async fn fetch(
         return Ok(elsewhere);
     }
     if let Some(framing) = follow::asked(media, asks.follow)? {
-        let seen = Seen::of(headers, asks.last_event_id.as_deref())?;
+        let seen = StreamPosition::of(headers, asks.last_event_id.as_deref())?;
         let records_max = asks.bounds_of_stream();
         let fetches = vec![fetch];
-        let wanted = Wanted { framing, fetches, whole: false, seen, records_max, budget };
+        let wanted =
+            FollowStreamOptions { framing, fetches, whole: false, seen, records_max, budget };
         return wanted.start(state).await;
     }
     let topic_now = state.broker.cluster().lookup(&topic)?;
     let fetched = wait(&state, fetch).await?;
-    let source = Source { topic: &topic, partition, fetched: &fetched };
+    let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let (end, mut response) = render(media, source, asks.bounds(&state), &budget)?;
     state.metrics.fetched(end.records, response_bytes(&fetched));
     let to = response.headers_mut();
@@ -245,12 +246,12 @@ fn response_bytes(fetched: &Fetched) -> usize {
 
 fn render(
     media: Media,
-    source: Source<'_>,
-    bounds: Bounds,
+    source: PartitionRecords<'_>,
+    bounds: PageBounds,
     budget: &Budget,
-) -> Result<(End, Response), Error> {
-    let Source { partition: PartitionId(partition), fetched, .. } = source;
-    let mut to = Answer::new(budget);
+) -> Result<(PageEnd, Response), Error> {
+    let PartitionRecords { partition: PartitionId(partition), fetched, .. } = source;
+    let mut to = ResponseBuffer::new(budget);
     let end = match media {
         Media::Json | Media::V2 => {
             to.put_slice(b"{\"records\":[");
@@ -280,8 +281,8 @@ fn render(
 }
 
 /// Returns the batches in their stored format. The first may start before the requested offset.
-fn batches(fetched: &Fetched, budget: &Budget) -> Result<(End, Response), Error> {
-    let mut end = End { next: fetched.from, records: 0 };
+fn batches(fetched: &Fetched, budget: &Budget) -> Result<(PageEnd, Response), Error> {
+    let mut end = PageEnd { next: fetched.from, records: 0 };
     let mut whole: Vec<Bytes> = Vec::with_capacity(fetched.batches.len());
     for batch in &fetched.batches {
         let mut share = budget.share();
@@ -307,9 +308,9 @@ fn one_value(
     fetched: &Fetched,
     inflated_bytes_max: usize,
     budget: &Budget,
-) -> Result<(End, Response), Error> {
-    let bounds = Bounds { records_max: 1, page_bytes_max: usize::MAX, inflated_bytes_max };
-    let mut value = Answer::new(budget);
+) -> Result<(PageEnd, Response), Error> {
+    let bounds = PageBounds { records_max: 1, page_bytes_max: usize::MAX, inflated_bytes_max };
+    let mut value = ResponseBuffer::new(budget);
     let mut headers = HeaderMap::new();
     let end = fill(&mut value, fetched, bounds, |to, record, _| {
         to.put_slice(record.value.unwrap_or_default());

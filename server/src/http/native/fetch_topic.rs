@@ -5,19 +5,19 @@
 //! cannot starve the others.
 
 use super::fetch::FetchParams;
-use super::follow::{self, Wanted};
-use super::seen::Seen;
+use super::follow::{self, FollowStreamOptions};
+use super::seen::StreamPosition;
 use crate::broker::{Fetch, FetchFrom, Fetched};
-use crate::callers::{Answer, Budget};
+use crate::callers::{Budget, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::{TopicPage, V2Fetched};
-use crate::http::codec::record::{Form, native, v2};
-use crate::http::extract::{AtTopic, QueryParams};
-use crate::http::records::{Bounds, comma, fill, wait};
+use crate::http::codec::record::{JsonRecordFormat, native, v2};
+use crate::http::extract::{QueryParams, TopicPath};
+use crate::http::records::{PageBounds, comma, fill, wait};
 use crate::http::response::typed;
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
@@ -103,9 +103,9 @@ pub(super) struct TopicParams {
 )]
 pub(super) async fn fetch(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     QueryParams(asks): QueryParams<TopicParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let media = Media::accepted(&headers, OFFERED)?;
@@ -132,9 +132,9 @@ pub(super) async fn fetch(
     }
     if let Some(framing) = follow::asked(media, asks.follow)? {
         let whole = asks.offsets.is_none();
-        let seen = Seen::of(&headers, asks.last_event_id.as_deref())?;
+        let seen = StreamPosition::of(&headers, asks.last_event_id.as_deref())?;
         let records_max = each.bounds_of_stream();
-        let wanted = Wanted { framing, fetches, whole, seen, records_max, budget };
+        let wanted = FollowStreamOptions { framing, fetches, whole, seen, records_max, budget };
         return wanted.start(state).await;
     }
     let mut reads = now(&state, &fetches).await;
@@ -149,12 +149,12 @@ pub(super) async fn fetch(
 }
 
 /// The result of reading one partition.
-struct Read {
+struct PartitionReadResult {
     partition: PartitionId,
     result: Result<Fetched, Error>,
 }
 
-impl Read {
+impl PartitionReadResult {
     fn records(&self) -> usize {
         let with_records =
             |fetched: &Fetched| fetched.batches.iter().filter(|b| b.record_count() > 0).count();
@@ -163,7 +163,7 @@ impl Read {
 }
 
 /// Reads all partitions without waiting, and keeps batches until `max_bytes` is reached.
-async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<Read> {
+async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<PartitionReadResult> {
     let turn = TURN.fetch_add(1, Ordering::Relaxed) % fetches.len().max(1);
     let order: Vec<Fetch> =
         fetches.iter().skip(turn).chain(fetches.iter().take(turn)).cloned().collect();
@@ -172,7 +172,7 @@ async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<Read> {
         .map(|fetch| async move {
             let partition = fetch.partition;
             let at_once = Fetch { wait: Duration::ZERO, ..fetch };
-            Read { partition, result: state.broker.replicas().fetch(at_once).await }
+            PartitionReadResult { partition, result: state.broker.replicas().fetch(at_once).await }
         })
         .buffered(AT_ONCE);
     let mut done = Vec::with_capacity(fetches.len());
@@ -193,7 +193,7 @@ async fn now(state: &HttpState, fetches: &[Fetch]) -> Vec<Read> {
 async fn first_to_come(
     state: &HttpState,
     fetches: &[Fetch],
-    reads: &mut [Read],
+    reads: &mut [PartitionReadResult],
 ) -> Result<(), Error> {
     let mut waiting: FuturesUnordered<_> = reads
         .iter()
@@ -222,7 +222,7 @@ async fn first_to_come(
     Ok(())
 }
 
-fn all_failed(reads: &[Read]) -> Option<&Error> {
+fn all_failed(reads: &[PartitionReadResult]) -> Option<&Error> {
     let mut errors = reads.iter().map(|read| read.result.as_ref().err());
     let first = errors.next()??;
     errors.all(|error| error.is_some()).then_some(first)
@@ -232,17 +232,17 @@ fn answer(
     state: &HttpState,
     (media, budget): (Media, &Budget),
     topic: &TopicName,
-    reads: &[Read],
+    reads: &[PartitionReadResult],
     (asks, of_each): (&FetchParams, u64),
 ) -> Response {
-    let to = Answer::new(budget);
-    let mut page = TopicSheet { topic, media, to, places: Vec::new(), records: 0 };
+    let to = ResponseBuffer::new(budget);
+    let mut page = TopicResponseBuilder { topic, media, to, places: Vec::new(), records: 0 };
     page.to.put_slice(match media {
         Media::Ndjson | Media::EventStream => b"".as_slice(),
         Media::V2Json | Media::V2Binary | Media::V2Text => b"[",
         Media::Json | Media::V2 | Media::Octets | Media::Batches => b"{\"records\":[",
     });
-    for Read { partition, result } in reads {
+    for PartitionReadResult { partition, result } in reads {
         let mut bounds = asks.bounds(state);
         bounds.records_max = bounds.records_max.saturating_sub(page.records).min(of_each);
         if page.to.len() >= bounds.page_bytes_max {
@@ -250,7 +250,7 @@ fn answer(
         }
         page.add(*partition, result, bounds);
     }
-    let TopicSheet { mut to, places, records, .. } = page;
+    let TopicResponseBuilder { mut to, places, records, .. } = page;
     match media {
         Media::Ndjson | Media::EventStream => {}
         Media::V2Json | Media::V2Binary | Media::V2Text => to.put_u8(b']'),
@@ -271,17 +271,17 @@ fn answer(
 }
 
 /// A multi-partition response under construction.
-struct TopicSheet<'a> {
+struct TopicResponseBuilder<'a> {
     topic: &'a TopicName,
     media: Media,
-    to: Answer,
+    to: ResponseBuffer,
     /// The offsets or the error of each partition.
     places: Vec<serde_json::Value>,
     records: u64,
 }
 
-impl TopicSheet<'_> {
-    fn add(&mut self, partition: PartitionId, result: &Result<Fetched, Error>, bounds: Bounds) {
+impl TopicResponseBuilder<'_> {
+    fn add(&mut self, partition: PartitionId, result: &Result<Fetched, Error>, bounds: PageBounds) {
         let PartitionId(partition) = partition;
         let (media, topic, before) = (self.media, self.topic.as_str(), self.records);
         let whole = self.to.len();
@@ -293,7 +293,7 @@ impl TopicSheet<'_> {
                 }
                 Media::V2Json | Media::V2Binary | Media::V2Text => {
                     comma(to, before + number);
-                    v2(to, Form::of(media), topic, partition, record);
+                    v2(to, JsonRecordFormat::of(media), topic, partition, record);
                 }
                 Media::Json | Media::V2 | Media::Octets | Media::Batches => {
                     comma(to, before + number);

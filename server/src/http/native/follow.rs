@@ -9,15 +9,15 @@
 //!   failure, or one that persists, ends the stream with an error.
 //! - A client can resume on any node from the last event that it received.
 
-use super::framing::{Ending, Framing};
-use super::seen::Seen;
+use super::framing::{Framing, StreamEndReason};
+use super::seen::StreamPosition;
 use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Answer, Budget, Place};
+use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media::Media;
 use crate::http::codec::record::native;
-use crate::http::records::{Bounds, fill};
+use crate::http::records::{PageBounds, fill};
 use crate::http::state::HttpState;
 use crate::http::streaming::shared_chunks::{Chunk, ChunkKey};
 use axum::response::Response;
@@ -38,7 +38,7 @@ pub(super) const PARTITIONS_MAX: usize = 256;
 const NEWS_BYTES_MAX: usize = 64 * 1024;
 
 /// The parameters of a follow stream.
-pub(super) struct Wanted {
+pub(super) struct FollowStreamOptions {
     /// The wire format of the stream.
     pub(super) framing: Framing,
     /// One fetch per partition, all of one topic.
@@ -46,7 +46,7 @@ pub(super) struct Wanted {
     /// Whether to follow all partitions of the topic, including those added later.
     pub(super) whole: bool,
     /// The position to resume from, taken from the client's last event id.
-    pub(super) seen: Option<Seen<u32>>,
+    pub(super) seen: Option<StreamPosition<u32>>,
     /// The number of records after which the stream ends.
     pub(super) records_max: u64,
     /// The memory budget that the stream's pages are charged to.
@@ -54,12 +54,12 @@ pub(super) struct Wanted {
 }
 
 /// The state of a running follow stream.
-pub(super) struct Follow {
+pub(super) struct FollowStream {
     state: HttpState,
     framing: Framing,
     topic_id: Uuid,
     /// One entry per partition, in round-robin order.
-    lanes: Vec<Lane>,
+    lanes: Vec<FollowedPartition>,
     whole: bool,
     /// The number of pages sent since all partitions were last checked for new records.
     pages_since_news: usize,
@@ -67,11 +67,11 @@ pub(super) struct Follow {
     left: u64,
     retry: StreamRetry,
     budget: Budget,
-    _place: Place,
+    _place: ConcurrencyPermit,
 }
 
 /// The read state of one partition in a stream.
-struct Lane {
+struct FollowedPartition {
     /// The next fetch. It uses an absolute offset, so that records appended in the meantime are not skipped.
     fetch: Fetch,
     /// The next offset to read.
@@ -93,7 +93,7 @@ pub(super) fn asked(media: Media, follow: Option<bool>) -> Result<Option<Framing
     }
 }
 
-impl Wanted {
+impl FollowStreamOptions {
     /// Starts the stream. A failure at this point is returned as a normal error response with its status code.
     pub(super) async fn start(self, state: HttpState) -> Result<Response, Error> {
         let Self { framing, mut fetches, whole, seen, records_max, budget } = self;
@@ -112,9 +112,9 @@ impl Wanted {
             Some(fetch) => state.broker.cluster().topic(&fetch.topic)?.id,
             None => Uuid::nil(),
         };
-        let opening = fetches.into_iter().map(|fetch| Lane::open(&state, fetch));
+        let opening = fetches.into_iter().map(|fetch| FollowedPartition::open(&state, fetch));
         let lanes = futures::future::try_join_all(opening).await?;
-        let follow = Follow {
+        let follow = FollowStream {
             state,
             framing,
             topic_id,
@@ -127,14 +127,14 @@ impl Wanted {
             _place: place,
         };
         let head = framing.begin(follow.seen());
-        let rest = stream::unfold(follow, Follow::step);
+        let rest = stream::unfold(follow, FollowStream::step);
         let chunks = stream::iter((!head.is_empty()).then_some(head)).chain(rest);
         Ok(framing.answer(chunks.map(Ok::<_, Infallible>)))
     }
 }
 
 /// Moves the fetches to the position that the client resumes from.
-fn go_on(fetches: &mut [Fetch], seen: &Seen<u32>) -> Result<(), Error> {
+fn go_on(fetches: &mut [Fetch], seen: &StreamPosition<u32>) -> Result<(), Error> {
     for (partition, next) in &seen.0 {
         let fetch = fetches.iter_mut().find(|fetch| fetch.partition.0 == *partition);
         let fetch = fetch.ok_or_else(|| {
@@ -148,7 +148,7 @@ fn go_on(fetches: &mut [Fetch], seen: &Seen<u32>) -> Result<(), Error> {
     Ok(())
 }
 
-impl Lane {
+impl FollowedPartition {
     async fn open(state: &HttpState, mut fetch: Fetch) -> Result<Self, Error> {
         let look = Fetch { wait: Duration::ZERO, bytes_max: 1, bytes_min: 0, ..fetch.clone() };
         let opened = state.broker.replicas().fetch(look).await?;
@@ -158,14 +158,14 @@ impl Lane {
     }
 }
 
-impl Follow {
+impl FollowStream {
     /// Returns the next chunk: records, a heartbeat, or the reason why the stream ends.
     async fn step(mut self) -> Option<(Bytes, Self)> {
         if self.retry.is_ended() {
             return None;
         }
         if self.left == 0 {
-            return self.end(Ending::Full);
+            return self.end(StreamEndReason::Full);
         }
         let read = match self.grow() {
             Ok(()) => match self.shared_chunk().await {
@@ -174,7 +174,7 @@ impl Follow {
             },
             Err(error) => Some(Err(error)),
         };
-        let Some(read) = read else { return self.end(Ending::ShuttingDown) };
+        let Some(read) = read else { return self.end(StreamEndReason::ShuttingDown) };
         let chunk = match read.and_then(|(at, fetched)| self.chunk(at, fetched)) {
             Ok(chunk) => chunk,
             Err(error) if self.retry.bears(&error).await => self.framing.alive(),
@@ -183,7 +183,7 @@ impl Follow {
         Some((chunk, self))
     }
 
-    fn end(mut self, ending: Ending) -> Option<(Bytes, Self)> {
+    fn end(mut self, ending: StreamEndReason) -> Option<(Bytes, Self)> {
         self.retry = StreamRetry::Ended;
         self.framing.ended(ending).map(|last| (last, self))
     }
@@ -210,7 +210,11 @@ impl Follow {
         let template = lane.fetch.clone();
         self.lanes.extend((known..topic.partitions).map(|partition| {
             let (partition, from) = (PartitionId(partition), FetchFrom::Offset(0));
-            Lane { fetch: Fetch { partition, from, ..template.clone() }, next: 0, end: 0 }
+            FollowedPartition {
+                fetch: Fetch { partition, from, ..template.clone() },
+                next: 0,
+                end: 0,
+            }
         }));
         Ok(())
     }
@@ -304,7 +308,7 @@ impl Follow {
             return None;
         }
         // Each client holds a copy, charged to its own budget, until it has read the chunk.
-        let mut to = Answer::new(&self.budget);
+        let mut to = ResponseBuffer::new(&self.budget);
         to.share().cover(chunk.bytes.len()).ok()?;
         to.extend_from_slice(&chunk.bytes);
         if chunk.is_sent.swap(true, Ordering::Relaxed) {
@@ -322,10 +326,10 @@ impl Follow {
     /// Returns a function that renders a partition's fetched batches as its next chunk.
     fn renderer(
         &self,
-        lane: &Lane,
+        lane: &FollowedPartition,
         records_max: u64,
     ) -> impl FnOnce(Fetched) -> Result<Chunk, Error> + use<> {
-        let bounds = Bounds {
+        let bounds = PageBounds {
             records_max,
             page_bytes_max: lane.fetch.bytes_max,
             inflated_bytes_max: self.state.limits.inflated_bytes_max,
@@ -334,7 +338,7 @@ impl Follow {
         let (before, after) = self.seen().around(&partition);
         let (framing, budget) = (self.framing, self.budget.clone());
         move |fetched| {
-            let mut to = Answer::new(&budget);
+            let mut to = ResponseBuffer::new(&budget);
             let end = fill(&mut to, &fetched, bounds, |to, record, _| {
                 let id = format_args!("{before}{}{after}", record.offset);
                 framing.record(to, id, |to| native(to, partition, record));
@@ -359,12 +363,12 @@ impl Follow {
     }
 
     /// Returns the client's position once it has received all chunks so far.
-    fn seen(&self) -> Seen<u32> {
-        Seen(self.lanes.iter().map(|lane| (lane.fetch.partition.0, lane.next)).collect())
+    fn seen(&self) -> StreamPosition<u32> {
+        StreamPosition(self.lanes.iter().map(|lane| (lane.fetch.partition.0, lane.next)).collect())
     }
 }
 
-impl Lane {
+impl FollowedPartition {
     fn at_once(&self) -> Fetch {
         Fetch { wait: Duration::ZERO, ..self.fetch.clone() }
     }

@@ -39,14 +39,14 @@ pub(in crate::http) enum Framing {
 
 /// The reason why a stream ends without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum StreamEndReason {
     /// The stream has delivered the requested number of records.
     Full,
     /// The node is shutting down. The client can resume on another node.
     ShuttingDown,
 }
 
-impl Ending {
+impl StreamEndReason {
     const fn name(self) -> &'static str {
         match self {
             Self::Full => "max_records",
@@ -154,7 +154,7 @@ impl Framing {
     }
 
     /// Returns the final chunk of a stream that ended normally, if the format has one.
-    pub(super) fn ended(self, ending: Ending) -> Option<Bytes> {
+    pub(super) fn ended(self, ending: StreamEndReason) -> Option<Bytes> {
         self.aside("end", &format!("{{\"reason\":\"{}\"}}", ending.name()))
     }
 }
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(record(lines), "{}\n");
         assert_eq!(text(&lines.begin("0:6")), "");
         assert_eq!(text(&lines.alive()), "\n");
-        assert_eq!(lines.ended(Ending::Full), None);
+        assert_eq!(lines.ended(StreamEndReason::Full), None);
         let failed = lines.failed(&Error::new(ErrorKind::NoLeader, "t-0 has no leader"));
         let failed: serde_json::Value = serde_json::from_slice(&failed).unwrap();
         assert_eq!(failed["error_code"], ErrorKind::NoLeader.row().code);
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(text(&events.begin("0:6")), "retry: 1000\nid: 0:6\n\n");
         assert_eq!(text(&events.alive()), ": hb\n\n");
         assert_eq!(
-            text(&events.ended(Ending::ShuttingDown).unwrap()),
+            text(&events.ended(StreamEndReason::ShuttingDown).unwrap()),
             "event: end\ndata: {\"reason\":\"shutting_down\"}\n\n"
         );
         let error = Error::new(ErrorKind::OffsetOutOfRange, "offset 1: 2..5").with_range(2, 5);

@@ -2,8 +2,8 @@
 
 use crate::broker::LoginPolicy;
 use crate::error::Error;
-use crate::http::auth::Who;
-use crate::http::extract::AtPartition;
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::PartitionPath;
 use crate::http::state::HttpState;
 use crate::security::{Operation, ResourceKind};
 use axum::Json;
@@ -19,7 +19,7 @@ use protocol::api::{Inventory, PartitionHistory};
 )]
 pub(super) async fn inventory(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
 ) -> Result<Json<Inventory>, Error> {
     let mut inventory = state.broker.cluster().inventory().await?;
     let topics = &mut inventory.topics;
@@ -53,7 +53,7 @@ pub(super) async fn inventory(
 )]
 pub(super) async fn history(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<PartitionHistory>, Error> {
     state.broker.replicas().history(&topic, partition).await.map(Json)
 }

@@ -79,7 +79,7 @@ pub(super) struct Moves {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct CallOffParams {
+pub(super) struct CancelMovesParams {
     /// The topic whose move is cancelled, together with `partition`. If both are omitted, all moves are cancelled.
     topic: Option<String>,
     /// The partition whose move is cancelled.
@@ -181,12 +181,12 @@ pub(super) async fn balance(
 
 /// Cancels moves, leaving the replicas on their original brokers.
 #[utoipa::path(
-    delete, path = "/v1/moves", tag = "cluster", params(CallOffParams),
+    delete, path = "/v1/moves", tag = "cluster", params(CancelMovesParams),
     responses((status = 200, description = "The moves that were cancelled", body = Planned))
 )]
 pub(super) async fn call_off(
     State(state): State<HttpState>,
-    QueryParams(asks): QueryParams<CallOffParams>,
+    QueryParams(asks): QueryParams<CancelMovesParams>,
 ) -> Result<Json<Planned>, Error> {
     let partitions = match (asks.topic, asks.partition) {
         (Some(topic), Some(partition)) => vec![(TopicName::new(&topic)?, PartitionId(partition))],

@@ -19,7 +19,7 @@ use crate::http::codec::idempotence;
 use crate::http::codec::media::Media;
 use crate::http::codec::record::shape::{Offsets, Records, V2Records};
 use crate::http::extract::body;
-use crate::http::extract::{AtPartition, AtTopic, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams, TopicPath};
 use crate::http::records::read_records;
 use crate::http::response::{RecordError, json};
 use crate::http::state::HttpState;
@@ -103,11 +103,11 @@ pub(in crate::http) struct ProduceParams {
 )]
 pub(super) async fn to_topic(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     QueryParams(asks): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
-    let to = To { topic, partition: asks.partition.map(PartitionId), taken: OF_TOPIC };
+    let to = ProduceTarget { topic, partition: asks.partition.map(PartitionId), taken: OF_TOPIC };
     produce(&state, to, &asks, request).await
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn to_topic(
 )]
 pub(super) async fn to_partition(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<ProduceParams>,
     request: Request,
 ) -> Result<Response, Error> {
@@ -163,12 +163,12 @@ pub(super) async fn to_partition(
         let message = "the path and ?partition= name different partitions";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
-    let to = To { topic, partition: Some(partition), taken: OF_PARTITION };
+    let to = ProduceTarget { topic, partition: Some(partition), taken: OF_PARTITION };
     produce(&state, to, &asks, request).await
 }
 
 /// The destination of a request's records, and the content types accepted for it.
-struct To {
+struct ProduceTarget {
     topic: TopicName,
     partition: Option<PartitionId>,
     taken: &'static [Media],
@@ -176,7 +176,7 @@ struct To {
 
 async fn produce(
     state: &HttpState,
-    to: To,
+    to: ProduceTarget,
     wishes: &ProduceParams,
     request: Request,
 ) -> Result<Response, Error> {

@@ -2,7 +2,7 @@
 
 use crate::broker::Freshness;
 use crate::error::Error;
-use crate::http::connection::attributes::Connected;
+use crate::http::connection::attributes::ConnectionInfo;
 use crate::http::state::HttpState;
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -33,7 +33,7 @@ pub(super) async fn wanted(
     }
     let Some(address) = state.broker.cluster().http_address(tail.leader) else { return Ok(None) };
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let is_tls = extensions.get::<Connected>().is_some_and(|it| it.is_tls);
+    let is_tls = extensions.get::<ConnectionInfo>().is_some_and(|it| it.is_tls);
     let scheme = if is_tls { "https" } else { "http" };
     let Ok(location) = HeaderValue::from_str(&format!("{scheme}://{address}{path}")) else {
         return Ok(None);

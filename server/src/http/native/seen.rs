@@ -1,4 +1,4 @@
-//! `Last-Event-ID`: the position up to which a client has received a stream.
+//! `EventIdOffset-Event-ID`: the position up to which a client has received a stream.
 //!
 //! ```text
 //!   0:12                  partition 0 up to and including offset 12
@@ -19,19 +19,19 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// A stream position: the next offset to deliver in each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen<P>(pub(super) BTreeMap<P, u64>);
+pub(super) struct StreamPosition<P>(pub(super) BTreeMap<P, u64>);
 
 /// A topic and partition in a multi-topic event id, such as `orders/0`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Spot(pub(super) TopicPartition);
+pub(super) struct EventIdPartition(pub(super) TopicPartition);
 
-impl<P> Default for Seen<P> {
+impl<P> Default for StreamPosition<P> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<P: Ord + fmt::Display + FromStr> Seen<P> {
+impl<P: Ord + fmt::Display + FromStr> StreamPosition<P> {
     /// Parses the position that a request resumes from. The header takes precedence over the query, because a
     /// reconnecting client sends the header with its original URL.
     pub(super) fn of(headers: &HeaderMap, query: Option<&str>) -> Result<Option<Self>, Error> {
@@ -59,7 +59,7 @@ impl<P: Ord + fmt::Display + FromStr> Seen<P> {
     /// Returns the text before and after the offset of `partition` in an event id. Together they form the ids of that
     /// partition's next records, with all other partitions unchanged.
     pub(super) fn around(&self, partition: &P) -> (String, String) {
-        let pair = |(each, next): (&P, &u64)| format!("{each}:{}", Last(*next));
+        let pair = |(each, next): (&P, &u64)| format!("{each}:{}", EventIdOffset(*next));
         let before = self.0.range((Bound::Unbounded, Bound::Excluded(partition))).map(pair);
         let before: Vec<String> = before.chain([format!("{partition}:")]).collect();
         // The empty first element produces the leading comma.
@@ -69,24 +69,24 @@ impl<P: Ord + fmt::Display + FromStr> Seen<P> {
     }
 }
 
-impl<P: fmt::Display> fmt::Display for Seen<P> {
+impl<P: fmt::Display> fmt::Display for StreamPosition<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut comma = "";
         for (partition, next) in &self.0 {
-            write!(f, "{comma}{partition}:{}", Last(*next))?;
+            write!(f, "{comma}{partition}:{}", EventIdOffset(*next))?;
             comma = ",";
         }
         Ok(())
     }
 }
 
-impl fmt::Display for Spot {
+impl fmt::Display for EventIdPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.0.topic, self.0.partition)
     }
 }
 
-impl FromStr for Spot {
+impl FromStr for EventIdPartition {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -99,9 +99,9 @@ impl FromStr for Spot {
 }
 
 /// Formats a next offset as the preceding offset, as event ids require. Offset 0 becomes -1.
-struct Last(u64);
+struct EventIdOffset(u64);
 
-impl fmt::Display for Last {
+impl fmt::Display for EventIdOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.checked_sub(1) {
             Some(last) => last.fmt(f),
@@ -133,11 +133,11 @@ mod tests {
     #[test]
     fn an_id_is_read_as_it_was_written() {
         for id in ["0:12", "0:-1", "0:12,1:9,17:-1", "3:9223372036854775806"] {
-            assert_eq!(Seen::<u32>::read(id).unwrap().to_string(), id);
+            assert_eq!(StreamPosition::<u32>::read(id).unwrap().to_string(), id);
         }
         let id = "orders/0:12,orders/1:-1,users.x-y/0:7";
-        assert_eq!(Seen::<Spot>::read(id).unwrap().to_string(), id);
-        let seen = Seen::<u32>::read("4:0,2:7").unwrap();
+        assert_eq!(StreamPosition::<EventIdPartition>::read(id).unwrap().to_string(), id);
+        let seen = StreamPosition::<u32>::read("4:0,2:7").unwrap();
         assert_eq!(seen.0, BTreeMap::from([(2, 8), (4, 1)]));
     }
 
@@ -157,13 +157,17 @@ mod tests {
             "0:1,0:2",
             "0:9223372036854775807",
         ] {
-            assert_eq!(Seen::<u32>::read(id).unwrap_err().kind, ErrorKind::InvalidRequest, "{id}");
+            assert_eq!(
+                StreamPosition::<u32>::read(id).unwrap_err().kind,
+                ErrorKind::InvalidRequest,
+                "{id}"
+            );
         }
     }
 
     #[test]
     fn one_partition_moves_and_the_others_stay() {
-        let seen = Seen::<u32>::read("0:1,3:-1,5:2").unwrap();
+        let seen = StreamPosition::<u32>::read("0:1,3:-1,5:2").unwrap();
         for (partition, expected) in
             [(0, "0:9,3:-1,5:2"), (3, "0:1,3:9,5:2"), (5, "0:1,3:-1,5:9"), (4, "0:1,3:-1,4:9,5:2")]
         {
@@ -186,7 +190,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_id_panics(id in "[0-9:,-]{0,40}") {
-            let _either = Seen::<u32>::read(&id);
+            let _either = StreamPosition::<u32>::read(&id);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams};
 use crate::http::state::HttpState;
 use axum::body::Body;
 use axum::extract::State;
@@ -41,7 +41,7 @@ pub(super) struct TailParams {
 )]
 pub(super) async fn tail(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<TailParams>,
 ) -> Result<Response, Error> {
     let freshness = match asks.read.as_deref() {

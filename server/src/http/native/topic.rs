@@ -2,10 +2,10 @@
 
 use crate::broker::{Created, MoveRequest, NewTopic};
 use crate::error::Error;
-use crate::http::auth::Who;
-use crate::http::codec::strict_json::Scalar;
+use crate::http::auth::RequestPrincipal;
+use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtTopic, QueryParams};
+use crate::http::extract::{QueryParams, TopicPath};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::security::Operation;
@@ -30,7 +30,7 @@ pub(super) struct TopicToMake {
     replication_factor: Option<u32>,
     /// Settings that override the defaults. A value may be a string, a number or a boolean.
     #[schema(value_type = BTreeMap<String, String>)]
-    config: BTreeMap<String, Scalar>,
+    config: BTreeMap<String, SettingText>,
     /// Validate the request without creating the topic.
     validate_only: bool,
 }
@@ -47,7 +47,7 @@ pub(super) struct TopicChange {
     replication_factor: Option<u32>,
     /// Settings to change; `null` resets one to its default.
     #[schema(value_type = BTreeMap<String, Option<String>>)]
-    config: BTreeMap<String, Option<Scalar>>,
+    config: BTreeMap<String, Option<SettingText>>,
 }
 
 /// The timeout parameter of a request.
@@ -70,8 +70,8 @@ pub(in crate::http) struct TimeParams {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(topic): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<TopicView>, Error> {
     who.topic(&state, &topic).await.map(Json)
 }
@@ -90,13 +90,13 @@ pub(super) async fn describe(
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(name): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(name): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<TopicToMake>,
 ) -> Result<(StatusCode, Json<TopicSummary>), Error> {
     let TopicToMake { partitions, replication_factor, config, validate_only } = wanted;
-    let config = config.into_iter().map(|(name, Scalar(value))| (name, value)).collect();
+    let config = config.into_iter().map(|(name, SettingText(value))| (name, value)).collect();
     let topic = NewTopic { name, partitions, replication_factor, config, validate_only };
     let deadline = state.deadline(asks.timeout_ms)?;
     let created = state.broker.access().create_topic(who.requester(), topic, deadline).await;
@@ -116,8 +116,8 @@ pub(super) async fn create(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(name): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(name): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(change): Document<TopicChange>,
 ) -> Result<Json<TopicSummary>, Error> {
@@ -141,8 +141,10 @@ pub(super) async fn alter(
 }
 
 /// Converts the values of setting changes to strings.
-pub(super) fn plain(changes: BTreeMap<String, Option<Scalar>>) -> BTreeMap<String, Option<String>> {
-    let text = |value: Option<Scalar>| value.map(|Scalar(text)| text);
+pub(super) fn plain(
+    changes: BTreeMap<String, Option<SettingText>>,
+) -> BTreeMap<String, Option<String>> {
+    let text = |value: Option<SettingText>| value.map(|SettingText(text)| text);
     changes.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
@@ -154,8 +156,8 @@ pub(super) fn plain(changes: BTreeMap<String, Option<Scalar>>) -> BTreeMap<Strin
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(name): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(name): TopicPath,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

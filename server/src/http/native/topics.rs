@@ -1,7 +1,7 @@
 //! `GET /v1/topics`.
 
 use crate::error::Error;
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
 use axum::Json;
@@ -22,7 +22,10 @@ pub(super) struct Topics {
     get, path = "/v1/topics", tag = "topics",
     responses((status = 200, description = "All topics", body = Topics))
 )]
-pub(super) async fn list(State(state): State<HttpState>, who: Who) -> Result<Json<Topics>, Error> {
+pub(super) async fn list(
+    State(state): State<HttpState>,
+    who: RequestPrincipal,
+) -> Result<Json<Topics>, Error> {
     let mut topics = state.broker.cluster().topics()?;
     topics.retain(|topic| who.sees(ResourceKind::Topic, &topic.name));
     Ok(Json(Topics { topics }))

@@ -4,7 +4,7 @@ use super::topic::TimeParams;
 use crate::broker::LogEnds;
 use crate::error::Error;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtPartition, QueryParams};
+use crate::http::extract::{PartitionPath, QueryParams};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -48,7 +48,7 @@ impl Ends {
 )]
 pub(super) async fn trim(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Trim { offset }): Document<Trim>,
 ) -> Result<Json<Ends>, Error> {

@@ -4,7 +4,7 @@ use super::topic::TimeParams;
 use crate::broker::hashed;
 use crate::error::{Error, ErrorKind};
 use crate::http::extract::document::Document;
-use crate::http::extract::{Named, QueryParams};
+use crate::http::extract::{NamedPathParams, QueryParams};
 use crate::http::state::HttpState;
 use crate::metadata::UserChange;
 use crate::security::rule::CLUSTER;
@@ -115,7 +115,7 @@ pub(super) struct Checked {
 /// The maximum length of a token's name, in bytes.
 const TOKEN_NAME_BYTES_MAX: usize = 255;
 
-fn user(named: &Named) -> Result<UserName, Error> {
+fn user(named: &NamedPathParams) -> Result<UserName, Error> {
     UserName::external(named.get("user")?)
 }
 
@@ -164,7 +164,7 @@ pub(super) async fn list(State(state): State<HttpState>) -> Json<Users> {
 )]
 pub(super) async fn set(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<UserWanted>,
 ) -> Result<StatusCode, Error> {
@@ -201,7 +201,7 @@ pub(super) async fn set(
 )]
 pub(super) async fn make_token(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(wanted): Document<TokenWanted>,
 ) -> Result<(StatusCode, Json<TokenMade>), Error> {
@@ -228,7 +228,7 @@ pub(super) async fn make_token(
 )]
 pub(super) async fn remove_token(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
@@ -250,7 +250,7 @@ fn token_view((_, token): (&TokenHash, &Token)) -> TokenView {
 )]
 pub(super) async fn remove(
     State(state): State<HttpState>,
-    named: Named,
+    named: NamedPathParams,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

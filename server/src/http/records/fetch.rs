@@ -1,11 +1,11 @@
 //! Fetching from one partition, and rendering the records in the REST Proxy v2 format.
 
-use super::page::{Bounds, End, comma, fill};
+use super::page::{PageBounds, PageEnd, comma, fill};
 use crate::broker::{Fetch, Fetched};
-use crate::callers::Answer;
+use crate::callers::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::Media;
-use crate::http::codec::record::{Form, v2};
+use crate::http::codec::record::{JsonRecordFormat, v2};
 use crate::http::state::HttpState;
 use bytes::BufMut;
 use protocol::{PartitionId, TopicName};
@@ -21,7 +21,7 @@ pub(in crate::http) async fn wait(state: &HttpState, fetch: Fetch) -> Result<Fet
 
 /// The fetched records of one partition, ready to be rendered.
 #[derive(Clone, Copy)]
-pub(in crate::http) struct Source<'a> {
+pub(in crate::http) struct PartitionRecords<'a> {
     /// The topic of the records.
     pub(in crate::http) topic: &'a TopicName,
     /// The partition of the records.
@@ -32,16 +32,16 @@ pub(in crate::http) struct Source<'a> {
 
 /// Writes the records as a REST Proxy v2 array.
 pub(in crate::http) fn v2_page(
-    to: &mut Answer,
+    to: &mut ResponseBuffer,
     media: Media,
-    source: Source<'_>,
-    bounds: Bounds,
-) -> Result<End, Error> {
-    let Source { topic, partition, fetched } = source;
+    source: PartitionRecords<'_>,
+    bounds: PageBounds,
+) -> Result<PageEnd, Error> {
+    let PartitionRecords { topic, partition, fetched } = source;
     to.put_u8(b'[');
     let end = fill(to, fetched, bounds, |to, record, number| {
         comma(to, number);
-        v2(to, Form::of(media), topic.as_str(), partition.0, record);
+        v2(to, JsonRecordFormat::of(media), topic.as_str(), partition.0, record);
     })?;
     to.put_u8(b']');
     Ok(end)

@@ -14,8 +14,8 @@ mod poll;
 mod produce;
 mod selection;
 
-pub(super) use fetch::{Source, v2_page, wait};
-pub(super) use page::{Bounds, End, comma, fill};
+pub(super) use fetch::{PartitionRecords, v2_page, wait};
+pub(super) use page::{PageBounds, PageEnd, comma, fill};
 pub(super) use poll::{GroupPage, PageLimits, PartitionPosition, next_of};
 pub(super) use produce::read_records;
 pub(super) use selection::{except, few, place_at, places, query_places, subscription};

@@ -2,16 +2,16 @@
 //! reached. If the budget cannot hold the first record, the request fails. At any later record, the page ends instead.
 
 use crate::broker::Fetched;
-use crate::callers::Answer;
+use crate::callers::ResponseBuffer;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::decompress::{self, Unreadable};
+use crate::http::codec::decompress::{self, RecordDecodeError};
 use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
 
 /// The limits of a page. The page ends at whichever is reached first.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_field_names, reason = "limits end in _max everywhere")]
-pub(in crate::http) struct Bounds {
+pub(in crate::http) struct PageBounds {
     /// The maximum number of records.
     pub(in crate::http) records_max: u64,
     /// The page size, in bytes, after which no more records are added.
@@ -22,14 +22,14 @@ pub(in crate::http) struct Bounds {
 
 /// The end position and record count of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::http) struct End {
+pub(in crate::http) struct PageEnd {
     /// The offset after the page's last record, or the start offset if the page is empty.
     pub(in crate::http) next: u64,
     /// The number of records in the page.
     pub(in crate::http) records: u64,
 }
 
-impl End {
+impl PageEnd {
     /// Converts an exhausted budget into an empty page if the response already has records from other partitions.
     pub(in crate::http) fn unless_busy(
         filled: Result<Self, Error>,
@@ -50,12 +50,12 @@ const USUAL_GROWTH: usize = 2;
 
 /// Renders fetched records into a response with `put`, within `bounds` and the memory budget.
 pub(in crate::http) fn fill(
-    to: &mut Answer,
+    to: &mut ResponseBuffer,
     fetched: &Fetched,
-    bounds: Bounds,
+    bounds: PageBounds,
     mut put: impl FnMut(&mut BytesMut, &RecordRef<'_>, u64),
-) -> Result<End, Error> {
-    let mut end = End { next: fetched.from, records: 0 };
+) -> Result<PageEnd, Error> {
+    let mut end = PageEnd { next: fetched.from, records: 0 };
     let start = to.len();
     let from = i64::try_from(fetched.from).unwrap_or(i64::MAX);
     for batch in &fetched.batches {
@@ -67,9 +67,9 @@ pub(in crate::http) fn fill(
         let (records, _share) = match decompress::records(batch, bounds.inflated_bytes_max, &budget)
         {
             Ok(read) => read,
-            Err(Unreadable::Busy(_)) if end.records > 0 => return Ok(end),
-            Err(Unreadable::Busy(busy)) => return Err(busy),
-            Err(Unreadable::Batch(error)) => return Err(unreadable(error)),
+            Err(RecordDecodeError::Busy(_)) if end.records > 0 => return Ok(end),
+            Err(RecordDecodeError::Busy(busy)) => return Err(busy),
+            Err(RecordDecodeError::Batch(error)) => return Err(unreadable(error)),
         };
         for record in records.iter_from(from) {
             let full = end.records > 0 && to.len() - start >= bounds.page_bytes_max;
@@ -116,15 +116,18 @@ fn bytes_of(record: &RecordRef<'_>) -> usize {
 mod tests {
     use super::*;
     use crate::broker::LogEnds;
-    use crate::callers::Inflations;
-    use crate::callers::{Budget, Purse};
+    use crate::callers::DecompressionLimiter;
+    use crate::callers::{Budget, MemoryPool};
     use protocol::batch::{BatchBuilder, Compression, RecordBatch, stamped_head};
     use std::sync::Arc;
     use std::time::Duration;
 
-    fn answer(bytes_max: usize) -> Answer {
-        let turns = Arc::new(Inflations::new(1, Duration::ZERO));
-        Answer::new(&Budget::new(vec![Purse::new(bytes_max, "the test's bytes")], turns))
+    fn answer(bytes_max: usize) -> ResponseBuffer {
+        let turns = Arc::new(DecompressionLimiter::new(1, Duration::ZERO));
+        ResponseBuffer::new(&Budget::new(
+            vec![MemoryPool::new(bytes_max, "the test's bytes")],
+            turns,
+        ))
     }
 
     fn batch(base_offset: i64, values: &[&str]) -> RecordBatch {
@@ -143,14 +146,14 @@ mod tests {
         let tail =
             LogEnds { log_start: 0, high_watermark: 7, leader: raft::NodeId(1), leader_epoch: 1 };
         let batches = vec![batch(2, &["a", "b", "c"]), batch(5, &["d", "e"])];
-        let whole = Bounds { records_max: 100, page_bytes_max: 100, inflated_bytes_max: 1000 };
+        let whole = PageBounds { records_max: 100, page_bytes_max: 100, inflated_bytes_max: 1000 };
         let rows = [
             (2, whole, "abcde", 7),
             (4, whole, "cde", 7),
-            (4, Bounds { records_max: 2, ..whole }, "cd", 6),
-            (4, Bounds { records_max: 0, ..whole }, "", 4),
-            (2, Bounds { page_bytes_max: 3, ..whole }, "abc", 5),
-            (2, Bounds { page_bytes_max: 0, ..whole }, "a", 3),
+            (4, PageBounds { records_max: 2, ..whole }, "cd", 6),
+            (4, PageBounds { records_max: 0, ..whole }, "", 4),
+            (2, PageBounds { page_bytes_max: 3, ..whole }, "abc", 5),
+            (2, PageBounds { page_bytes_max: 0, ..whole }, "a", 3),
             (7, whole, "", 7),
         ];
         for (from, bounds, expected, next) in rows {
@@ -161,7 +164,7 @@ mod tests {
             })
             .unwrap();
             assert_eq!(&to[..], expected.as_bytes(), "from {from} {bounds:?}");
-            assert_eq!(end, End { next, records: u64::try_from(expected.len()).unwrap() });
+            assert_eq!(end, PageEnd { next, records: u64::try_from(expected.len()).unwrap() });
         }
     }
 
@@ -172,13 +175,13 @@ mod tests {
         let holes = batch(2, &["a", "b", "c"]).retain(1000, |record| record.offset == 3);
         let empty = batch(5, &["d", "e"]).retain(1000, |_| false);
         let batches = vec![holes.unwrap().unwrap(), empty.unwrap().unwrap()];
-        let bounds = Bounds { records_max: 9, page_bytes_max: 100, inflated_bytes_max: 1000 };
+        let bounds = PageBounds { records_max: 9, page_bytes_max: 100, inflated_bytes_max: 1000 };
         for (from, records_max, expected, next) in
             [(2, 9, "b", 7), (4, 9, "", 7), (2, 1, "b", 7), (6, 9, "", 7), (2, 0, "", 2)]
         {
             let fetched = Fetched { from, batches: batches.clone(), tail };
             let mut to = answer(1 << 20);
-            let bounds = Bounds { records_max, ..bounds };
+            let bounds = PageBounds { records_max, ..bounds };
             let end = fill(&mut to, &fetched, bounds, |to, record, _| {
                 to.put_slice(record.value.unwrap());
             });
@@ -193,7 +196,7 @@ mod tests {
             LogEnds { log_start: 0, high_watermark: 1, leader: raft::NodeId(1), leader_epoch: 1 };
         let long = "x".repeat(100);
         let fetched = Fetched { from: 9, batches: vec![batch(9, &[&long])], tail };
-        let bounds = Bounds { records_max: 1, page_bytes_max: 1, inflated_bytes_max: 10 };
+        let bounds = PageBounds { records_max: 1, page_bytes_max: 1, inflated_bytes_max: 10 };
         let error = fill(&mut answer(1 << 20), &fetched, bounds, |_, _, _| {}).unwrap_err();
         assert_eq!(error.kind, ErrorKind::PartitionBroken);
         assert!(error.message.contains("offset 9"), "{error}");
@@ -206,14 +209,14 @@ mod tests {
         let long = "x".repeat(1000);
         let batches = vec![batch(0, &["a"]), batch(1, &[&long, &long, &long])];
         let fetched = Fetched { from: 0, batches, tail };
-        let bounds = Bounds { records_max: 9, page_bytes_max: 9999, inflated_bytes_max: 4096 };
+        let bounds = PageBounds { records_max: 9, page_bytes_max: 9999, inflated_bytes_max: 4096 };
         let filled = |bytes_max| {
             fill(&mut answer(bytes_max), &fetched, bounds, |to, record, _| {
                 to.put_slice(record.value.unwrap());
             })
         };
-        assert_eq!(filled(9 * 1024).unwrap(), End { next: 4, records: 4 });
-        assert_eq!(filled(7 * 1024).unwrap(), End { next: 3, records: 3 });
+        assert_eq!(filled(9 * 1024).unwrap(), PageEnd { next: 4, records: 4 });
+        assert_eq!(filled(7 * 1024).unwrap(), PageEnd { next: 3, records: 3 });
         assert_eq!(filled(4 * 1024).unwrap_err().kind, ErrorKind::Busy);
     }
 }

@@ -1,13 +1,13 @@
 //! The response to a poll: records of several topics, in any format. Each partition contributes as many records as fit.
 //! The rest do not count as delivered, and are returned by the next poll.
 
-use super::page::{Bounds, End, comma, fill};
+use super::page::{PageBounds, PageEnd, comma, fill};
 use crate::broker::{Delivered, Poll, Polled, PolledPartition};
-use crate::callers::{Answer, Budget};
+use crate::callers::{Budget, ResponseBuffer};
 use crate::error::Error;
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::Media;
-use crate::http::codec::record::{Form, native_of, v2};
+use crate::http::codec::record::{JsonRecordFormat, native_of, v2};
 use crate::http::state::HttpState;
 use bytes::BufMut;
 use serde::Serialize;
@@ -19,7 +19,7 @@ pub(in crate::http) struct PageLimits {
     /// The media type of the records.
     pub(in crate::http) media: Media,
     /// The limits at which the page ends.
-    pub(in crate::http) bounds: Bounds,
+    pub(in crate::http) bounds: PageBounds,
     /// The memory budget that the page is charged to.
     pub(in crate::http) budget: Budget,
 }
@@ -42,7 +42,7 @@ pub(in crate::http) struct PartitionPosition {
 /// The records of one delivery, and the offsets of each partition after it.
 #[derive(Debug)]
 pub(in crate::http) struct GroupPage {
-    pub(in crate::http) to: Answer,
+    pub(in crate::http) to: ResponseBuffer,
     pub(in crate::http) stands: Vec<PartitionPosition>,
     pub(in crate::http) records: u64,
     /// The generation of the group.
@@ -57,7 +57,7 @@ impl GroupPage {
         room: &PageLimits,
     ) -> Result<(Self, Vec<u64>), Error> {
         let generation = polled.assignment.generation;
-        let to = Answer::new(&room.budget);
+        let to = ResponseBuffer::new(&room.budget);
         let mut page = Self { to, stands: Vec::new(), records: 0, generation };
         let mut ends = Vec::with_capacity(polled.partitions.len());
         for partition in &polled.partitions {
@@ -76,13 +76,13 @@ impl GroupPage {
         &mut self,
         media: Media,
         PolledPartition { at, found }: &PolledPartition,
-        bounds: Bounds,
+        bounds: PageBounds,
     ) -> Result<u64, Error> {
         let (topic, partition, before) = (at.topic.as_str(), at.partition.0, self.records);
         let filled = fill(&mut self.to, found, bounds, |to, record, number| match media {
             Media::V2Json | Media::V2Binary | Media::V2Text => {
                 comma(to, before + number);
-                v2(to, Form::of(media), topic, partition, record);
+                v2(to, JsonRecordFormat::of(media), topic, partition, record);
             }
             Media::Ndjson | Media::EventStream => {
                 native_of(to, topic, partition, record);
@@ -93,7 +93,7 @@ impl GroupPage {
                 native_of(to, topic, partition, record);
             }
         });
-        let end = End::unless_busy(filled, found.from, before)?;
+        let end = PageEnd::unless_busy(filled, found.from, before)?;
         self.records += end.records;
         self.stands.push(PartitionPosition {
             topic: topic.to_owned(),
@@ -109,7 +109,7 @@ impl GroupPage {
 /// Polls for a member's next records, and stops waiting when the node shuts down.
 pub(in crate::http) async fn next_of(
     state: &HttpState,
-    who: &Who,
+    who: &RequestPrincipal,
     poll: Poll,
     room: PageLimits,
 ) -> Result<Delivered<GroupPage>, Error> {

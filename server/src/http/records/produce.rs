@@ -4,10 +4,10 @@ use crate::broker::Append;
 use crate::callers;
 use crate::callers::Budget;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::decompress::{self, Unreadable};
+use crate::http::codec::decompress::{self, RecordDecodeError};
 use crate::http::codec::media::Media;
-use crate::http::codec::record::{BASE64, Form, Headers, Incoming, Reader};
-use crate::http::extract::body::Received;
+use crate::http::codec::record::{BASE64, Headers, IncomingRecord, JsonRecordFormat, Reader};
+use crate::http::extract::body::ReceivedBody;
 use crate::http::extract::document::text;
 use crate::http::state::HttpState;
 use axum::http::{HeaderMap, HeaderName};
@@ -28,7 +28,7 @@ pub(in crate::http) fn read_records<'a>(
     append: Append<'a>,
     media: Media,
     headers: &HeaderMap,
-    received: &Received,
+    received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
     callers::beside(received.bytes.len(), || read_now(state, append, media, headers, received))
 }
@@ -38,20 +38,24 @@ fn read_now<'a>(
     mut append: Append<'a>,
     media: Media,
     headers: &HeaderMap,
-    received: &Received,
+    received: &ReceivedBody,
 ) -> Result<(Append<'a>, Vec<u32>), Error> {
     let body = &received.bytes;
     let depth_max = state.limits.json_depth_max;
     let mut counts = Vec::new();
-    let push = |record: Incoming<'_>| record.push_into(&mut append);
+    let push = |record: IncomingRecord<'_>| record.push_into(&mut append);
     match media {
         Media::Json
         | Media::V2
         | Media::EventStream
         | Media::V2Json
         | Media::V2Binary
-        | Media::V2Text => Reader::new(Form::of(media), depth_max, push).document(text(body)?)?,
-        Media::Ndjson => Reader::new(Form::Native, depth_max, push).lines(text(body)?)?,
+        | Media::V2Text => {
+            Reader::new(JsonRecordFormat::of(media), depth_max, push).document(text(body)?)?
+        }
+        Media::Ndjson => {
+            Reader::new(JsonRecordFormat::Native, depth_max, push).lines(text(body)?)?
+        }
         Media::Octets => {
             one_record(headers, body, push)?;
             1
@@ -71,7 +75,7 @@ fn read_now<'a>(
 fn one_record(
     headers: &HeaderMap,
     body: &Bytes,
-    mut push: impl FnMut(Incoming<'_>) -> Result<(), Error>,
+    mut push: impl FnMut(IncomingRecord<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let refuse = |message: String| Error::new(ErrorKind::InvalidRequest, message);
     let key = match (headers.get(RECORD_KEY), headers.get(RECORD_KEY_ENCODING)) {
@@ -105,7 +109,13 @@ fn one_record(
         }
     }
     let key = key.as_deref();
-    push(Incoming { partition: None, timestamp, key, value: Some(body), headers: &record_headers })
+    push(IncomingRecord {
+        partition: None,
+        timestamp,
+        key,
+        value: Some(body),
+        headers: &record_headers,
+    })
 }
 
 /// Splits a body into pre-built batches and validates every record, because all nodes must be able to read what one
@@ -122,8 +132,8 @@ fn batches(
         }
         let read = decompress::records(&batch, inflated_bytes_max, budget);
         let (records, _share) = read.map_err(|unreadable| match unreadable {
-            Unreadable::Busy(busy) => busy,
-            Unreadable::Batch(error) => refused(&error),
+            RecordDecodeError::Busy(busy) => busy,
+            RecordDecodeError::Batch(error) => refused(&error),
         })?;
         batch.validated_with(&records).map_err(|error| refused(&error))
     };
@@ -161,7 +171,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_batch_body_panics(body in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
-            let turns = crate::callers::Inflations::new(1, std::time::Duration::ZERO);
+            let turns = crate::callers::DecompressionLimiter::new(1, std::time::Duration::ZERO);
             let budget = Budget::new(Vec::new(), std::sync::Arc::new(turns));
             let _either = batches(body.into(), 1000, &budget);
         }

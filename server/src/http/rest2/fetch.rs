@@ -3,15 +3,15 @@
 
 use super::fetch_limits;
 use crate::broker::{Fetch, FetchFrom, Freshness};
-use crate::callers::Answer;
+use crate::callers::ResponseBuffer;
 use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::codec::offset;
 use crate::http::codec::record::shape::V2Fetched;
-use crate::http::extract::{AtPartition, QueryParams};
-use crate::http::records::{Bounds, Source, v2_page, wait};
+use crate::http::extract::{PartitionPath, QueryParams};
+use crate::http::records::{PageBounds, PartitionRecords, v2_page, wait};
 use crate::http::response::typed;
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -53,9 +53,9 @@ pub(super) struct FetchParams {
 )]
 pub(super) async fn fetch(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     QueryParams(asks): QueryParams<FetchParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let answered_as = Media::accepted(&headers, OFFERED)?;
@@ -70,13 +70,13 @@ pub(super) async fn fetch(
         freshness: Freshness::Leader,
     };
     let fetched = wait(&state, fetch).await?;
-    let bounds = Bounds {
+    let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,
     };
-    let mut to = Answer::new(&budget);
-    let source = Source { topic: &topic, partition, fetched: &fetched };
+    let mut to = ResponseBuffer::new(&budget);
+    let source = PartitionRecords { topic: &topic, partition, fetched: &fetched };
     let end = v2_page(&mut to, form, source, bounds)?;
     state.metrics.fetched(end.records, to.len());
     let mut response = typed(answered_as.name(), to.finish());

@@ -3,7 +3,7 @@
 use super::answer;
 use crate::broker::Freshness;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, AtTopic};
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::state::HttpState;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -65,7 +65,7 @@ impl From<PartitionView> for Partition {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
@@ -86,7 +86,7 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
@@ -111,7 +111,7 @@ pub(super) async fn describe(
 )]
 pub(super) async fn offsets(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let tail = state.broker.replicas().tail(&topic, partition, Freshness::Linearizable).await?;

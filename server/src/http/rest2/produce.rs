@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::http::codec::media::Media;
 use crate::http::codec::record::shape::{V2Offsets, V2Records};
 use crate::http::extract::body;
-use crate::http::extract::{AtPartition, AtTopic};
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::records::read_records;
 use crate::http::response::typed;
 use crate::http::state::HttpState;
@@ -28,7 +28,7 @@ const NOT_RETRIABLE: u32 = 50002;
 const RETRIABLE: u32 = 50003;
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct V2ProduceResponse<'a> {
     offsets: Vec<RecordOutcome<'a>>,
     key_schema_id: Option<u32>,
     value_schema_id: Option<u32>,
@@ -58,7 +58,7 @@ struct RecordOutcome<'a> {
 )]
 pub(super) async fn to_topic(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Error> {
     produce(&state, topic, None, request).await
@@ -83,7 +83,7 @@ pub(super) async fn to_topic(
 )]
 pub(super) async fn to_partition(
     State(state): State<HttpState>,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
     request: Request,
 ) -> Result<Response, Error> {
     produce(&state, topic, Some(partition), request).await
@@ -118,7 +118,11 @@ async fn produce(
             error: error.map(|error| error.message.as_str()),
         }
     });
-    let answer = Answer { offsets: offsets.collect(), key_schema_id: None, value_schema_id: None };
+    let answer = V2ProduceResponse {
+        offsets: offsets.collect(),
+        key_schema_id: None,
+        value_schema_id: None,
+    };
     Ok(typed(
         answered_as.name(),
         serde_json::to_vec(&answer).expect("a response body serializes to JSON"),

@@ -3,8 +3,8 @@
 use super::answer;
 use super::partitions::Partition;
 use crate::error::Error;
-use crate::http::auth::Who;
-use crate::http::extract::AtTopic;
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::TopicPath;
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
 use axum::extract::State;
@@ -32,7 +32,7 @@ pub(super) struct Topic {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let topics = state.broker.cluster().topics()?.into_iter();
@@ -51,8 +51,8 @@ pub(super) async fn list(
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: Who,
-    AtTopic(topic): AtTopic,
+    who: RequestPrincipal,
+    TopicPath(topic): TopicPath,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let view = who.topic(&state, &topic).await?;

@@ -16,17 +16,18 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
 /// An enumerated field: its name, and the space-separated names of Kafka's codes, starting at 1.
-struct Words(&'static str, &'static str);
+struct AclEnumField(&'static str, &'static str);
 
-const RESOURCES: Words = Words("resource_type", "ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID");
-const PATTERNS: Words = Words("pattern_type", "ANY MATCH LITERAL PREFIXED");
-const PERMISSIONS: Words = Words("permission", "ANY DENY ALLOW");
-const OPERATIONS: Words = Words(
+const RESOURCES: AclEnumField =
+    AclEnumField("resource_type", "ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID");
+const PATTERNS: AclEnumField = AclEnumField("pattern_type", "ANY MATCH LITERAL PREFIXED");
+const PERMISSIONS: AclEnumField = AclEnumField("permission", "ANY DENY ALLOW");
+const OPERATIONS: AclEnumField = AclEnumField(
     "operation",
     "ANY ALL READ WRITE CREATE DELETE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
 );
 
-impl Words {
+impl AclEnumField {
     /// Returns the Kafka code of a value. A missing value means `ANY`.
     fn number(&self, word: Option<&str>) -> Result<i8, Error> {
         let (Self(field, words), word) = (self, word.unwrap_or("ANY"));

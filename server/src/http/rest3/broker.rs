@@ -2,7 +2,7 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::Named;
+use crate::http::extract::NamedPathParams;
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -47,7 +47,7 @@ pub(super) async fn list(State(state): State<HttpState>, links: Links) -> Json<V
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let id = named.get("broker")?;
     let brokers = state.broker.cluster().view().brokers;

@@ -2,9 +2,9 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::strict_json::Scalar;
+use crate::http::codec::strict_json::SettingText;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtTopic, Named};
+use crate::http::extract::{NamedPathParams, TopicPath};
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
 use crate::metadata::settings::IgnoredSetting;
@@ -24,7 +24,7 @@ use utoipa::ToSchema;
 pub(super) struct UpdateConfigRequest {
     /// The new value: a string, a number or a boolean. Null resets the setting to its default.
     #[schema(value_type = Option<String>)]
-    value: Option<Scalar>,
+    value: Option<SettingText>,
 }
 
 /// A request to change several settings atomically.
@@ -43,7 +43,7 @@ pub(super) struct AlterConfigBatchRequest {
 struct AlterOperation {
     name: String,
     #[schema(value_type = Option<String>)]
-    value: Option<Scalar>,
+    value: Option<SettingText>,
     #[serde(default)]
     operation: Operation,
 }
@@ -95,7 +95,7 @@ fn find(state: &HttpState, topic: &TopicName, name: &str) -> Result<SettingView,
 pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     let settings = state.broker.cluster().settings(&topic)?;
     let things = settings.iter().map(|setting| thing(&links, &topic, setting)).collect::<Vec<_>>();
@@ -115,7 +115,7 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let topic = named.topic()?;
     let setting = find(&state, &topic, named.get("name")?)?;
@@ -136,10 +136,10 @@ pub(super) async fn show(
 pub(super) async fn set(
     State(state): State<HttpState>,
     _links: Links,
-    named: Named,
+    named: NamedPathParams,
     Document(change): Document<UpdateConfigRequest>,
 ) -> Result<StatusCode, Error> {
-    change_one(&state, &named, change.value.map(|Scalar(value)| value)).await
+    change_one(&state, &named, change.value.map(|SettingText(value)| value)).await
 }
 
 /// Resets a setting to its default.
@@ -155,14 +155,14 @@ pub(super) async fn set(
 pub(super) async fn reset(
     State(state): State<HttpState>,
     _links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<StatusCode, Error> {
     change_one(&state, &named, None).await
 }
 
 async fn change_one(
     state: &HttpState,
-    named: &Named,
+    named: &NamedPathParams,
     value: Option<String>,
 ) -> Result<StatusCode, Error> {
     let (topic, name) = (named.topic()?, named.get("name")?);
@@ -187,7 +187,7 @@ async fn change_one(
 pub(super) async fn alter(
     State(state): State<HttpState>,
     _links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     Document(batch): Document<AlterConfigBatchRequest>,
 ) -> Result<StatusCode, Error> {
     if batch.validate_only {
@@ -198,7 +198,7 @@ pub(super) async fn alter(
     for AlterOperation { name, value, operation } in batch.data {
         let value = match (operation, value) {
             (Operation::Delete, _) => None,
-            (Operation::Set, Some(Scalar(value))) => Some(value),
+            (Operation::Set, Some(SettingText(value))) => Some(value),
             (Operation::Set, None) => {
                 let message = format!("SET of {name} needs a value");
                 return Err(Error::new(ErrorKind::InvalidSettings, message));

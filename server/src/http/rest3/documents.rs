@@ -5,19 +5,19 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// A buffer of received bytes that have not yet been split off as a document.
 #[derive(Debug, Default)]
-pub(super) struct Documents {
+pub(super) struct DocumentSplitter {
     bytes: BytesMut,
     /// The number of buffered bytes that have been scanned.
     looked: usize,
     depth: usize,
-    at: At,
+    at: LexerState,
     /// Whether the check for a leading byte order mark has been done.
     is_begun: bool,
 }
 
 /// The lexical context of the last scanned byte.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum At {
+enum LexerState {
     /// Outside any string.
     #[default]
     Beside,
@@ -27,7 +27,7 @@ enum At {
     Escaped,
 }
 
-impl Documents {
+impl DocumentSplitter {
     /// Appends newly received bytes.
     pub(super) fn extend(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -53,10 +53,10 @@ impl Documents {
         while let Some(byte) = self.bytes.get(self.looked).copied() {
             self.looked += 1;
             match byte {
-                b'\\' if self.at == At::InString => self.at = At::Escaped,
-                b'"' if self.at == At::InString => self.at = At::Beside,
-                _ if self.at != At::Beside => self.at = At::InString,
-                b'"' if self.depth > 0 => self.at = At::InString,
+                b'\\' if self.at == LexerState::InString => self.at = LexerState::Escaped,
+                b'"' if self.at == LexerState::InString => self.at = LexerState::Beside,
+                _ if self.at != LexerState::Beside => self.at = LexerState::InString,
+                b'"' if self.depth > 0 => self.at = LexerState::InString,
                 b'{' | b'[' if byte == b'{' || self.depth > 0 => self.depth += 1,
                 b'}' | b']' if self.depth > 0 => {
                     self.depth -= 1;
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     fn cut(text: &str, step: usize) -> (Vec<String>, bool) {
-        let (mut documents, mut found) = (Documents::default(), Vec::new());
+        let (mut documents, mut found) = (DocumentSplitter::default(), Vec::new());
         for part in text.as_bytes().chunks(step) {
             documents.extend(part);
             loop {

@@ -12,7 +12,7 @@
 
 use crate::broker::Append;
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::record::{BASE64, HEADERS_MAX, Headers, Incoming, json_bytes};
+use crate::http::codec::record::{BASE64, HEADERS_MAX, Headers, IncomingRecord, json_bytes};
 use crate::http::codec::strict_json;
 use base64::Engine;
 use protocol::timestamp;
@@ -43,12 +43,12 @@ pub(super) struct Entry {
     timestamp: Option<Value>,
     /// The resolved timestamp and sizes, set once the record is accepted.
     #[serde(skip)]
-    taken: Taken,
+    taken: AcceptedRecord,
 }
 
 /// The timestamp and the key and value sizes of an accepted record.
 #[derive(Debug, Default, Clone, Copy)]
-struct Taken {
+struct AcceptedRecord {
     timestamp: i64,
     key_bytes: usize,
     value_bytes: usize,
@@ -79,25 +79,25 @@ pub(super) struct EntryData {
 
 /// The encoding of `data`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum DataEncoding {
     Binary,
     String,
     Json,
 }
 
 /// The result document for one record.
-pub(super) struct Report {
+pub(super) struct RecordDeliveryReport {
     value: Value,
     is_failure: bool,
 }
 
 impl EntryData {
-    fn kind(&self) -> Result<Kind, Error> {
-        let Some(name) = self.kind.as_deref() else { return Ok(Kind::Binary) };
+    fn kind(&self) -> Result<DataEncoding, Error> {
+        let Some(name) = self.kind.as_deref() else { return Ok(DataEncoding::Binary) };
         match name.to_ascii_uppercase().as_str() {
-            "BINARY" => Ok(Kind::Binary),
-            "STRING" => Ok(Kind::String),
-            "JSON" => Ok(Kind::Json),
+            "BINARY" => Ok(DataEncoding::Binary),
+            "STRING" => Ok(DataEncoding::String),
+            "JSON" => Ok(DataEncoding::Json),
             _ => {
                 let message = format!(
                     "type {name:?} is not supported: use BINARY, STRING or JSON; there is no schema \
@@ -111,7 +111,7 @@ impl EntryData {
     fn bytes(&self, depth_max: usize) -> Result<Option<Vec<u8>>, Error> {
         let kind = self.kind()?;
         let Some(data) = &self.data else { return Ok(None) };
-        if kind == Kind::Json {
+        if kind == DataEncoding::Json {
             return json_bytes(data, depth_max).map(Some);
         }
         let refuse = |what: &str| {
@@ -119,10 +119,10 @@ impl EntryData {
             Error::new(ErrorKind::NotConvertible, format!("data={start} is not {what}"))
         };
         let text: String = serde_json::from_str(data.get()).map_err(|_other| match kind {
-            Kind::Binary => refuse("a base64 string"),
-            Kind::String | Kind::Json => refuse("a string"),
+            DataEncoding::Binary => refuse("a base64 string"),
+            DataEncoding::String | DataEncoding::Json => refuse("a string"),
         })?;
-        if kind == Kind::String {
+        if kind == DataEncoding::String {
             return Ok(Some(text.into_bytes()));
         }
         BASE64.decode(text).map(Some).map_err(|_invalid| refuse("a base64 string"))
@@ -131,9 +131,9 @@ impl EntryData {
     /// Returns the description of this key or value for the response, such as `{"type":"JSON","size":15}`.
     fn told(&self, size: usize) -> Value {
         let name = match self.kind() {
-            Ok(Kind::String) => "STRING",
-            Ok(Kind::Json) => "JSON",
-            Ok(Kind::Binary) | Err(_) => "BINARY",
+            Ok(DataEncoding::String) => "STRING",
+            Ok(DataEncoding::Json) => "JSON",
+            Ok(DataEncoding::Binary) | Err(_) => "BINARY",
         };
         json!({ "type": name, "size": size })
     }
@@ -170,7 +170,7 @@ impl Entry {
             None => Ok(None),
         };
         let (key, value) = (bytes(&self.key)?, bytes(&self.value)?);
-        Incoming {
+        IncomingRecord {
             partition: self.partition_id,
             timestamp: Some(timestamp),
             key: key.as_deref(),
@@ -179,12 +179,12 @@ impl Entry {
         }
         .push_into(append)?;
         let size = |bytes: Option<Vec<u8>>| bytes.map_or(0, |bytes| bytes.len());
-        self.taken = Taken { timestamp, key_bytes: size(key), value_bytes: size(value) };
+        self.taken = AcceptedRecord { timestamp, key_bytes: size(key), value_bytes: size(value) };
         Ok(())
     }
 }
 
-impl Report {
+impl RecordDeliveryReport {
     /// Creates the report for a record that was appended.
     pub(super) fn appended(
         cluster: &str,
@@ -192,7 +192,7 @@ impl Report {
         entry: &Entry,
         (partition, offset): (u32, Option<u64>),
     ) -> Self {
-        let Taken { timestamp, key_bytes, value_bytes } = entry.taken;
+        let AcceptedRecord { timestamp, key_bytes, value_bytes } = entry.taken;
         let value = json!({
             "error_code": 200,
             "cluster_id": cluster,

@@ -1,13 +1,13 @@
 //! The fuzzer's entry point for REST Proxy v3 record streams.
 
-use super::documents::Documents;
+use super::documents::DocumentSplitter;
 use super::entry::Entry;
 use crate::http::codec::strict_json;
 
 /// Parses the records of a body in chunks of `step` bytes. Returns the number of records parsed, and the error that
 /// stopped parsing, if any.
 pub fn entries(body: &[u8], step: usize) -> (usize, Option<String>) {
-    let (mut documents, mut count) = (Documents::default(), 0);
+    let (mut documents, mut count) = (DocumentSplitter::default(), 0);
     for piece in body.chunks(step) {
         documents.extend(piece);
         loop {

@@ -3,8 +3,8 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
-use crate::http::extract::{AtGroup, Named};
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::{GroupPath, NamedPathParams};
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
 use axum::Json;
@@ -109,7 +109,7 @@ fn assignment(links: &Links, group: &str, member: &str, place: &PlaceView) -> Va
     links.thing("KafkaConsumerAssignment", &below, fields)
 }
 
-fn member<'a>(view: &'a GroupView, named: &Named) -> Result<&'a MemberView, Error> {
+fn member<'a>(view: &'a GroupView, named: &NamedPathParams) -> Result<&'a MemberView, Error> {
     let id = named.get("consumer")?;
     view.members.iter().find(|member| member.member_id == id).ok_or_else(|| {
         let message = format!("group {} has no consumer {id:?}", view.group);
@@ -125,7 +125,7 @@ fn member<'a>(view: &'a GroupView, named: &Named) -> Result<&'a MemberView, Erro
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
 ) -> Result<Json<Value>, Error> {
     let mut groups = state.broker.groups().list().await?;
@@ -145,9 +145,9 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &group).await?;
     Ok(Json(thing(&links, &(&view).into())))
@@ -164,9 +164,9 @@ pub(super) async fn show(
 )]
 pub(super) async fn consumers(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &group).await?;
     let things: Vec<Value> =
@@ -187,9 +187,9 @@ pub(super) async fn consumers(
 )]
 pub(super) async fn show_consumer(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &named.group()?).await?;
     Ok(Json(consumer(&links, &view.group, member(&view, &named)?)))
@@ -208,9 +208,9 @@ pub(super) async fn show_consumer(
 )]
 pub(super) async fn assignments(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &named.group()?).await?;
     let (group, member) = (&view.group, member(&view, &named)?);
@@ -237,9 +237,9 @@ pub(super) async fn assignments(
 )]
 pub(super) async fn show_assignment(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let (topic, partition) = (named.topic()?, named.partition()?);
     let view = who.group(&state, &named.group()?).await?;

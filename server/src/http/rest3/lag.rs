@@ -4,8 +4,8 @@
 use super::group::path;
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
-use crate::http::extract::{AtGroup, Named};
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::{GroupPath, NamedPathParams};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -48,9 +48,9 @@ fn thing(links: &Links, view: &GroupView, lag: &LagView) -> Value {
 )]
 pub(super) async fn summary(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &group).await?;
     let most = view.offsets.iter().max_by_key(|lag| lag.lag.unwrap_or(0)).ok_or_else(|| {
@@ -88,9 +88,9 @@ pub(super) async fn summary(
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<Value>, Error> {
     let view = who.group(&state, &group).await?;
     let things: Vec<Value> = view.offsets.iter().map(|lag| thing(&links, &view, lag)).collect();
@@ -113,9 +113,9 @@ pub(super) async fn list(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let (topic, partition) = (named.topic()?, named.partition()?);
     let view = who.group(&state, &named.group()?).await?;

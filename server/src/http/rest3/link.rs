@@ -1,7 +1,7 @@
 //! Links to v3 resources, based on the URL that the client used, and the envelope of every resource and list.
 
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::Named;
+use crate::http::extract::NamedPathParams;
 use crate::http::origin::Origin;
 use crate::http::state::HttpState;
 use axum::extract::FromRequestParts;
@@ -67,7 +67,7 @@ impl FromRequestParts<HttpState> for Links {
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
         let cluster = state.broker.cluster().view().cluster_id.to_string();
-        if let Ok(named) = Named::from_request_parts(parts, state).await
+        if let Ok(named) = NamedPathParams::from_request_parts(parts, state).await
             && let Ok(named) = named.get("cluster")
             && named != cluster
         {

@@ -2,7 +2,7 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, AtTopic};
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -51,7 +51,7 @@ fn thing(links: &Links, topic: &TopicName, view: &PartitionView) -> Value {
 pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     let partitions = state.broker.cluster().describe(&topic).await?.partitions;
     let things = partitions.iter().map(|view| thing(&links, &topic, view)).collect::<Vec<_>>();
@@ -71,7 +71,7 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
     Ok(Json(thing(&links, &topic, &find(&state, &topic, partition).await?)))
 }

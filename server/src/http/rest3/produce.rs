@@ -12,15 +12,15 @@
 //! record does not affect the others. Records that arrive together are appended together. Input that is not a JSON
 //! object ends the stream, because the start of the next record cannot be found.
 
-use super::documents::Documents;
-use super::entry::{Entry, Report};
+use super::documents::DocumentSplitter;
+use super::entry::{Entry, RecordDeliveryReport};
 use super::link::Links;
 use crate::broker::{AppendTerms, Idempotence};
-use crate::callers::{Place, Share};
+use crate::callers::{ConcurrencyPermit, MemoryReservation};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::media;
 use crate::http::codec::strict_json;
-use crate::http::extract::AtTopic;
+use crate::http::extract::TopicPath;
 use crate::http::extract::body;
 use crate::http::extract::document::text;
 use crate::http::response::typed;
@@ -75,17 +75,17 @@ pub(super) struct ProduceBatchRequest {
 pub(super) async fn stream(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
     media::check_document(&head.headers)?;
     body::plain(&head.headers)?;
     state.broker.cluster().topic(&topic)?;
-    let coming = Coming {
+    let coming = ProduceStreamState {
         share: state.bodies(&head.extensions).share(),
         chunks: body.into_data_stream(),
-        documents: Documents::default(),
+        documents: DocumentSplitter::default(),
         answered: 0,
         is_over: false,
         _place: state.answers(&head.extensions).follow()?,
@@ -93,7 +93,7 @@ pub(super) async fn stream(
         topic,
         state,
     };
-    let reports = stream::unfold(coming, Coming::step).map(Ok::<_, Infallible>);
+    let reports = stream::unfold(coming, ProduceStreamState::step).map(Ok::<_, Infallible>);
     Ok(typed("application/json", Body::from_stream(reports)))
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn stream(
 pub(super) async fn batch(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Error> {
     let (head, body) = request.into_parts();
@@ -151,9 +151,10 @@ async fn append(
     cluster: &str,
     topic: &TopicName,
     entries: Vec<Result<Entry, Error>>,
-) -> Vec<Report> {
+) -> Vec<RecordDeliveryReport> {
     let count = entries.len();
-    let all_failed = |error: &Error| (0..count).map(|_| Report::failed(error)).collect();
+    let all_failed =
+        |error: &Error| (0..count).map(|_| RecordDeliveryReport::failed(error)).collect();
     let replicas = state.broker.replicas();
     let begun = replicas.append(topic.clone(), None, Compression::None, Idempotence::None);
     let mut append = match begun {
@@ -171,7 +172,7 @@ async fn append(
         return entries
             .iter()
             .filter_map(|entry| entry.as_ref().err())
-            .map(Report::failed)
+            .map(RecordDeliveryReport::failed)
             .collect();
     }
     let sending = async {
@@ -187,34 +188,37 @@ async fn append(
     let report = |entry: &Result<Entry, Error>| {
         let entry = match entry {
             Ok(entry) => entry,
-            Err(error) => return Report::failed(error),
+            Err(error) => return RecordDeliveryReport::failed(error),
         };
         let record = records.next().expect("every accepted record has a result");
         match record.offset {
-            Ok(offset) => {
-                Report::appended(cluster, topic.as_str(), entry, (record.partition, offset))
-            }
-            Err(error) => Report::failed(error),
+            Ok(offset) => RecordDeliveryReport::appended(
+                cluster,
+                topic.as_str(),
+                entry,
+                (record.partition, offset),
+            ),
+            Err(error) => RecordDeliveryReport::failed(error),
         }
     };
     entries.iter().map(report).collect()
 }
 
 /// The state of a streaming produce request.
-struct Coming {
+struct ProduceStreamState {
     state: HttpState,
     cluster: String,
     topic: TopicName,
     chunks: BodyDataStream,
-    documents: Documents,
-    share: Share,
+    documents: DocumentSplitter,
+    share: MemoryReservation,
     /// The number of records that have been reported on.
     answered: u64,
     is_over: bool,
-    _place: Place,
+    _place: ConcurrencyPermit,
 }
 
-impl Coming {
+impl ProduceStreamState {
     /// Reads and appends the next records, and returns their reports.
     async fn step(mut self) -> Option<(Bytes, Self)> {
         if self.is_over {
@@ -229,10 +233,10 @@ impl Coming {
         }
         if let Some(failure) = &failure {
             self.is_over = true;
-            reports.push(Report::failed(failure));
+            reports.push(RecordDeliveryReport::failed(failure));
         } else if self.is_over && self.answered == 0 {
             let nothing = Error::new(ErrorKind::MalformedJson, "the body is empty");
-            reports.push(Report::failed(&nothing));
+            reports.push(RecordDeliveryReport::failed(&nothing));
         }
         let mut to = BytesMut::new();
         for report in reports {

@@ -2,7 +2,7 @@
 
 use super::link::Links;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, AtTopic};
+use crate::http::extract::{PartitionPath, TopicPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -54,7 +54,7 @@ pub(super) async fn list_all(State(state): State<HttpState>, links: Links) -> Js
 pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     state.broker.cluster().lookup(&topic)?;
     let things = things(&state, &links, Some(topic.as_str())).await;
@@ -75,7 +75,7 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
     state.broker.cluster().metadata().partition(&topic, partition)?;
     let things = things(&state, &links, Some(topic.as_str())).await;

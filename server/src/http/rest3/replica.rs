@@ -3,7 +3,7 @@
 use super::link::Links;
 use super::partition::find;
 use crate::error::{Error, ErrorKind};
-use crate::http::extract::{AtPartition, Named};
+use crate::http::extract::{NamedPathParams, PartitionPath};
 use crate::http::state::HttpState;
 use axum::Json;
 use axum::extract::State;
@@ -38,7 +38,7 @@ fn thing(links: &Links, topic: &TopicName, view: &PartitionView, broker: u64) ->
 pub(super) async fn list(
     State(state): State<HttpState>,
     links: Links,
-    AtPartition(topic, partition): AtPartition,
+    PartitionPath(topic, partition): PartitionPath,
 ) -> Result<Json<Value>, Error> {
     let view = find(&state, &topic, partition).await?;
     let things = view
@@ -65,7 +65,7 @@ pub(super) async fn list(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    named: Named,
+    named: NamedPathParams,
 ) -> Result<Json<Value>, Error> {
     let (topic, partition) = (named.topic()?, named.partition()?);
     let view = find(&state, &topic, partition).await?;

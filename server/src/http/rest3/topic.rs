@@ -3,9 +3,9 @@
 use super::link::Links;
 use crate::broker::{self, Created, NewTopic};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
-use crate::http::codec::strict_json::Scalar;
-use crate::http::extract::AtTopic;
+use crate::http::auth::RequestPrincipal;
+use crate::http::codec::strict_json::SettingText;
+use crate::http::extract::TopicPath;
 use crate::http::extract::document::Document;
 use crate::http::response::in_body;
 use crate::http::state::HttpState;
@@ -50,7 +50,7 @@ struct ConfigValue {
     name: String,
     /// The value: a string, a number or a boolean.
     #[schema(value_type = String)]
-    value: Scalar,
+    value: SettingText,
 }
 
 /// The brokers of one partition.
@@ -93,7 +93,7 @@ fn thing(links: &Links, topic: &TopicSummary) -> Value {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
 ) -> Result<Json<Value>, Error> {
     let mut topics = state.broker.cluster().topics()?;
@@ -114,7 +114,7 @@ pub(super) async fn list(
 )]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
     Document(wanted): Document<CreateTopicRequest>,
 ) -> Result<(StatusCode, HeaderMap, Json<Value>), Error> {
@@ -127,7 +127,7 @@ pub(super) async fn create(
         .then(|| broker::ReplicaAssignment::numbered(assigned))
         .transpose()?;
     let mut config = BTreeMap::new();
-    for ConfigValue { name, value: Scalar(value) } in wanted.configs {
+    for ConfigValue { name, value: SettingText(value) } in wanted.configs {
         if config.insert(name.clone(), value).is_some() {
             let message = format!("configs names {name} twice");
             return Err(Error::new(ErrorKind::InvalidSettings, message));
@@ -178,7 +178,7 @@ pub(super) async fn create(
 pub(super) async fn show(
     State(state): State<HttpState>,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<Json<Value>, Error> {
     Ok(Json(thing(&links, &state.broker.cluster().topic(&topic)?)))
 }
@@ -195,9 +195,9 @@ pub(super) async fn show(
 )]
 pub(super) async fn alter(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     Document(change): Document<UpdatePartitionCountRequest>,
 ) -> Result<Json<Value>, Error> {
     let deadline = state.deadline(None)?;
@@ -218,9 +218,9 @@ pub(super) async fn alter(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: Who,
+    who: RequestPrincipal,
     _links: Links,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(None)?;
     state.broker.access().delete_topic(who.requester(), &topic, deadline).await?;

@@ -34,14 +34,14 @@ pub(in crate::http) struct Chunk {
 }
 
 /// A future that produces a chunk, or `None` on failure.
-type Making = BoxFuture<'static, Option<Arc<Chunk>>>;
+type ChunkFuture = BoxFuture<'static, Option<Arc<Chunk>>>;
 
 /// The pending chunks, at most one per stream. Completed chunks are not cached.
 #[derive(Clone, Default)]
-pub(in crate::http) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<Making>>>>);
+pub(in crate::http) struct SharedChunks(Arc<Mutex<HashMap<ChunkKey, WeakShared<ChunkFuture>>>>);
 
 /// A guard that unregisters a chunk when it completes or no stream waits for it any more.
-struct Listed(SharedChunks, ChunkKey);
+struct PendingChunkGuard(SharedChunks, ChunkKey);
 
 impl SharedChunks {
     /// Returns the pending chunk for `key`, or starts one with `make`. Any waiting stream can drive the future, so a
@@ -49,20 +49,20 @@ impl SharedChunks {
     pub(in crate::http) fn get(
         &self,
         key: ChunkKey,
-        make: impl FnOnce() -> Making,
-    ) -> Shared<Making> {
+        make: impl FnOnce() -> ChunkFuture,
+    ) -> Shared<ChunkFuture> {
         let mut all = self.0.lock();
         if let Some(shared) = all.get(&key).and_then(WeakShared::upgrade) {
             return shared;
         }
-        let listed = Listed(self.clone(), key);
+        let listed = PendingChunkGuard(self.clone(), key);
         let shared = make().inspect(|_| drop(listed)).boxed().shared();
         all.extend(shared.downgrade().map(|weak| (key, weak)));
         shared
     }
 }
 
-impl Drop for Listed {
+impl Drop for PendingChunkGuard {
     fn drop(&mut self) {
         let Self(SharedChunks(all), key) = self;
         all.lock().remove(key);

@@ -1,6 +1,6 @@
 //! The APIs for ACLs and SCRAM credentials, as used by `kafka-acls` and `kafka-configs`.
 
-use super::topics::{Refused, refused};
+use super::topics::{TopicRequestError, refused};
 use crate::broker::LoginPolicy;
 use crate::kafka::state::Client;
 use crate::metadata::UserChange;
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const ITERATIONS_MIN: i32 = 4096;
 
 /// Checks that the cluster is secured and that the client may perform `operation` on it.
-fn check(client: &Client, operation: Operation) -> Result<(), Refused> {
+fn check(client: &Client, operation: Operation) -> Result<(), TopicRequestError> {
     if client.broker().access().policy() == LoginPolicy::Open {
         let message =
             "ACLs are disabled and all operations are allowed until the nodes run with --secure";
@@ -73,7 +73,7 @@ pub(in crate::kafka) async fn list(
 }
 
 /// Converts an ACL from a request into a validated rule.
-fn rule(wanted: &create_acls::AclCreation) -> Result<Rule, Refused> {
+fn rule(wanted: &create_acls::AclCreation) -> Result<Rule, TopicRequestError> {
     let known = || {
         Some(Rule {
             operation: Operation::numbered(wanted.operation)?,
@@ -103,7 +103,8 @@ pub(in crate::kafka) async fn create(
 ) -> create_acls::Response {
     let allowed = check(client, Operation::Alter);
     let read = |wanted| allowed.clone().and_then(|()| rule(wanted));
-    let mut rules: Vec<Result<Rule, Refused>> = request.creations.iter().map(read).collect();
+    let mut rules: Vec<Result<Rule, TopicRequestError>> =
+        request.creations.iter().map(read).collect();
     let good: Vec<Rule> = rules.iter().flatten().cloned().collect();
     if !good.is_empty() {
         let access = client.broker().access();
@@ -112,7 +113,7 @@ pub(in crate::kafka) async fn create(
             rules.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(refused(&error)));
         }
     }
-    let result = |made: Result<Rule, Refused>| match made {
+    let result = |made: Result<Rule, TopicRequestError>| match made {
         Ok(_) => create_acls::AclCreationResult::default(),
         Err((error, message)) => {
             create_acls::AclCreationResult { error_code: error.0, error_message: Some(message) }
@@ -149,7 +150,7 @@ pub(in crate::kafka) async fn delete(
                 let changed = access.change_rules(Vec::new(), rules.clone(), deadline).await;
                 changed.map_err(|error| refused(&error))?;
             }
-            Ok::<_, Refused>(rules)
+            Ok::<_, TopicRequestError>(rules)
         };
         let mut result = delete_acls::DeleteAclsFilterResult::default();
         match removed.await {
@@ -230,7 +231,7 @@ pub(in crate::kafka) async fn describe_users(
 
 /// Checks a credential change on an unsecured node. Passwords can be stored in preparation for securing the cluster,
 /// except those of administrators.
-fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), Refused> {
+fn check_unsecured_change(client: &Client, user: &UserName) -> Result<(), TopicRequestError> {
     if client.broker().access().policy() != LoginPolicy::Open {
         return Ok(());
     }

@@ -266,7 +266,7 @@ pub(in crate::kafka) async fn elect_leaders(
 
 async fn elect(
     client: &Client,
-    named: &lookup::Named,
+    named: &lookup::ResolvedTopic,
     partition: i32,
     deadline: Instant,
 ) -> ErrorCode {

@@ -1,7 +1,7 @@
 //! `DescribeConfigs` and `ListConfigResources`: read the settings of topics, brokers and groups.
 
 use super::groups::assigned::HEARTBEAT_EVERY;
-use super::topics::{Refused, SOURCE_DEFAULT, SOURCE_TOPIC, refused};
+use super::topics::{SOURCE_DEFAULT, SOURCE_TOPIC, TopicRequestError, refused};
 use crate::coordinator::limits::SESSION_TIMEOUT_MS;
 use crate::kafka::lookup;
 use crate::kafka::state::Client;
@@ -93,7 +93,7 @@ pub(in crate::kafka) async fn describe(
     describe_configs::Response { results: results.collect(), ..Default::default() }
 }
 
-fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+fn topic_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     let name = topic_name(client, name, Operation::DescribeConfigs)?;
     let settings = client.broker().cluster().settings(&name).map_err(|error| refused(&error))?;
     let row = |setting: SettingView| {
@@ -125,7 +125,7 @@ pub(in crate::kafka) fn topic_name(
     client: &Client,
     name: &str,
     operation: Operation,
-) -> Result<TopicName, Refused> {
+) -> Result<TopicName, TopicRequestError> {
     if let Err(invalid) = TopicName::new(name) {
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message));
     }
@@ -146,7 +146,7 @@ pub(in crate::kafka) fn type_of(name: &str, value: &str) -> i8 {
 }
 
 /// Returns the read-only settings of this broker, or for an empty name those that all brokers share.
-fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     if let Err(error) = client.check_cluster(Operation::DescribeConfigs) {
         return Err((error, "not allowed to describe broker settings".to_owned()));
     }
@@ -197,7 +197,7 @@ fn broker_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, R
 }
 
 /// Returns the read-only settings that apply to the `group.protocol=consumer` members of a group, which need not exist.
-fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, Refused> {
+fn group_settings(client: &Client, name: &str) -> Result<Vec<ResourceResult>, TopicRequestError> {
     if name.is_empty() {
         return Err((ErrorCode::INVALID_REQUEST, "the group name is empty".to_owned()));
     }

@@ -1,7 +1,7 @@
 //! Changes of topic settings: `AlterConfigs` and `IncrementalAlterConfigs`.
 
 use super::config_resources::{BROKER, GROUP, LIST, TOPIC, topic_name, type_of};
-use super::topics::{Refused, refused, repeated};
+use super::topics::{TopicRequestError, refused, repeated};
 use crate::kafka::state::Client;
 use crate::metadata::settings::{self, IgnoredSetting, Setting};
 use crate::security::Operation;
@@ -91,7 +91,11 @@ pub(in crate::kafka) async fn alter_incrementally(
 }
 
 /// Rejects a resource that the request lists more than once.
-fn check_once(twice: &BTreeSet<(i8, String)>, kind: i8, name: &str) -> Result<(), Refused> {
+fn check_once(
+    twice: &BTreeSet<(i8, String)>,
+    kind: i8,
+    name: &str,
+) -> Result<(), TopicRequestError> {
     if twice.contains(&(kind, name.to_owned())) {
         return Err((ErrorCode::INVALID_REQUEST, format!("the request lists {name:?} twice")));
     }
@@ -99,7 +103,7 @@ fn check_once(twice: &BTreeSet<(i8, String)>, kind: i8, name: &str) -> Result<()
 }
 
 /// Rejects changes that name a setting more than once.
-fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Refused> {
+fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), TopicRequestError> {
     match repeated(names).first() {
         Some(name) => {
             Err((ErrorCode::INVALID_REQUEST, format!("the request changes {name} twice")))
@@ -109,7 +113,7 @@ fn check_distinct<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), Ref
 }
 
 /// Returns the current settings of a resource, or an error if the client cannot change them.
-fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refused> {
+fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, TopicRequestError> {
     if kind != TOPIC {
         let message = match kind {
             BROKER => {
@@ -128,7 +132,7 @@ fn now(client: &Client, kind: i8, name: &str) -> Result<Vec<SettingView>, Refuse
 fn changed(
     now: &[SettingView],
     change: &incremental_alter_configs::AlterableConfig,
-) -> Result<Option<String>, Refused> {
+) -> Result<Option<String>, TopicRequestError> {
     let given = change.value.clone().unwrap_or_default();
     let present = now.iter().find(|row| row.name == change.name);
     let items = settings::list(present.map_or("", |row| row.value.as_str()));
@@ -158,7 +162,7 @@ async fn apply(
     name: &str,
     mut changes: BTreeMap<String, Option<String>>,
     validate_only: bool,
-) -> Result<(), Refused> {
+) -> Result<(), TopicRequestError> {
     let name = topic_name(client, name, Operation::AlterConfigs)?;
     // Kafka lets a client reset a setting that does not exist.
     changes.retain(|name, value| value.is_some() || Setting::named(name).is_ok());

@@ -4,7 +4,7 @@
 use crate::broker::{Fetched, NotServed, PartitionHere, ReadHere, ReadLimits, WantedLeader};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
-use crate::kafka::lookup::{self, Named};
+use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::metadata::Placement;
 use crate::security::Operation;
@@ -23,7 +23,7 @@ const WAIT_MAX: Duration = Duration::from_mins(5);
 const BYTES_MAX: usize = 64 << 20;
 
 /// The result of validating a requested partition before reading.
-enum Place {
+enum PartitionValidation {
     /// The partition will be read. The value is its index among the reads.
     Reads(usize),
     /// The partition has an error. The partition handle, if any, is used to report the current leader.
@@ -31,14 +31,14 @@ enum Place {
 }
 
 /// The partitions of a request and the results of reading them.
-struct Read {
-    places: Vec<Place>,
+struct FetchReadResults {
+    places: Vec<PartitionValidation>,
     reads: Vec<ReadHere>,
     found: Vec<Result<Fetched, NotServed>>,
 }
 
 /// Reads the requested partitions. Returns `None` if the client lost the permission to read one of them while it waited.
-async fn read(client: &Client, request: &Request) -> Option<Read> {
+async fn read(client: &Client, request: &Request) -> Option<FetchReadResults> {
     let image = client.broker().cluster().metadata();
     let (mut reads, mut places, mut topics) = (Vec::new(), Vec::new(), Vec::new());
     for Topic { topic, topic_id, partitions } in &request.topics {
@@ -47,14 +47,14 @@ async fn read(client: &Client, request: &Request) -> Option<Read> {
             places.push(match place(client, &named, partition) {
                 Ok(read) => {
                     reads.push(read);
-                    Place::Reads(reads.len() - 1)
+                    PartitionValidation::Reads(reads.len() - 1)
                 }
-                Err((error, at)) => Place::Fails(error, at),
+                Err((error, at)) => PartitionValidation::Fails(error, at),
             });
         }
         topics.extend(named.map(|named| named.name));
     }
-    let has_error = places.iter().any(|place| matches!(place, Place::Fails(..)));
+    let has_error = places.iter().any(|place| matches!(place, PartitionValidation::Fails(..)));
     let positive = |number: i32| usize::try_from(number).unwrap_or(0);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let wait_max = client.session_left().map_or(WAIT_MAX, |left| left.min(WAIT_MAX));
@@ -72,7 +72,7 @@ async fn read(client: &Client, request: &Request) -> Option<Read> {
     let found = found.unwrap_or_else(|busy| {
         reads.iter().map(|_| Err(NotServed::Failed(busy.clone()))).collect()
     });
-    Some(Read { places, reads, found })
+    Some(FetchReadResults { places, reads, found })
 }
 
 /// Handles a `Fetch` request.
@@ -81,7 +81,7 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
         let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
         return Response { error_code, ..Response::default() };
     }
-    let Read { places, reads, found } = loop {
+    let FetchReadResults { places, reads, found } = loop {
         if let Some(read) = read(client, &request).await {
             break read;
         }
@@ -92,12 +92,12 @@ pub(in crate::kafka) async fn fetch(client: &Client, version: i16, request: Requ
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let (at, data) = match places.next() {
-                Some(Place::Reads(read)) => {
+                Some(PartitionValidation::Reads(read)) => {
                     let at = reads.get(*read).map(|read| &read.at);
                     let data = found.next().map(answered);
                     (at, data.unwrap_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR)))
                 }
-                Some(Place::Fails(error, at)) => {
+                Some(PartitionValidation::Fails(error, at)) => {
                     (at.as_ref(), not_read(client, *error, at.as_ref()))
                 }
                 None => (None, failed(ErrorCode::UNKNOWN_SERVER_ERROR)),
@@ -130,7 +130,7 @@ fn records_bytes(response: &Response) -> usize {
 
 fn place(
     client: &Client,
-    named: &Result<Named, ErrorCode>,
+    named: &Result<ResolvedTopic, ErrorCode>,
     partition: &Partition,
 ) -> Result<ReadHere, (ErrorCode, Option<PartitionHere>)> {
     let replicas = client.broker().replicas();

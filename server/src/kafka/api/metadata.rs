@@ -5,7 +5,7 @@ use super::topics::distinct;
 use crate::broker::{Leaders, NewTopic, Requester, WantedLeader};
 use crate::error::ErrorKind;
 use crate::kafka::errors;
-use crate::kafka::lookup::{self, Named};
+use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::metadata::{Image, Placement};
 use crate::security::{Operation, ResourceKind};
@@ -42,7 +42,7 @@ pub(in crate::kafka) async fn metadata(
     match asked {
         None => {
             let image = cluster.metadata();
-            let named = |(name, topic): (&TopicName, _)| Named {
+            let named = |(name, topic): (&TopicName, _)| ResolvedTopic {
                 name: name.clone(),
                 topic: Arc::clone(topic),
             };
@@ -115,7 +115,7 @@ async fn find_or_create(
     client: &Client,
     asked: RequestTopic,
     auto_create: bool,
-) -> Result<Named, ResponseTopic> {
+) -> Result<ResolvedTopic, ResponseTopic> {
     let RequestTopic { topic_id, name } = asked;
     let name = name.unwrap_or_default();
     let cluster = client.broker().cluster();
@@ -169,7 +169,7 @@ fn describe(
     image: &Image,
     leaders: &Leaders,
     in_sync: &BTreeMap<GroupId, Vec<NodeId>>,
-    named: &Named,
+    named: &ResolvedTopic,
 ) -> ResponseTopic {
     let partitions = (0..).zip(&named.topic.partitions).map(|(number, placed)| {
         let (leader, epoch, error) = leader(client, image, leaders.get(&placed.group));

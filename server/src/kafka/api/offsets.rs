@@ -5,7 +5,7 @@ use super::topics::{distinct, repeated};
 use crate::broker::{NotServed, PartitionHere};
 use crate::config::INFLATED_BATCH_BYTES_MAX;
 use crate::kafka::errors;
-use crate::kafka::lookup::{self, Named};
+use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::security::Operation;
 use crate::tasks::blocking;
@@ -29,13 +29,13 @@ const LATEST_TIERED: i64 = -5;
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
 
 /// A resolved offset, with the timestamp and leader epoch of its record.
-struct Found {
+struct ResolvedOffset {
     offset: i64,
     timestamp: i64,
     epoch: i32,
 }
 
-const NOTHING: Found = Found { offset: -1, timestamp: -1, epoch: -1 };
+const NOTHING: ResolvedOffset = ResolvedOffset { offset: -1, timestamp: -1, epoch: -1 };
 
 /// Handles a `ListOffsets` request.
 pub(in crate::kafka) async fn list_offsets(
@@ -59,7 +59,7 @@ pub(in crate::kafka) async fn list_offsets(
                     find(client, version, named.as_ref(), asked).await
                 };
                 let error_code = found.as_ref().err().map_or(0, |error| error.0);
-                let Found { offset, timestamp, epoch } = found.unwrap_or(NOTHING);
+                let ResolvedOffset { offset, timestamp, epoch } = found.unwrap_or(NOTHING);
                 PartitionResponse {
                     partition_index: asked.partition_index,
                     error_code,
@@ -79,9 +79,9 @@ pub(in crate::kafka) async fn list_offsets(
 async fn find(
     client: &Client,
     version: i16,
-    named: Result<&Named, &ErrorCode>,
+    named: Result<&ResolvedTopic, &ErrorCode>,
     asked: &list_offsets::Partition,
-) -> Result<Found, ErrorCode> {
+) -> Result<ResolvedOffset, ErrorCode> {
     let at = place(client, named, asked.partition_index, asked.current_leader_epoch)?;
     let replicas = client.broker().replicas();
     let refused = |why: NotServed| errors::not_served(&why);
@@ -93,7 +93,7 @@ async fn find(
             let is_end = asked.timestamp == LATEST;
             let offset = if is_end { ends.high_watermark } else { ends.log_start };
             let epoch = lookup::epoch(ends.leader_epoch);
-            return Ok(Found { offset: lookup::offset(offset), timestamp: -1, epoch });
+            return Ok(ResolvedOffset { offset: lookup::offset(offset), timestamp: -1, epoch });
         }
         LATEST_TIERED if version >= 9 => return Ok(NOTHING),
         MAX_TIMESTAMP => {
@@ -114,12 +114,12 @@ async fn find(
         Some(record.timestamp)
     });
     let timestamp = timestamp.await.ok().flatten().unwrap_or(since);
-    Ok(Found { offset, timestamp, epoch })
+    Ok(ResolvedOffset { offset, timestamp, epoch })
 }
 
 fn place(
     client: &Client,
-    named: Result<&Named, &ErrorCode>,
+    named: Result<&ResolvedTopic, &ErrorCode>,
     partition: i32,
     epoch: i32,
 ) -> Result<PartitionHere, ErrorCode> {
@@ -201,7 +201,7 @@ pub(in crate::kafka) async fn delete_records(
 
 async fn trim(
     client: &Client,
-    named: Result<&Named, &ErrorCode>,
+    named: Result<&ResolvedTopic, &ErrorCode>,
     partition: i32,
     offset: i64,
     deadline: Instant,

@@ -4,9 +4,9 @@
 use super::record_errors::record_errors;
 use crate::broker::{AppendedHere, NotServed, PartitionHere, ProduceHere, WantedLeader};
 use crate::error::{Error, ErrorKind};
-use crate::kafka::close_reason::Closed;
+use crate::kafka::close_reason::CloseReason;
 use crate::kafka::errors;
-use crate::kafka::lookup::{self, Named};
+use crate::kafka::lookup::{self, ResolvedTopic};
 use crate::kafka::state::Client;
 use crate::producers::{Known, ProducerId};
 use crate::security::quota::Measured;
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 /// The channels that order the produce requests of a connection: one to wait for the previous request, and one to
 /// release the next.
-pub(in crate::kafka) type Order = (Option<oneshot::Receiver<()>>, oneshot::Sender<()>);
+pub(in crate::kafka) type ProduceOrdering = (Option<oneshot::Receiver<()>>, oneshot::Sender<()>);
 
 /// The upper bound on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_mins(2);
@@ -37,9 +37,9 @@ const TIMEOUT_MAX: Duration = Duration::from_mins(2);
 const ID_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Releases the connection's next produce request once every batch of this one has been appended or has failed.
-struct Placed(Mutex<Option<Arc<oneshot::Sender<()>>>>);
+struct ProduceOrderGuard(Mutex<Option<Arc<oneshot::Sender<()>>>>);
 
-impl ProposalObserver for Placed {
+impl ProposalObserver for ProduceOrderGuard {
     fn submitted(&self) {}
 
     fn placed(&self, _base_offset: Offset) {
@@ -52,8 +52,8 @@ pub(in crate::kafka) async fn produce(
     client: &Client,
     version: i16,
     request: Request,
-    (before, order): Order,
-) -> Result<Option<Response>, Closed> {
+    (before, order): ProduceOrdering,
+) -> Result<Option<Response>, CloseReason> {
     if let Some(before) = before {
         // The previous request signals by dropping its sender, so a receive error is the expected result.
         let _in_turn = stages::begin(Stage::Turn, None);
@@ -89,7 +89,9 @@ pub(in crate::kafka) async fn produce(
         return match failed {
             None => Ok(None),
             // With `acks=0`, closing the connection is the only way to report an error.
-            Some(error) => Err(Closed::Unacknowledged(error.name().unwrap_or_default().to_owned())),
+            Some(error) => {
+                Err(CloseReason::Unacknowledged(error.name().unwrap_or_default().to_owned()))
+            }
         };
     }
     let mut response = Response { responses: topics, throttle_time_ms, ..Response::default() };
@@ -172,15 +174,15 @@ async fn to_topic(
     TopicProduceResponse { name, topic_id, partition_responses }
 }
 
-type Failed = (Option<PartitionHere>, NotServed);
+type PartitionProduceError = (Option<PartitionHere>, NotServed);
 
 async fn to_partition(
     client: &Client,
-    named: &Named,
+    named: &ResolvedTopic,
     (index, records): (i32, Option<Bytes>),
     (acks, deadline): (Acks, Instant),
     order: Arc<oneshot::Sender<()>>,
-) -> Result<(PartitionHere, AppendedHere), Failed> {
+) -> Result<(PartitionHere, AppendedHere), PartitionProduceError> {
     let replicas = client.broker().replicas();
     let at = replicas.partition_here(&named.name, lookup::partition(index));
     let at = at.map_err(|error| (None, error.into()))?;
@@ -190,7 +192,7 @@ async fn to_partition(
         (None, error.into())
     })?;
     // This reference holds back the next request until a failure of this batch is recorded.
-    let placed: Arc<dyn ProposalObserver> = Arc::new(Placed(Mutex::new(Some(order))));
+    let placed: Arc<dyn ProposalObserver> = Arc::new(ProduceOrderGuard(Mutex::new(Some(order))));
     let (group, sequenced) = (at.placement().group, Sequenced::of(&records));
     if let Some(batch) = &sequenced
         && let Some(failure) =
@@ -300,7 +302,7 @@ pub(in crate::kafka) async fn describe_producers(
     use describe_producers::{PartitionResponse, ProducerState, TopicResponse};
     let replicas = client.broker().replicas();
     let image = client.broker().cluster().metadata();
-    let partition = |named: &Result<Named, ErrorCode>, index: i32| {
+    let partition = |named: &Result<ResolvedTopic, ErrorCode>, index: i32| {
         let found = named.as_ref().map_err(|error| *error).and_then(|named| {
             let at = replicas.partition_here(&named.name, lookup::partition(index));
             let at = at.map_err(|error| errors::of_partition(&error))?;

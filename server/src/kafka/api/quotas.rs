@@ -1,7 +1,7 @@
 //! Client quotas and the APIs through which `kafka-configs` manages them (KIP-546, KIP-599, KIP-612). A client that
 //! exceeds a quota gets its response immediately with a throttle time, and its next request is delayed (KIP-219).
 
-use super::topics::{Refused, refused};
+use super::topics::{TopicRequestError, refused};
 use crate::kafka::state::Client;
 use crate::security::Operation;
 use crate::security::quota::{EACH, Measured, Quota, QuotaOwner};
@@ -133,7 +133,7 @@ async fn change_one(
     client: &Client,
     entry: &alter::EntryData,
     validate_only: bool,
-) -> Result<(), Refused> {
+) -> Result<(), TopicRequestError> {
     let may = client.check_cluster(Operation::AlterConfigs);
     may.map_err(|error| (error, "not allowed".to_owned()))?;
     let mut owner = QuotaOwner::default();

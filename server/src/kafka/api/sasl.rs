@@ -7,8 +7,8 @@
 
 use crate::broker::{Identity, LoginPolicy, Proof};
 use crate::error::{Error, ErrorKind};
-use crate::kafka::close_reason::Closed;
-use crate::kafka::login::Step;
+use crate::kafka::close_reason::CloseReason;
+use crate::kafka::login::SaslStep;
 use crate::kafka::state::Client;
 use crate::security::scram::{Exchange, FirstMessage};
 use crate::security::{Mechanism, Password, UserName};
@@ -32,16 +32,16 @@ impl Client {
     /// login.
     ///
     /// A client whose session has expired may still re-authenticate: Java clients do so only when they next send (KIP-368).
-    pub(in crate::kafka) fn check_login(&self, api: i16) -> Result<(), Closed> {
+    pub(in crate::kafka) fn check_login(&self, api: i16) -> Result<(), CloseReason> {
         const BEFORE: [i16; 3] = [
             api_versions::Request::KEY,
             sasl_handshake::Request::KEY,
             sasl_authenticate::Request::KEY,
         ];
         let access = self.broker().access();
-        access.check_current().map_err(|_not_yet| Closed::Starting)?;
+        access.check_current().map_err(|_not_yet| CloseReason::Starting)?;
         if self.login.has_failed() {
-            return Err(Closed::NotLoggedIn);
+            return Err(CloseReason::NotLoggedIn);
         }
         let is_required = access.policy() == LoginPolicy::Required;
         let checked = self.login.with_identity(|identity| {
@@ -49,8 +49,8 @@ impl Client {
         });
         match checked {
             _ if BEFORE.contains(&api) => Ok(()),
-            Some((_, false)) => Err(Closed::Revoked),
-            Some((true, _)) | None if is_required => Err(Closed::NotLoggedIn),
+            Some((_, false)) => Err(CloseReason::Revoked),
+            Some((true, _)) | None if is_required => Err(CloseReason::NotLoggedIn),
             Some(_) | None => Ok(()),
         }
     }
@@ -100,8 +100,8 @@ pub(in crate::kafka) async fn handshake(
         return answer(ErrorCode::UNSUPPORTED_SASL_MECHANISM, mechanisms);
     }
     let scram = Mechanism::ALL.into_iter().find(|it| it.name() == request.mechanism);
-    let plain = if request.mechanism == BEARER { Step::Bearer } else { Step::Plain };
-    client.login.turn(scram.map_or(plain, Step::Scram));
+    let plain = if request.mechanism == BEARER { SaslStep::Bearer } else { SaslStep::Plain };
+    client.login.turn(scram.map_or(plain, SaslStep::Scram));
     client.login.set_unframed(version == 0);
     answer(ErrorCode::NONE, mechanisms)
 }
@@ -117,8 +117,8 @@ pub(in crate::kafka) async fn authenticate(
         error_message: Some(message.to_owned()),
         ..Default::default()
     };
-    let step = client.login.turn(Step::Idle);
-    if matches!(step, Step::Idle | Step::Failed | Step::Postponed) {
+    let step = client.login.turn(SaslStep::Idle);
+    if matches!(step, SaslStep::Idle | SaslStep::Failed | SaslStep::Postponed) {
         return failed(ErrorCode::ILLEGAL_SASL_STATE, "SaslHandshake must come first");
     }
     let Some(auth_bytes) = exchange(client, step, &request.auth_bytes).await else {
@@ -137,33 +137,37 @@ pub(in crate::kafka) async fn authenticate(
 pub(in crate::kafka) async fn authenticate_unframed(
     client: &Client,
     message: &[u8],
-) -> Result<Vec<Bytes>, Closed> {
-    let response = exchange(client, client.login.turn(Step::Idle), message).await;
+) -> Result<Vec<Bytes>, CloseReason> {
+    let response = exchange(client, client.login.turn(SaslStep::Idle), message).await;
     if client.login.is_postponed() {
-        return Err(Closed::LoginPostponed);
+        return Err(CloseReason::LoginPostponed);
     }
     client.audit_login();
-    let response = response.ok_or(Closed::NotLoggedIn)?;
+    let response = response.ok_or(CloseReason::NotLoggedIn)?;
     let length = u32::try_from(response.len()).expect("a SASL response is short");
     Ok(vec![Bytes::copy_from_slice(&length.to_be_bytes()), response])
 }
 
 /// Advances the SASL exchange by one client message. Returns the server's message, or `None` if the login cannot continue.
-async fn exchange(client: &Client, step: Step, message: &[u8]) -> Option<Bytes> {
+async fn exchange(client: &Client, step: SaslStep, message: &[u8]) -> Option<Bytes> {
     let access = client.broker().access();
     let verified = match step {
-        Step::Idle | Step::Failed | Step::Postponed => Err(rejected(client, "no SASL handshake")),
-        Step::Plain => retrying(|| plain(client, message)).await.map(|it| (it, String::new())),
-        Step::Bearer => retrying(|| bearer(client, message)).await.map(|it| (it, String::new())),
-        Step::Scram(mechanism) => match begin(client, mechanism, message) {
+        SaslStep::Idle | SaslStep::Failed | SaslStep::Postponed => {
+            Err(rejected(client, "no SASL handshake"))
+        }
+        SaslStep::Plain => retrying(|| plain(client, message)).await.map(|it| (it, String::new())),
+        SaslStep::Bearer => {
+            retrying(|| bearer(client, message)).await.map(|it| (it, String::new()))
+        }
+        SaslStep::Scram(mechanism) => match begin(client, mechanism, message) {
             Some(begun) => {
                 let challenge = Bytes::copy_from_slice(begun.0.challenge().as_bytes());
-                client.login.turn(Step::Challenged(Box::new(begun)));
+                client.login.turn(SaslStep::Challenged(Box::new(begun)));
                 return Some(challenge);
             }
             None => Err(rejected(client, "the SCRAM message is malformed")),
         },
-        Step::Challenged(begun) => {
+        SaslStep::Challenged(begun) => {
             let allowed = retrying(|| ready(access.check_patience(client.ip))).await;
             allowed.and_then(|()| finish(client, *begun, message))
         }
@@ -183,9 +187,9 @@ async fn exchange(client: &Client, step: Step, message: &[u8]) -> Option<Bytes> 
         tracing::warn!(from = %client.ip, "a Kafka login failed: {error}");
     }
     if error.row().retriable {
-        client.login.turn(Step::Postponed);
+        client.login.turn(SaslStep::Postponed);
     } else {
-        client.login.turn(Step::Failed);
+        client.login.turn(SaslStep::Failed);
         sleep(FAILED_AFTER).await;
     }
     None

@@ -23,7 +23,7 @@ pub(in crate::kafka) const SOURCE_TOPIC: i8 = 1;
 pub(in crate::kafka) const SOURCE_DEFAULT: i8 = 5;
 
 /// An error code with its message.
-pub(in crate::kafka) type Refused = (ErrorCode, String);
+pub(in crate::kafka) type TopicRequestError = (ErrorCode, String);
 
 pub(in crate::kafka) fn deadline(timeout_ms: i32) -> Instant {
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
@@ -31,13 +31,13 @@ pub(in crate::kafka) fn deadline(timeout_ms: i32) -> Instant {
 }
 
 /// Converts the error of an admin request into a code and message.
-pub(in crate::kafka) fn refused(error: &Error) -> Refused {
+pub(in crate::kafka) fn refused(error: &Error) -> TopicRequestError {
     (errors::of_controller(error), error.message.clone())
 }
 
 /// Converts the error of a request that creates or deletes partitions. An exhausted quota becomes
 /// `THROTTLING_QUOTA_EXCEEDED` if the request version supports it.
-fn refused_by(requester: Requester<'_>, error: &Error) -> Refused {
+fn refused_by(requester: Requester<'_>, error: &Error) -> TopicRequestError {
     if error.kind == ErrorKind::Busy && requester.can_be_refused {
         return (ErrorCode::THROTTLING_QUOTA_EXCEEDED, error.message.clone());
     }
@@ -157,7 +157,7 @@ async fn create_one(
 fn assignment_of(
     client: &Client,
     topic: &CreatableTopic,
-) -> Result<Option<ReplicaAssignment>, Refused> {
+) -> Result<Option<ReplicaAssignment>, TopicRequestError> {
     if topic.assignments.is_empty() {
         return Ok(None);
     }
@@ -170,8 +170,9 @@ fn assignment_of(
         .assignments
         .iter()
         .map(|row| Ok((lookup::partition(row.partition_index).0, brokers(&row.broker_ids)?)));
-    let assignment = ReplicaAssignment::numbered(partitions.collect::<Result<_, Refused>>()?)
-        .map_err(invalid_assignment)?;
+    let assignment =
+        ReplicaAssignment::numbered(partitions.collect::<Result<_, TopicRequestError>>()?)
+            .map_err(invalid_assignment)?;
     let image = client.broker().cluster().metadata();
     assignment
         .check(&image, 0..assignment.partition_count(), assignment.replication_factor())
@@ -179,7 +180,7 @@ fn assignment_of(
     Ok(Some(assignment))
 }
 
-fn brokers(ids: &[i32]) -> Result<Vec<NodeId>, Refused> {
+fn brokers(ids: &[i32]) -> Result<Vec<NodeId>, TopicRequestError> {
     let broker = |id: &i32| {
         u64::try_from(*id).map(NodeId).map_err(|_negative| {
             (ErrorCode::INVALID_REPLICA_ASSIGNMENT, format!("there is no broker {id}"))
@@ -188,11 +189,11 @@ fn brokers(ids: &[i32]) -> Result<Vec<NodeId>, Refused> {
     ids.iter().map(broker).collect()
 }
 
-fn invalid_assignment(error: Error) -> Refused {
+fn invalid_assignment(error: Error) -> TopicRequestError {
     (ErrorCode::INVALID_REPLICA_ASSIGNMENT, error.message)
 }
 
-fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, Refused> {
+fn new_topic(topic: CreatableTopic, validate_only: bool) -> Result<NewTopic, TopicRequestError> {
     let name = TopicName::new(&topic.name)
         .map_err(|invalid| (ErrorCode::INVALID_TOPIC_EXCEPTION, invalid.message))?;
     let partitions = match topic.num_partitions {
@@ -306,7 +307,7 @@ async fn grow(
     topic: &create_partitions::Topic,
     validate_only: bool,
     deadline: Instant,
-) -> Result<(), Refused> {
+) -> Result<(), TopicRequestError> {
     let cluster = client.broker().cluster();
     let image = cluster.metadata();
     let named = client

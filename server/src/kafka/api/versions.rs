@@ -1,6 +1,6 @@
 //! `ApiVersions`: reports the supported APIs and versions. It is the first request of every client.
 
-use crate::kafka::close_reason::Closed;
+use crate::kafka::close_reason::CloseReason;
 use crate::kafka::state::Client;
 use bytes::Bytes;
 use protocol::kafka::{ErrorCode, Request, RequestHeader, api_versions, encode, find_api, produce};
@@ -17,7 +17,7 @@ pub(in crate::kafka) fn versions(
     client: &Client,
     header: &RequestHeader,
     body: Bytes,
-) -> Result<Vec<Bytes>, Closed> {
+) -> Result<Vec<Bytes>, CloseReason> {
     let own = |key: &i16| {
         let api = find_api(*key)?;
         // Old librdkafka versions enable compression only if the minimum `Produce` version is 0.

@@ -2,7 +2,7 @@
 
 use crate::broker::{Identity, LoginPolicy};
 use crate::callers::Caller;
-use crate::kafka::close_reason::Closed;
+use crate::kafka::close_reason::CloseReason;
 use crate::kafka::login::Login;
 use crate::kafka::pending_retries::PendingRetries;
 use crate::kafka::state::{Client, KafkaState};
@@ -143,20 +143,20 @@ async fn serve_caller(
     let invalid = until_invalid(client.state.options.tls.as_deref(), stream.chain().to_vec());
     let served = tokio::select! {
         biased;
-        why = invalid => Err(Closed::Certificate(why)),
+        why = invalid => Err(CloseReason::Certificate(why)),
         served = serve_requests(stream, &client) => served,
     };
     let Err(why) = served else { return };
     let software = client.software.get();
     let software = software.map(|software| format!("{} {}", software.name, software.version));
-    if !matches!(why, Closed::Io(_)) && client.state.callers.may_tell() {
+    if !matches!(why, CloseReason::Io(_)) && client.state.callers.may_tell() {
         tracing::warn!(%from, software, "closed a Kafka connection: {why}");
     } else {
         tracing::debug!(%from, software, %why, "a connection was closed");
     }
 }
 
-async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), Closed> {
+async fn serve_requests(stream: Secured<Socket>, client: &Client) -> Result<(), CloseReason> {
     match stream {
         Secured::Plain(Socket::Tcp(mut stream)) => {
             let (read, write) = stream.split();

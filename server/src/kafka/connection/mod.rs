@@ -13,15 +13,15 @@ pub(super) mod listener;
 pub(super) mod output;
 
 use super::api::sasl;
-use super::close_reason::Closed;
-use super::dispatch::{self, Answer};
-use super::frames::{Frame, Frames};
+use super::close_reason::CloseReason;
+use super::dispatch::{self, EncodedResponse};
+use super::frames::{Frame, RequestFrameReader};
 use super::state::Client;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use output::Pieces;
+use output::ResponseBuffers;
 use protocol::kafka::{Request, RequestHeader, fetch, join_group, produce, sync_group};
 use std::pin::pin;
 use std::time::Duration;
@@ -42,29 +42,29 @@ const LAST_ANSWERS: Duration = Duration::from_secs(1);
 /// The requests that wait for records or for other clients.
 const WAITING: [i16; 3] = [fetch::Request::KEY, join_group::Request::KEY, sync_group::Request::KEY];
 
-type Pending<'a> = FuturesOrdered<BoxFuture<'a, Result<Answer, Closed>>>;
+type PendingResponses<'a> = FuturesOrdered<BoxFuture<'a, Result<EncodedResponse, CloseReason>>>;
 
 /// Serves a connection until its client closes it.
 pub(super) async fn serve(
     read: impl AsyncRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     client: &Client,
-) -> Result<(), Closed> {
+) -> Result<(), CloseReason> {
     let bytes_max = client.state.options.request_bytes_max;
-    let mut frames = Frames::new(read, client.requests(), bytes_max);
-    let mut pending: Pending<'_> = FuturesOrdered::new();
+    let mut frames = RequestFrameReader::new(read, client.requests(), bytes_max);
+    let mut pending: PendingResponses<'_> = FuturesOrdered::new();
     // The next request, which waits for earlier ones, and whether the request in flight must run alone.
     let mut next: Option<(RequestHeader, Bytes, Frame)> = None;
     let mut is_alone = false;
     // Resolves once the previous produce request has been appended to the log.
     let mut placed: Option<oneshot::Receiver<()>> = None;
-    let mut output = Pieces::default();
+    let mut output = ResponseBuffers::default();
     let mut ends_by = None;
     let mut revocation = pin!(client.until_revoked());
     let (mut is_revoked, mut is_waiting) = (false, false);
     loop {
         if is_revoked && (pending.is_empty() || is_waiting) {
-            return Err(Closed::Revoked);
+            return Err(CloseReason::Revoked);
         }
         if let Some((header, ..)) = next.as_ref().filter(|_| !is_revoked) {
             let is_produce = header.key == produce::Request::KEY;
@@ -85,7 +85,7 @@ pub(super) async fn serve(
             () = &mut revocation, if !is_revoked => is_revoked = true,
             Some(answer) = pending.next() => {
                 if is_alone && client.login.is_postponed() {
-                    return Err(Closed::LoginPostponed);
+                    return Err(CloseReason::LoginPostponed);
                 }
                 if planted!(AnswersOvertake) && let Some(overtakes) = pending.next().await {
                     overtakes?.write(&mut output);
@@ -130,11 +130,11 @@ async fn until_quiet(stopping: &CancellationToken, ends_by: &mut Option<Instant>
 
 /// Sends the outstanding produce responses after the client has closed its side of the connection.
 async fn last_answers(
-    mut pending: Pending<'_>,
+    mut pending: PendingResponses<'_>,
     is_alone: bool,
-    mut output: Pieces,
+    mut output: ResponseBuffers,
     write: &mut (impl AsyncWrite + Unpin),
-) -> Result<(), Closed> {
+) -> Result<(), CloseReason> {
     if is_alone {
         return Ok(());
     }

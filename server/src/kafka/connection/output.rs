@@ -1,8 +1,8 @@
 //! Writing responses to the client, with a timeout if it stops reading.
 
-use crate::callers::Share;
-use crate::kafka::close_reason::Closed;
-use crate::kafka::measure::Measured;
+use crate::callers::MemoryReservation;
+use crate::kafka::close_reason::CloseReason;
+use crate::kafka::measure::RequestTiming;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -17,28 +17,32 @@ const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A queue of response buffers for vectored writes.
 #[derive(Debug, Default)]
-pub(in crate::kafka) struct Pieces {
+pub(in crate::kafka) struct ResponseBuffers {
     bytes: VecDeque<Bytes>,
     /// The memory reservations, held until all buffers are written.
-    shares: Vec<Share>,
+    shares: Vec<MemoryReservation>,
     /// The timings of the requests whose responses are queued.
-    requests: Vec<Measured>,
+    requests: Vec<RequestTiming>,
 }
 
-impl Pieces {
+impl ResponseBuffers {
     /// Queues a response with its memory reservation.
-    pub(in crate::kafka) fn extend(&mut self, pieces: Vec<Bytes>, share: Option<Share>) {
+    pub(in crate::kafka) fn extend(
+        &mut self,
+        pieces: Vec<Bytes>,
+        share: Option<MemoryReservation>,
+    ) {
         self.bytes.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
         self.shares.extend(share);
     }
 
     /// Records the request that the queued response belongs to.
-    pub(in crate::kafka) fn answers(&mut self, request: Option<Measured>) {
+    pub(in crate::kafka) fn answers(&mut self, request: Option<RequestTiming>) {
         self.requests.extend(request);
     }
 
     /// Drains the requests whose responses were written since the last call.
-    pub(in crate::kafka) fn answered(&mut self) -> impl Iterator<Item = Measured> {
+    pub(in crate::kafka) fn answered(&mut self) -> impl Iterator<Item = RequestTiming> {
         self.requests.drain(..)
     }
 
@@ -46,14 +50,14 @@ impl Pieces {
     pub(in crate::kafka) async fn write_to(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
-    ) -> Result<(), Closed> {
+    ) -> Result<(), CloseReason> {
         let mut until = Instant::now() + PAUSE_MAX;
         let mut missing = PROGRESS_BYTES;
         while self.has_remaining() {
             let written = timeout_at(until, stream.write_buf(self)).await;
-            let written = written.map_err(|_elapsed| Closed::Slow)??;
+            let written = written.map_err(|_elapsed| CloseReason::Slow)??;
             if written == 0 {
-                return Err(Closed::Short);
+                return Err(CloseReason::Short);
             }
             missing = missing.saturating_sub(written);
             if missing == 0 {
@@ -61,13 +65,13 @@ impl Pieces {
             }
         }
         // With TLS, the last bytes may still be buffered.
-        timeout_at(until, stream.flush()).await.map_err(|_elapsed| Closed::Slow)??;
+        timeout_at(until, stream.flush()).await.map_err(|_elapsed| CloseReason::Slow)??;
         self.shares.clear();
         Ok(())
     }
 }
 
-impl Buf for Pieces {
+impl Buf for ResponseBuffers {
     fn remaining(&self) -> usize {
         self.bytes.iter().map(Bytes::len).sum()
     }
@@ -103,7 +107,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_pieces_are_written_in_order() {
-        let mut pieces = Pieces::default();
+        let mut pieces = ResponseBuffers::default();
         let sent = vec![Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"cde")];
         pieces.extend(sent, None);
         assert_eq!(pieces.remaining(), 5);

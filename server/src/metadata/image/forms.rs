@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// Image format 1, the original format.
 #[derive(Deserialize)]
-struct First {
+struct ImageFormatV1 {
     revision: u64,
     cluster: Uuid,
     brokers: BTreeMap<NodeId, Registration>,
@@ -26,77 +26,77 @@ struct First {
     coordinators: Vec<Placement>,
 }
 
-impl From<First> for Image {
-    fn from(first: First) -> Self {
-        let First { revision, cluster, brokers, topics, next_group, coordinators } = first;
+impl From<ImageFormatV1> for Image {
+    fn from(first: ImageFormatV1) -> Self {
+        let ImageFormatV1 { revision, cluster, brokers, topics, next_group, coordinators } = first;
         Self { revision, cluster, brokers, topics, next_group, coordinators, ..Self::default() }
     }
 }
 
 /// Image format 2, which adds the feature level and the broker versions.
 #[derive(Deserialize)]
-struct Second {
-    first: First,
+struct ImageFormatV2 {
+    first: ImageFormatV1,
     software: Software,
     versions: BTreeMap<NodeId, Software>,
 }
 
-impl From<Second> for Image {
-    fn from(Second { first, software, versions }: Second) -> Self {
+impl From<ImageFormatV2> for Image {
+    fn from(ImageFormatV2 { first, software, versions }: ImageFormatV2) -> Self {
         Self { software, versions, ..first.into() }
     }
 }
 
 /// Image format 3, which adds the brokers' Kafka listeners.
 #[derive(Deserialize)]
-struct Third {
-    second: Second,
+struct ImageFormatV3 {
+    second: ImageFormatV2,
     listeners: BTreeMap<NodeId, Listeners>,
 }
 
-impl From<Third> for Image {
-    fn from(Third { second, listeners }: Third) -> Self {
+impl From<ImageFormatV3> for Image {
+    fn from(ImageFormatV3 { second, listeners }: ImageFormatV3) -> Self {
         Self { listeners, ..second.into() }
     }
 }
 
 /// Image format 4, which adds moves, broker states and removed brokers.
 #[derive(Deserialize)]
-struct Fourth {
-    third: Third,
+struct ImageFormatV4 {
+    third: ImageFormatV3,
     relocations: BTreeMap<GroupId, Relocation>,
     states: BTreeMap<NodeId, BrokerState>,
     removed: BTreeMap<NodeId, Uuid>,
 }
 
-impl From<Fourth> for Image {
-    fn from(Fourth { third, relocations, states, removed }: Fourth) -> Self {
+impl From<ImageFormatV4> for Image {
+    fn from(ImageFormatV4 { third, relocations, states, removed }: ImageFormatV4) -> Self {
         Self { relocations, states, removed, ..third.into() }
     }
 }
 
 /// Image format 5, which adds users and ACLs.
 #[derive(Deserialize)]
-struct Fifth {
-    fourth: Fourth,
+struct ImageFormatV5 {
+    fourth: ImageFormatV4,
     access: Arc<AccessTable>,
 }
 
-impl From<Fifth> for Image {
-    fn from(Fifth { fourth, access }: Fifth) -> Self {
+impl From<ImageFormatV5> for Image {
+    fn from(ImageFormatV5 { fourth, access }: ImageFormatV5) -> Self {
         Self { access, ..fourth.into() }
     }
 }
 
 /// Image format 6, which adds the cluster-wide settings.
 #[derive(Deserialize)]
-struct Sixth {
-    fifth: Fifth,
+struct ImageFormatV6 {
+    fifth: ImageFormatV5,
     settings: ClusterSettings,
 }
 
-impl From<Sixth> for Image {
-    fn from(Sixth { fifth, settings }: Sixth) -> Self {
+impl From<ImageFormatV6> for Image {
+    fn from(ImageFormatV6 { fifth, settings }: ImageFormatV6) -> Self {
         Self { settings, ..fifth.into() }
     }
 }
@@ -105,12 +105,12 @@ impl Image {
     /// Decodes an image in an earlier format. Returns `None` if `form` is not one of them.
     pub(super) fn decode_earlier(form: u8, bytes: &[u8]) -> io::Result<Option<Self>> {
         Ok(Some(match form {
-            1 => decode::<First>(bytes)?.into(),
-            2 => decode::<Second>(bytes)?.into(),
-            3 => decode::<Third>(bytes)?.into(),
-            4 => decode::<Fourth>(bytes)?.into(),
-            5 => decode::<Fifth>(bytes)?.into(),
-            6 => decode::<Sixth>(bytes)?.into(),
+            1 => decode::<ImageFormatV1>(bytes)?.into(),
+            2 => decode::<ImageFormatV2>(bytes)?.into(),
+            3 => decode::<ImageFormatV3>(bytes)?.into(),
+            4 => decode::<ImageFormatV4>(bytes)?.into(),
+            5 => decode::<ImageFormatV5>(bytes)?.into(),
+            6 => decode::<ImageFormatV6>(bytes)?.into(),
             _ => return Ok(None),
         }))
     }

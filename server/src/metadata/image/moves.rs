@@ -13,7 +13,7 @@
 //! or even its only members. They therefore remain in `joining` until the new move completes, so that the image lists a
 //! replica for every member of the group.
 
-use super::{Image, Owner, Placement};
+use super::{Image, Placement, RaftGroupOwner};
 use crate::error::{Error, ErrorKind};
 use crate::metadata::command::{MoveCause, NewPlacement, Refusal};
 use raft::{GroupId, Member, Membership, NodeId};
@@ -230,12 +230,12 @@ impl Image {
     /// Sets the current and joining replicas of a group.
     fn place(&mut self, group: GroupId, replicas: Vec<NodeId>, joining: Vec<NodeId>) {
         let placed = match self.groups.get(&group) {
-            Some(Owner::Partition(name, partition)) => {
+            Some(RaftGroupOwner::Partition(name, partition)) => {
                 let at = usize::try_from(partition.0).ok();
                 let topic = self.topics.get_mut(name).map(Arc::make_mut);
                 topic.zip(at).and_then(|(topic, at)| topic.partitions.get_mut(at))
             }
-            Some(Owner::Coordinator(at)) => self.coordinators.get_mut(*at),
+            Some(RaftGroupOwner::Coordinator(at)) => self.coordinators.get_mut(*at),
             None => None,
         };
         if let Some(placed) = placed {

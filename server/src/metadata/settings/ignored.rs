@@ -10,12 +10,12 @@ use crate::error::{Error, ErrorKind};
 #[derive(Debug)]
 pub(crate) struct IgnoredSetting {
     name: &'static str,
-    values: Values,
+    values: IgnoredSettingValues,
 }
 
 /// The values that an ignored setting accepts.
 #[derive(Debug, Clone, Copy)]
-enum Values {
+enum IgnoredSettingValues {
     Any,
     Boolean,
     /// Only `false`; the text gives the reason.
@@ -28,33 +28,33 @@ enum Values {
 
 const INT_MAX: i64 = (1 << 31) - 1;
 
-const fn ignored(name: &'static str, values: Values) -> IgnoredSetting {
+const fn ignored(name: &'static str, values: IgnoredSettingValues) -> IgnoredSetting {
     IgnoredSetting { name, values }
 }
 
 /// The settings, sorted by name. The two that begin with `message.` exist in Kafka 3 only.
 const IGNORED: &[IgnoredSetting] = &[
-    ignored("compression.gzip.level", Values::Integer(-1, 9)),
-    ignored("compression.lz4.level", Values::Integer(1, 17)),
-    ignored("compression.zstd.level", Values::Integer(-131_072, 22)),
-    ignored("file.delete.delay.ms", Values::Integer(0, i64::MAX)),
-    ignored("follower.replication.throttled.replicas", Values::Replicas),
-    ignored("index.interval.bytes", Values::Integer(0, INT_MAX)),
-    ignored("internal.segment.bytes", Values::Integer(0, INT_MAX)),
-    ignored("leader.replication.throttled.replicas", Values::Replicas),
-    ignored("local.retention.bytes", Values::Integer(-2, i64::MAX)),
-    ignored("local.retention.ms", Values::Integer(-2, i64::MAX)),
-    ignored("message.downconversion.enable", Values::Boolean),
-    ignored("message.format.version", Values::Any),
-    ignored("preallocate", Values::Boolean),
-    ignored("remote.log.copy.disable", Values::Boolean),
-    ignored("remote.log.delete.on.disable", Values::Boolean),
-    ignored("remote.storage.enable", Values::False("Ottla has no tiered storage")),
-    ignored("segment.index.bytes", Values::Integer(4, INT_MAX)),
-    ignored("segment.jitter.ms", Values::Integer(0, i64::MAX)),
+    ignored("compression.gzip.level", IgnoredSettingValues::Integer(-1, 9)),
+    ignored("compression.lz4.level", IgnoredSettingValues::Integer(1, 17)),
+    ignored("compression.zstd.level", IgnoredSettingValues::Integer(-131_072, 22)),
+    ignored("file.delete.delay.ms", IgnoredSettingValues::Integer(0, i64::MAX)),
+    ignored("follower.replication.throttled.replicas", IgnoredSettingValues::Replicas),
+    ignored("index.interval.bytes", IgnoredSettingValues::Integer(0, INT_MAX)),
+    ignored("internal.segment.bytes", IgnoredSettingValues::Integer(0, INT_MAX)),
+    ignored("leader.replication.throttled.replicas", IgnoredSettingValues::Replicas),
+    ignored("local.retention.bytes", IgnoredSettingValues::Integer(-2, i64::MAX)),
+    ignored("local.retention.ms", IgnoredSettingValues::Integer(-2, i64::MAX)),
+    ignored("message.downconversion.enable", IgnoredSettingValues::Boolean),
+    ignored("message.format.version", IgnoredSettingValues::Any),
+    ignored("preallocate", IgnoredSettingValues::Boolean),
+    ignored("remote.log.copy.disable", IgnoredSettingValues::Boolean),
+    ignored("remote.log.delete.on.disable", IgnoredSettingValues::Boolean),
+    ignored("remote.storage.enable", IgnoredSettingValues::False("Ottla has no tiered storage")),
+    ignored("segment.index.bytes", IgnoredSettingValues::Integer(4, INT_MAX)),
+    ignored("segment.jitter.ms", IgnoredSettingValues::Integer(0, i64::MAX)),
     ignored(
         "unclean.leader.election.enable",
-        Values::False("a replica that lacks committed records is never elected"),
+        IgnoredSettingValues::False("a replica that lacks committed records is never elected"),
     ),
 ];
 
@@ -66,22 +66,24 @@ impl IgnoredSetting {
 
     /// Returns whether the value is a list.
     pub(crate) fn is_list(&self) -> bool {
-        matches!(self.values, Values::Replicas)
+        matches!(self.values, IgnoredSettingValues::Replicas)
     }
 
     /// Checks a value. The error names the setting, the value and what is accepted.
     pub(super) fn check(&self, value: &str) -> Result<(), Error> {
         let (is_valid, accepted) = match self.values {
-            Values::Any => return Ok(()),
-            Values::Boolean => (syntax::boolean(value).is_some(), "true or false".to_owned()),
-            Values::False(reason) => {
+            IgnoredSettingValues::Any => return Ok(()),
+            IgnoredSettingValues::Boolean => {
+                (syntax::boolean(value).is_some(), "true or false".to_owned())
+            }
+            IgnoredSettingValues::False(reason) => {
                 (syntax::boolean(value) == Some(false), format!("only false, because {reason}"))
             }
-            Values::Integer(least, most) => (
+            IgnoredSettingValues::Integer(least, most) => (
                 syntax::integer(value).is_some_and(|number| (least..=most).contains(&number)),
                 format!("a number from {least} to {most}"),
             ),
-            Values::Replicas => (
+            IgnoredSettingValues::Replicas => (
                 syntax::trim(value) == "*" || syntax::list(value).all(is_replica),
                 "* or a comma-separated list of PARTITION:BROKER".to_owned(),
             ),

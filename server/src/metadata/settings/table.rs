@@ -13,12 +13,12 @@ pub struct Setting {
     pub default: &'static str,
     /// The description of the setting, including its unit and bounds.
     pub documentation: &'static str,
-    values: Values,
+    values: AllowedSettingValues,
 }
 
 /// The values that a setting accepts.
 #[derive(Debug)]
-enum Values {
+enum AllowedSettingValues {
     OneOf(&'static [&'static str]),
     Number {
         least: u64,
@@ -78,14 +78,21 @@ pub const TABLE: &[Setting] = &[
         documentation: "How old records are removed: delete (by retention.ms and retention.bytes), compact (keep \
                         the latest record of each key; records require keys and are not removed by age or \
                         size), compact,delete (both), or empty (keep all records).",
-        values: Values::ListOf(&["compact", "delete"]),
+        values: AllowedSettingValues::ListOf(&["compact", "delete"]),
     },
     Setting {
         name: COMPRESSION_TYPE,
         default: "producer",
         documentation: "The compression of stored batches: producer (keep the producer's codec), or uncompressed, \
                         gzip, snappy, lz4 or zstd (the leader re-encodes batches that use another codec).",
-        values: Values::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
+        values: AllowedSettingValues::OneOf(&[
+            "producer",
+            "uncompressed",
+            "gzip",
+            "snappy",
+            "lz4",
+            "zstd",
+        ]),
     },
     Setting {
         name: DELETE_RETENTION_MS,
@@ -93,21 +100,21 @@ pub const TABLE: &[Setting] = &[
         documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, that a tombstone (a key \
                         without a value) is retained after it is first compacted, so that consumers that lag \
                         by less still see the deletion. 0 to 9223372036854775807.",
-        values: Values::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MESSAGES,
         default: "10000",
         documentation: "With flush.policy=interval: the maximum number of records between two flushes. 1 to \
                         9223372036854775807.",
-        values: Values::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_MS,
         default: "1000",
         documentation: "With flush.policy=interval: the maximum time between a write and its flush, in milliseconds. \
                         0 to 9223372036854775807. A write is flushed within an hour even if the value is larger.",
-        values: Values::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: FLUSH_POLICY,
@@ -115,7 +122,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "When a replica acknowledges a write: always (after flushing it to disk), interval (after \
                         writing it; flush.ms and flush.messages control flushing), or os (after writing it; \
                         the operating system controls flushing).",
-        values: Values::OneOf(&["always", "interval", "os"]),
+        values: AllowedSettingValues::OneOf(&["always", "interval", "os"]),
     },
     Setting {
         name: MAX_COMPACTION_LAG_MS,
@@ -124,13 +131,13 @@ pub const TABLE: &[Setting] = &[
                         record and the compaction that removes the earlier records of its key, regardless of \
                         min.cleanable.dirty.ratio and of whether the segment is full. 1 to \
                         9223372036854775807, and at least min.compaction.lag.ms.",
-        values: Values::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
     },
     Setting {
         name: MAX_MESSAGE_BYTES,
         default: "1048588",
         documentation: "The maximum size of a record batch after compression, in bytes. 0 to 33554432.",
-        values: Values::Number { least: 0, most: BATCH_BYTES_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: BATCH_BYTES_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_AFTER_MAX_MS,
@@ -138,7 +145,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
                         record's timestamp may be ahead of the leader's clock. A later timestamp is rejected \
                         with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
-        values: Values::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
@@ -146,21 +153,21 @@ pub const TABLE: &[Setting] = &[
         documentation: "With message.timestamp.type=CreateTime: the maximum time, in milliseconds, by which a \
                         record's timestamp may be behind the leader's clock. An earlier timestamp is rejected \
                         with INVALID_TIMESTAMP. 0 to 9223372036854775807.",
-        values: Values::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MESSAGE_TIMESTAMP_TYPE,
         default: "CreateTime",
         documentation: "The source of record timestamps: CreateTime (set by the producer) or LogAppendTime (set by \
                         the leader when it appends the record).",
-        values: Values::OneOf(&["CreateTime", "LogAppendTime"]),
+        values: AllowedSettingValues::OneOf(&["CreateTime", "LogAppendTime"]),
     },
     Setting {
         name: MIN_CLEANABLE_DIRTY_RATIO,
         default: "0.5",
         documentation: "With cleanup.policy=compact: a partition is compacted once this fraction of the bytes in \
                         its sealed segments was written after the last compaction. 0 to 1.",
-        values: Values::Ratio,
+        values: AllowedSettingValues::Ratio,
     },
     Setting {
         name: MIN_COMPACTION_LAG_MS,
@@ -168,7 +175,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "With cleanup.policy=compact: the minimum time, in milliseconds, between the append of a \
                         record and its compaction, so that a consumer that lags by less reads every record. 0 to \
                         9223372036854775807.",
-        values: Values::Number { least: 0, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 0, most: LIMIT_MAX },
     },
     Setting {
         name: MIN_INSYNC_REPLICAS,
@@ -177,14 +184,14 @@ pub const TABLE: &[Setting] = &[
                         With fewer, a write is rejected with 503 NOT_ENOUGH_REPLICAS and not appended. A write \
                         is acknowledged by a majority regardless of this value. A value above the replication \
                         factor rejects every write.",
-        values: Values::Number { least: 1, most: INT_MAX },
+        values: AllowedSettingValues::Number { least: 1, most: INT_MAX },
     },
     Setting {
         name: RETENTION_BYTES,
         default: UNSET,
         documentation: "The minimum number of bytes retained per partition. Whole segments beyond it are deleted, \
                         oldest first. 0 to 9223372036854775807, or -1 for no limit.",
-        values: Values::SignedLimit,
+        values: AllowedSettingValues::SignedLimit,
     },
     Setting {
         name: RETENTION_MS,
@@ -192,7 +199,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "The minimum time that a record is retained, in milliseconds, measured from its append and \
                         not from its timestamp. A segment is deleted once its newest record is older than this. \
                         0 to 9223372036854775807, or -1 for no limit.",
-        values: Values::Limit,
+        values: AllowedSettingValues::Limit,
     },
     Setting {
         name: SEGMENT_BYTES,
@@ -200,7 +207,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "The size, in bytes, at which a partition rolls to a new segment. Retention and compaction \
                         work on whole segments. 65536 to 2147483647, although segments are capped at 1 GiB, or \
                         -1 for the broker's --segment-bytes.",
-        values: Values::NumberOrBroker { least: SEGMENT_BYTES_MIN, most: INT_MAX },
+        values: AllowedSettingValues::NumberOrBroker { least: SEGMENT_BYTES_MIN, most: INT_MAX },
     },
     Setting {
         name: SEGMENT_MS,
@@ -208,7 +215,7 @@ pub const TABLE: &[Setting] = &[
         documentation: "A partition rolls to a new segment when a record is this many milliseconds newer than the \
                         segment's first record, even if the segment is not full, so that retention and compaction \
                         also apply to low-volume topics. 1 to 9223372036854775807.",
-        values: Values::Number { least: 1, most: LIMIT_MAX },
+        values: AllowedSettingValues::Number { least: 1, most: LIMIT_MAX },
     },
 ];
 
@@ -258,7 +265,7 @@ impl Setting {
     }
 }
 
-impl Values {
+impl AllowedSettingValues {
     fn canonical(&self, value: &str) -> Option<String> {
         let number = syntax::integer(value);
         let within = |least: u64, most: u64| {

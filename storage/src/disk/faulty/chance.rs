@@ -4,9 +4,9 @@ use super::{length, position};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// A seeded `SplitMix64` generator (Steele, Lea and Flood, 2014).
-pub(super) struct Chance(u64);
+pub(super) struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     pub(super) fn new(seed: u64, of: &impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
         of.hash(&mut hasher);

@@ -1,6 +1,6 @@
 //! The contents of one file: the page cache's view, the medium's view, and the unsynced changes between them.
 
-use super::chance::Chance;
+use super::chance::SeededRng;
 
 /// The unit in which a write is kept, lost or torn by a power loss.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -90,7 +90,7 @@ impl FileState {
         }
     }
 
-    pub(super) fn after_power_cut(&self, chance: &mut Chance) -> Vec<u8> {
+    pub(super) fn after_power_cut(&self, chance: &mut SeededRng) -> Vec<u8> {
         let mut image = self.durable.clone();
         let lengths = self.pending.iter().filter(|c| matches!(c, FileChange::SetLen(_))).count();
         let mut lengths_kept = chance.below(lengths + 1);

@@ -1,8 +1,8 @@
 //! The state of the simulated machine behind the faulty disk: directory entries, files, power and scheduled faults.
 
-use super::chance::Chance;
+use super::chance::SeededRng;
 use super::file_state::FileState;
-use super::names::{FileId, NameChange, Node};
+use super::names::{DirEntryChange, DirEntryKind, FileId};
 use super::{SyncCounts, length, missing, position};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -18,25 +18,25 @@ pub(super) enum Power {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Syncs {
+pub(super) enum SyncBehavior {
     #[default]
     Done,
     Ignored,
 }
 
 #[derive(Default)]
-pub(super) struct Machine {
+pub(super) struct SimulatedMachine {
     pub(super) seed: u64,
     pub(super) power: Power,
     /// The number of calls that succeed before the power goes off.
     pub(super) calls_left: Option<u32>,
     pub(super) mount: bool,
-    pub(super) names: BTreeMap<PathBuf, Node>,
-    durable_names: BTreeMap<PathBuf, Node>,
-    pub(super) pending: Vec<NameChange>,
+    pub(super) names: BTreeMap<PathBuf, DirEntryKind>,
+    durable_names: BTreeMap<PathBuf, DirEntryKind>,
+    pub(super) pending: Vec<DirEntryChange>,
     pub(super) files: HashMap<FileId, FileState>,
     pub(super) next_id: FileId,
-    pub(super) syncs: Syncs,
+    pub(super) syncs: SyncBehavior,
     pub(super) failing_syncs: u32,
     pub(super) sync_delay: Duration,
     pub(super) space: Option<u64>,
@@ -48,7 +48,7 @@ pub(super) struct Machine {
     pub(super) counts: SyncCounts,
 }
 
-impl Machine {
+impl SimulatedMachine {
     pub(super) fn new(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
@@ -70,8 +70,8 @@ impl Machine {
     /// Checks that `dir` is a directory. The root always exists.
     pub(super) fn check_dir(&self, dir: &Path) -> io::Result<()> {
         match self.names.get(dir) {
-            Some(Node::Dir) => Ok(()),
-            Some(Node::File(_)) => Err(missing(io::ErrorKind::NotADirectory, dir)),
+            Some(DirEntryKind::Dir) => Ok(()),
+            Some(DirEntryKind::File(_)) => Err(missing(io::ErrorKind::NotADirectory, dir)),
             None if dir.parent().is_none() => Ok(()),
             None => Err(missing(io::ErrorKind::NotFound, dir)),
         }
@@ -83,13 +83,13 @@ impl Machine {
 
     pub(super) fn file_at(&self, path: &Path) -> io::Result<FileId> {
         match self.names.get(path) {
-            Some(Node::File(id)) => Ok(*id),
-            Some(Node::Dir) => Err(missing(io::ErrorKind::IsADirectory, path)),
+            Some(DirEntryKind::File(id)) => Ok(*id),
+            Some(DirEntryKind::Dir) => Err(missing(io::ErrorKind::IsADirectory, path)),
             None => Err(missing(io::ErrorKind::NotFound, path)),
         }
     }
 
-    pub(super) fn change(&mut self, change: NameChange) {
+    pub(super) fn change(&mut self, change: DirEntryChange) {
         change.apply(&mut self.names);
         self.pending.push(change);
     }
@@ -156,12 +156,13 @@ impl Machine {
     /// could still restore their directory entries.
     pub(super) fn after_kill(&mut self) -> Self {
         let named = self.names.values().chain(self.durable_names.values());
-        let pending = self.pending.iter().filter_map(NameChange::added);
-        let reachable: BTreeSet<FileId> = named.chain(pending).filter_map(Node::file).collect();
+        let pending = self.pending.iter().filter_map(DirEntryChange::added);
+        let reachable: BTreeSet<FileId> =
+            named.chain(pending).filter_map(DirEntryKind::file).collect();
         let mut files = std::mem::take(&mut self.files);
         files.retain(|id, _| reachable.contains(id));
         Self {
-            seed: Chance::new(self.seed, &"kill").next(),
+            seed: SeededRng::new(self.seed, &"kill").next(),
             mount: self.mount,
             names: std::mem::take(&mut self.names),
             durable_names: std::mem::take(&mut self.durable_names),
@@ -177,16 +178,16 @@ impl Machine {
     /// on other files.
     pub(super) fn after_power_cut(&self) -> Self {
         let mut names = self.durable_names.clone();
-        let mut chance = Chance::new(self.seed, &"names");
+        let mut chance = SeededRng::new(self.seed, &"names");
         let kept = chance.below(self.pending.len() + 1);
         for change in self.pending.iter().take(kept) {
             change.apply(&mut names);
         }
         let mut files = HashMap::new();
         for (path, node) in &names {
-            if let Node::File(id) = node {
+            if let DirEntryKind::File(id) = node {
                 let file = self.files.get(id).expect("every directory entry has a file");
-                let image = file.after_power_cut(&mut Chance::new(self.seed, path));
+                let image = file.after_power_cut(&mut SeededRng::new(self.seed, path));
                 files.insert(*id, FileState::durable(image));
             }
         }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 pub(super) type FileId = u64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Node {
+pub(super) enum DirEntryKind {
     Dir,
     File(FileId),
 }
 
-impl Node {
+impl DirEntryKind {
     pub(super) fn file(&self) -> Option<FileId> {
         match self {
             Self::Dir => None,
@@ -21,13 +21,13 @@ impl Node {
 }
 
 /// A change to the directory entries, which a directory sync makes durable.
-pub(super) enum NameChange {
-    Add(PathBuf, Node),
+pub(super) enum DirEntryChange {
+    Add(PathBuf, DirEntryKind),
     Rename(PathBuf, PathBuf),
     Remove(PathBuf),
 }
 
-impl NameChange {
+impl DirEntryChange {
     pub(super) fn touches(&self, dir: &Path) -> bool {
         match self {
             Self::Add(path, _) | Self::Remove(path) => path.parent() == Some(dir),
@@ -36,14 +36,14 @@ impl NameChange {
     }
 
     /// Returns the file or directory that this change creates, if any.
-    pub(super) fn added(&self) -> Option<&Node> {
+    pub(super) fn added(&self) -> Option<&DirEntryKind> {
         match self {
             Self::Add(_, node) => Some(node),
             Self::Rename(..) | Self::Remove(_) => None,
         }
     }
 
-    pub(super) fn apply(&self, names: &mut BTreeMap<PathBuf, Node>) {
+    pub(super) fn apply(&self, names: &mut BTreeMap<PathBuf, DirEntryKind>) {
         match self {
             Self::Add(path, node) => {
                 names.insert(path.clone(), *node);

@@ -2,8 +2,8 @@
 
 use super::extent::Extent;
 use super::file::SegmentFile;
-use super::frame::{Run, in_memory, length};
-use super::sealed::Sealed;
+use super::frame::{FrameWriteBatch, in_memory, length};
+use super::sealed::SealedSegmentHandle;
 use crate::Index;
 use crate::engine::Frame;
 use parking_lot::Mutex;
@@ -13,15 +13,15 @@ use std::sync::Arc;
 /// The chunk size for rewriting bytes during recovery.
 const REWRITE_BYTES: u64 = 1 << 20;
 
-/// A writable segment. It allows one writer at a time, and readers use [`Active::file`].
-pub(super) struct Active {
+/// A writable segment. It allows one writer at a time, and readers use [`ActiveSegmentWriter::file`].
+pub(super) struct ActiveSegmentWriter {
     file: Arc<SegmentFile>,
     /// The fixed length of the file, so that an append does not have to update the file size.
     segment_bytes: u64,
     writer: Mutex<()>,
 }
 
-impl Active {
+impl ActiveSegmentWriter {
     pub(super) fn new(file: Arc<SegmentFile>, segment_bytes: u64) -> Self {
         Self { file, segment_bytes, writer: Mutex::new(()) }
     }
@@ -31,8 +31,8 @@ impl Active {
     }
 
     /// Converts the segment to a sealed one. Readers that hold the file can continue to use it.
-    pub(super) fn seal(self: Arc<Self>) -> Sealed {
-        Sealed::new(self.file.id, self.file.path.clone())
+    pub(super) fn seal(self: Arc<Self>) -> SealedSegmentHandle {
+        SealedSegmentHandle::new(self.file.id, self.file.path.clone())
     }
 
     /// Appends frames with a single write call.
@@ -49,7 +49,7 @@ impl Active {
             }
             next = next.next();
         }
-        let run = Run::lay_out(frames, self.file.seed)?;
+        let run = FrameWriteBatch::lay_out(frames, self.file.seed)?;
         let written = self.file.file.write_all_at(end, &mut run.slices());
         written.map_err(|error| self.file.failed("write", &error))?;
         self.file.publish(|extent| {

@@ -8,7 +8,7 @@ const ROW_BYTES: u64 = 32 << 10;
 
 /// A row of the sparse index: an entry index and the file position of its frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct SparseIndexEntry {
     pub(super) index: Index,
     pub(super) at: u64,
 }
@@ -17,7 +17,7 @@ pub(super) struct Row {
 /// is less than `end` and `index` is less than `next`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Extent {
-    rows: Vec<Row>,
+    rows: Vec<SparseIndexEntry>,
     /// The index after the last entry.
     pub(super) next: Index,
     /// The byte after the last frame.
@@ -31,20 +31,20 @@ impl Extent {
 
     /// Returns the memory used by the sparse index.
     pub(super) fn index_bytes(&self) -> usize {
-        self.rows.capacity() * size_of::<Row>()
+        self.rows.capacity() * size_of::<SparseIndexEntry>()
     }
 
     /// Extends the extent by one frame of `frame_bytes` bytes.
     pub(super) fn push(&mut self, frame_bytes: u64) {
         if self.rows.last().is_none_or(|row| self.end - row.at >= ROW_BYTES) {
-            self.rows.push(Row { index: self.next, at: self.end });
+            self.rows.push(SparseIndexEntry { index: self.next, at: self.end });
         }
         self.end += frame_bytes;
         self.next = self.next.next();
     }
 
     /// Returns the last row at or before `index`, or `None` if the segment does not contain that entry.
-    pub(super) fn row(&self, index: Index) -> Option<Row> {
+    pub(super) fn row(&self, index: Index) -> Option<SparseIndexEntry> {
         if index >= self.next {
             return None;
         }

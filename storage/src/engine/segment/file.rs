@@ -4,9 +4,9 @@
 //! them, so it waits for in-flight reads, and later reads see the shorter extent.
 
 use super::extent::Extent;
-use super::frame::{BadHead, HEAD_BYTES, Head, Seed, in_memory, length};
+use super::frame::{ChecksumSeed, FrameHeader, FrameHeaderError, HEAD_BYTES, in_memory, length};
 use super::header::HEADER_BYTES;
-use super::window::Window;
+use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::SegmentId;
 use crate::{EntryKind, Index, StoredEntry, fault, planted};
@@ -28,7 +28,7 @@ pub(super) struct SegmentFile {
     pub(super) id: SegmentId,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
-    pub(super) seed: Seed,
+    pub(super) seed: ChecksumSeed,
     extent: RwLock<Extent>,
     cutting: RwLock<()>,
     poisoned: AtomicBool,
@@ -41,7 +41,7 @@ impl SegmentFile {
         id: SegmentId,
         path: PathBuf,
         file: Arc<dyn DiskFile>,
-        seed: Seed,
+        seed: ChecksumSeed,
         extent: Extent,
     ) -> Self {
         let synced = AtomicU64::new(extent.end);
@@ -124,7 +124,7 @@ impl SegmentFile {
     /// Returns the bytes after the first frame of `bytes`, or `None` if that frame is not intact.
     fn after_frame<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
-        let head = Head::decode(head, self.seed).ok()?;
+        let head = FrameHeader::decode(head, self.seed).ok()?;
         let payload = body.get(..in_memory(u64::from(head.header.payload_len)))?;
         let rest = bytes.get(in_memory(head.frame_bytes())..)?;
         (self.seed.checksum(payload) == head.payload_crc).then_some(rest)
@@ -146,14 +146,14 @@ impl SegmentFile {
         let from = from.max(self.id.first);
         let Some(at) = self.locate(from)? else { return Ok(Vec::new()) };
         let end = self.with_extent(|extent| extent.end);
-        let mut reading = Reading { at, next: from, left: bytes_max, entries: Vec::new() };
+        let mut reading = SegmentReadState { at, next: from, left: bytes_max, entries: Vec::new() };
         while reading.at < end && self.read_chunk(&mut reading, end)? {}
         Ok(reading.entries)
     }
 
     /// Reads a chunk of the file into one allocation and slices the payloads out of it. Returns whether to continue
     /// reading.
-    fn read_chunk(&self, reading: &mut Reading, end: u64) -> io::Result<bool> {
+    fn read_chunk(&self, reading: &mut SegmentReadState, end: u64) -> io::Result<bool> {
         let rest = end - reading.at;
         let wanted = length(reading.left).saturating_add(READ_SLACK_BYTES);
         let mut chunk = self.bytes_at(reading.at, in_memory(rest.min(wanted)))?;
@@ -201,7 +201,7 @@ impl SegmentFile {
         let mut index = from.max(self.id.first);
         let Some(mut at) = self.locate(index)? else { return Ok(Vec::new()) };
         let end = self.with_extent(|extent| extent.end);
-        let mut window = Window::new(&*self.file, HOP_BYTES);
+        let mut window = ReadAheadBuffer::new(&*self.file, HOP_BYTES);
         let mut entries = Vec::new();
         while at < end && entries.len() < count_max {
             let head = self.head_at(&mut window, at, index)?;
@@ -228,7 +228,7 @@ impl SegmentFile {
     pub(super) fn locate(&self, index: Index) -> io::Result<Option<u64>> {
         let Some(row) = self.with_extent(|extent| extent.row(index)) else { return Ok(None) };
         let (mut at, mut here) = (row.at, row.index);
-        let mut window = Window::new(&*self.file, HOP_BYTES);
+        let mut window = ReadAheadBuffer::new(&*self.file, HOP_BYTES);
         while here < index {
             at += self.head_at(&mut window, at, here)?.frame_bytes();
             here = here.next();
@@ -236,7 +236,12 @@ impl SegmentFile {
         Ok(Some(at))
     }
 
-    fn head_at(&self, window: &mut Window<'_>, at: u64, index: Index) -> io::Result<Head> {
+    fn head_at(
+        &self,
+        window: &mut ReadAheadBuffer<'_>,
+        at: u64,
+        index: Index,
+    ) -> io::Result<FrameHeader> {
         let bytes = window.bytes(at, HEAD_BYTES)?;
         if bytes.len() < HEAD_BYTES {
             return Err(self.bad(at, "the file ends within the frame header"));
@@ -244,18 +249,18 @@ impl SegmentFile {
         self.expect_head(bytes, at, index)
     }
 
-    fn expect_head(&self, bytes: &[u8], at: u64, index: Index) -> io::Result<Head> {
-        match Head::decode(bytes, self.seed) {
+    fn expect_head(&self, bytes: &[u8], at: u64, index: Index) -> io::Result<FrameHeader> {
+        match FrameHeader::decode(bytes, self.seed) {
             Ok(head) if head.header.position.index == index => Ok(head),
             Ok(head) => {
                 let found = head.header.position.index;
                 Err(self.bad(at, &format!("entry {found} where entry {index} should be")))
             }
-            Err(BadHead::Crc | BadHead::Zero) => Err(self.bad(at, "crc")),
+            Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => Err(self.bad(at, "crc")),
         }
     }
 
-    fn check_payload(&self, head: &Head, payload: &[u8], at: u64) -> io::Result<()> {
+    fn check_payload(&self, head: &FrameHeader, payload: &[u8], at: u64) -> io::Result<()> {
         let whole = length(payload.len()) == u64::from(head.header.payload_len);
         let is_right =
             planted!(ChecksumUnchecked) || self.seed.checksum(payload) == head.payload_crc;
@@ -276,7 +281,7 @@ impl SegmentFile {
 }
 
 /// The state of a read in progress.
-struct Reading {
+struct SegmentReadState {
     at: u64,
     next: Index,
     /// The remaining payload budget, in bytes.
@@ -286,23 +291,23 @@ struct Reading {
 
 /// Builds the extent of a file from its frame headers alone, stopping at the first position that does not hold the next
 /// frame.
-pub(super) fn hop(file: &dyn DiskFile, seed: Seed, first: Index) -> io::Result<Extent> {
+pub(super) fn hop(file: &dyn DiskFile, seed: ChecksumSeed, first: Index) -> io::Result<Extent> {
     let len = file.len()?;
     let mut extent = Extent::empty(first);
-    let mut window = Window::new(file, HOP_BYTES);
+    let mut window = ReadAheadBuffer::new(file, HOP_BYTES);
     while extent.end.max(HEADER_BYTES) + length(HEAD_BYTES) <= len {
         let bytes = window.bytes(extent.end, HEAD_BYTES)?;
         if bytes.len() < HEAD_BYTES {
             break;
         }
-        match Head::decode(bytes, seed) {
+        match FrameHeader::decode(bytes, seed) {
             Ok(head) if head.header.position.index == extent.next => {
                 if extent.end + head.frame_bytes() > len {
                     break;
                 }
                 extent.push(head.frame_bytes());
             }
-            Ok(_) | Err(BadHead::Crc | BadHead::Zero) => break,
+            Ok(_) | Err(FrameHeaderError::Crc | FrameHeaderError::Zero) => break,
         }
     }
     Ok(extent)

@@ -47,9 +47,9 @@ pub(super) fn in_memory(bytes: u64) -> usize {
 
 /// The initial value of a file's checksums, derived from its salt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seed(u32);
+pub(super) struct ChecksumSeed(u32);
 
-impl Seed {
+impl ChecksumSeed {
     pub(super) fn of(salt: u64) -> Self {
         Self(crc32c::crc32c(&salt.to_le_bytes()))
     }
@@ -70,7 +70,7 @@ impl Seed {
 
 /// A decoded frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct FrameHeader {
     pub(super) header: Header,
     pub(super) durable: Option<Index>,
     pub(super) payload_crc: u32,
@@ -78,7 +78,7 @@ pub(super) struct Head {
 
 /// The reason why 64 bytes are not a valid frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BadHead {
+pub(super) enum FrameHeaderError {
     /// Nothing was ever written here.
     Zero,
     /// The checksum does not match or a field is invalid. The header is torn, corrupt, or left over from the file's
@@ -86,13 +86,13 @@ pub(super) enum BadHead {
     Crc,
 }
 
-impl Head {
+impl FrameHeader {
     /// Returns the size of the whole frame, including padding.
     pub(super) fn frame_bytes(&self) -> u64 {
         frame_bytes(self.header.payload_len)
     }
 
-    pub(super) fn encode(&self, seed: Seed) -> [u8; HEAD_BYTES] {
+    pub(super) fn encode(&self, seed: ChecksumSeed) -> [u8; HEAD_BYTES] {
         let header = &self.header;
         let mut head = [0; HEAD_BYTES];
         head[4..8].copy_from_slice(&self.payload_crc.to_le_bytes());
@@ -111,16 +111,16 @@ impl Head {
     }
 
     /// Decodes a frame header. `bytes` must be at least [`HEAD_BYTES`] long.
-    pub(super) fn decode(bytes: &[u8], seed: Seed) -> Result<Self, BadHead> {
+    pub(super) fn decode(bytes: &[u8], seed: ChecksumSeed) -> Result<Self, FrameHeaderError> {
         let head: &[u8; HEAD_BYTES] =
             bytes.first_chunk().expect("the caller reads at least a full header");
         if *head == [0; HEAD_BYTES] {
-            return Err(BadHead::Zero);
+            return Err(FrameHeaderError::Zero);
         }
         let mut rest = head.as_slice();
         // Reject any header that recovery's search for later frames would skip as implausible.
         if u32::from_le_bytes(take(&mut rest)) != seed.checksum(rest) || !Self::plausible(bytes) {
-            return Err(BadHead::Crc);
+            return Err(FrameHeaderError::Crc);
         }
         let payload_crc = u32::from_le_bytes(take(&mut rest));
         let payload_len = u32::from_le_bytes(take(&mut rest));
@@ -133,7 +133,7 @@ impl Head {
         let [kind] = take(&mut rest);
         let header = Header {
             position: Position::new(term, index),
-            kind: kind_of(kind).ok_or(BadHead::Crc)?,
+            kind: kind_of(kind).ok_or(FrameHeaderError::Crc)?,
             base_offset,
             record_count,
             max_timestamp,
@@ -173,20 +173,20 @@ fn kind_of(byte: u8) -> Option<EntryKind> {
 
 /// Frames laid out for one vectored write. Headers, stamped prefixes, padding and small payloads share one buffer;
 /// large payloads are borrowed.
-pub(super) struct Run<'a> {
+pub(super) struct FrameWriteBatch<'a> {
     buffer: Vec<u8>,
-    pieces: Vec<Piece<'a>>,
+    pieces: Vec<FrameWriteSlice<'a>>,
     /// The start of the unfinished piece in the buffer.
     piece_start: usize,
 }
 
-enum Piece<'a> {
+enum FrameWriteSlice<'a> {
     Buffer(Range<usize>),
     Payload(&'a [u8]),
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn lay_out(frames: &'a [Frame], seed: Seed) -> io::Result<Self> {
+impl<'a> FrameWriteBatch<'a> {
+    pub(super) fn lay_out(frames: &'a [Frame], seed: ChecksumSeed) -> io::Result<Self> {
         let mut run = Self {
             buffer: Vec::with_capacity(frames.len() * (HEAD_BYTES + 2 * STAMP_BYTES)),
             pieces: Vec::with_capacity(frames.len() * 2 + 1),
@@ -200,24 +200,24 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn slices(&self) -> Vec<IoSlice<'_>> {
-        let slice = |piece: &'_ Piece<'a>| match piece {
-            Piece::Buffer(range) => self.buffer.get(range.clone()).unwrap_or_default(),
-            Piece::Payload(payload) => payload,
+        let slice = |piece: &'_ FrameWriteSlice<'a>| match piece {
+            FrameWriteSlice::Buffer(range) => self.buffer.get(range.clone()).unwrap_or_default(),
+            FrameWriteSlice::Payload(payload) => payload,
         };
         self.pieces.iter().map(|piece| IoSlice::new(slice(piece))).collect()
     }
 
-    fn push(&mut self, frame: &'a Frame, seed: Seed) -> io::Result<()> {
+    fn push(&mut self, frame: &'a Frame, seed: ChecksumSeed) -> io::Result<()> {
         let (stamp, rest) = stamp(frame)?;
         let payload_crc = crc32c::crc32c_append(seed.checksum(&stamp), rest);
-        let head = Head { header: frame.header, durable: frame.durable, payload_crc };
+        let head = FrameHeader { header: frame.header, durable: frame.durable, payload_crc };
         self.buffer.extend_from_slice(&head.encode(seed));
         self.buffer.extend_from_slice(&stamp);
         if rest.len() <= COPY_BYTES_MAX {
             self.buffer.extend_from_slice(rest);
         } else {
             self.finish_piece();
-            self.pieces.push(Piece::Payload(rest));
+            self.pieces.push(FrameWriteSlice::Payload(rest));
         }
         let unpadded = length(HEAD_BYTES) + u64::from(frame.header.payload_len);
         let padding = in_memory(head.frame_bytes() - unpadded);
@@ -227,7 +227,7 @@ impl<'a> Run<'a> {
 
     fn finish_piece(&mut self) {
         if self.piece_start < self.buffer.len() {
-            self.pieces.push(Piece::Buffer(self.piece_start..self.buffer.len()));
+            self.pieces.push(FrameWriteSlice::Buffer(self.piece_start..self.buffer.len()));
             self.piece_start = self.buffer.len();
         }
     }
@@ -279,33 +279,33 @@ mod tests {
         Frame { header, payload: Bytes::copy_from_slice(payload), durable }
     }
 
-    fn stored(frames: &[Frame], seed: Seed) -> Vec<u8> {
-        let run = Run::lay_out(frames, seed).unwrap();
+    fn stored(frames: &[Frame], seed: ChecksumSeed) -> Vec<u8> {
+        let run = FrameWriteBatch::lay_out(frames, seed).unwrap();
         run.slices().iter().flat_map(|slice| slice.to_vec()).collect()
     }
 
     #[test]
     fn a_head_reads_back_and_its_payload_follows() {
-        let seed = Seed::of(42);
+        let seed = ChecksumSeed::of(42);
         for payload in [vec![], vec![1; 5], vec![2; 5000]] {
             let frame = frame(7, &payload);
             let bytes = stored(std::slice::from_ref(&frame), seed);
-            let head = Head::decode(&bytes, seed).unwrap();
+            let head = FrameHeader::decode(&bytes, seed).unwrap();
             assert_eq!((head.header, head.durable), (frame.header, frame.durable));
             assert_eq!(bytes[HEAD_BYTES..HEAD_BYTES + payload.len()], payload);
             assert_eq!(head.payload_crc, seed.checksum(&payload));
-            assert!(Head::plausible(&bytes));
+            assert!(FrameHeader::plausible(&bytes));
         }
     }
 
     #[test]
     fn frames_follow_each_other_at_multiples_of_eight() {
-        let seed = Seed::of(42);
+        let seed = ChecksumSeed::of(42);
         let frames = [frame(0, &[1; 3]), frame(1, &[2; 4001]), frame(2, &[])];
         let bytes = stored(&frames, seed);
         let mut at = 0;
         for frame in &frames {
-            let head = Head::decode(&bytes[at..], seed).unwrap();
+            let head = FrameHeader::decode(&bytes[at..], seed).unwrap();
             assert_eq!(head.header, frame.header);
             at += in_memory(head.frame_bytes());
             assert_eq!(at % 8, 0);
@@ -315,34 +315,34 @@ mod tests {
 
     #[test]
     fn a_frame_of_another_life_is_not_valid() {
-        let bytes = stored(&[frame(0, b"old")], Seed::of(1));
-        assert_eq!(Head::decode(&bytes, Seed::of(2)), Err(BadHead::Crc));
-        assert_eq!(Head::decode(&[0; 64], Seed::of(2)), Err(BadHead::Zero));
+        let bytes = stored(&[frame(0, b"old")], ChecksumSeed::of(1));
+        assert_eq!(FrameHeader::decode(&bytes, ChecksumSeed::of(2)), Err(FrameHeaderError::Crc));
+        assert_eq!(FrameHeader::decode(&[0; 64], ChecksumSeed::of(2)), Err(FrameHeaderError::Zero));
     }
 
     #[test]
     fn the_search_finds_whatever_is_a_head() {
-        let seed = Seed::of(1);
+        let seed = ChecksumSeed::of(1);
         let mut bytes = stored(&[frame(5, b"")], seed);
         // A checksum of zero is legitimate: one header in four billion has it.
         bytes[..4].copy_from_slice(&[0; 4]);
-        assert!(Head::plausible(&bytes));
+        assert!(FrameHeader::plausible(&bytes));
         // The reserved bytes must be zero, even if the checksum is valid.
         bytes[60] = 1;
         let crc = seed.checksum(&bytes[4..HEAD_BYTES]).to_le_bytes();
         bytes[..4].copy_from_slice(&crc);
-        assert!(!Head::plausible(&bytes));
-        assert_eq!(Head::decode(&bytes, seed), Err(BadHead::Crc));
+        assert!(!FrameHeader::plausible(&bytes));
+        assert_eq!(FrameHeader::decode(&bytes, seed), Err(FrameHeaderError::Crc));
     }
 
     #[test]
     fn each_flipped_bit_of_a_head_is_seen() {
-        let seed = Seed::of(1);
+        let seed = ChecksumSeed::of(1);
         let bytes = stored(&[frame(5, b"")], seed);
         for bit in 0..HEAD_BYTES * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Head::decode(&bad, seed), Err(BadHead::Crc), "bit {bit}");
+            assert_eq!(FrameHeader::decode(&bad, seed), Err(FrameHeaderError::Crc), "bit {bit}");
         }
     }
 
@@ -350,6 +350,6 @@ mod tests {
     fn a_payload_of_another_length_than_its_header_says_is_refused() {
         let mut frame = frame(5, b"four");
         frame.header.payload_len = 5;
-        assert!(Run::lay_out(&[frame], Seed::of(1)).is_err());
+        assert!(FrameWriteBatch::lay_out(&[frame], ChecksumSeed::of(1)).is_err());
     }
 }

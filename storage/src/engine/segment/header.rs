@@ -33,7 +33,7 @@ pub(super) struct FileHeader {
 
 /// The result of reading a file header.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum FileHeaderOutcome {
     Header(FileHeader),
     /// Only zeros, or no bytes at all.
     Nothing,
@@ -53,7 +53,7 @@ impl FileHeader {
         file.write_all_at(0, &mut [IoSlice::new(&block)])
     }
 
-    pub(super) fn read(file: &dyn DiskFile) -> io::Result<Found> {
+    pub(super) fn read(file: &dyn DiskFile) -> io::Result<FileHeaderOutcome> {
         let mut bytes = [0; USED_BYTES];
         file.read_at(0, &mut bytes)?;
         Ok(Self::decode(&bytes))
@@ -72,24 +72,26 @@ impl FileHeader {
         bytes
     }
 
-    fn decode(bytes: &[u8; USED_BYTES]) -> Found {
+    fn decode(bytes: &[u8; USED_BYTES]) -> FileHeaderOutcome {
         if *bytes == [0; USED_BYTES] {
-            return Found::Nothing;
+            return FileHeaderOutcome::Nothing;
         }
         let u64_of = |field: &[u8]| {
             u64::from_le_bytes(field.try_into().expect("each field is cut to eight bytes"))
         };
         let found = crc32c::crc32c(&bytes[..CRC_AT]).to_le_bytes();
         if bytes[..8] != *MAGIC {
-            return Found::Damaged("not a segment file: magic".into());
+            return FileHeaderOutcome::Damaged("not a segment file: magic".into());
         }
         if bytes[CRC_AT..] != found {
-            return Found::Damaged("header at byte 0: crc".into());
+            return FileHeaderOutcome::Damaged("header at byte 0: crc".into());
         }
         if bytes[8..12] != FORMAT.to_le_bytes() {
-            return Found::Damaged(format!("header at byte 8: only format {FORMAT} is known"));
+            return FileHeaderOutcome::Damaged(format!(
+                "header at byte 8: only format {FORMAT} is known"
+            ));
         }
-        Found::Header(Self {
+        FileHeaderOutcome::Header(Self {
             id: SegmentId {
                 group: GroupId::new(u64_of(&bytes[16..24])),
                 first: Index::new(u64_of(&bytes[24..32])),
@@ -129,7 +131,7 @@ mod tests {
     #[test]
     fn a_header_reads_back() {
         let header = header();
-        assert_eq!(FileHeader::decode(&header.encode()), Found::Header(header));
+        assert_eq!(FileHeader::decode(&header.encode()), FileHeaderOutcome::Header(header));
     }
 
     #[test]
@@ -142,8 +144,11 @@ mod tests {
         for bit in 0..USED_BYTES * 8 {
             let mut bytes = header().encode();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(FileHeader::decode(&bytes), Found::Damaged(_)), "bit {bit}");
+            assert!(
+                matches!(FileHeader::decode(&bytes), FileHeaderOutcome::Damaged(_)),
+                "bit {bit}"
+            );
         }
-        assert_eq!(FileHeader::decode(&[0; USED_BYTES]), Found::Nothing);
+        assert_eq!(FileHeader::decode(&[0; USED_BYTES]), FileHeaderOutcome::Nothing);
     }
 }

@@ -37,22 +37,22 @@ mod window;
 pub use barrier::{Barrier, plan_barrier};
 pub use frame::frame_bytes;
 pub use header::HEADER_BYTES;
-pub(crate) use spares::{Helpers, discard_left};
+pub(crate) use spares::{HelperThreadMode, discard_left};
 
 use super::{Engine, Frame, Known, NextFrames, RecoverError, SegmentId};
 use crate::disk::{Disk, DiskFile};
 use crate::{Fault, GroupId, Header, Index, MemoryPart, Offset, StoredEntry};
-use active::Active;
+use active::ActiveSegmentWriter;
 use barrier::SyncPool;
 use extent::Extent;
 use file::SegmentFile;
-use frame::Seed;
-use header::{FileHeader, Found};
+use frame::ChecksumSeed;
+use header::{FileHeader, FileHeaderOutcome};
 use journal::Journal;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use recovery::{Beginning, Birth, Verdict};
+use recovery::{HeaderlessContents, HeaderlessFileDecision, TailRecoveryDecision};
 use replacement::Replacement;
-use sealed::{OpenSealed, Sealed, expect_header};
+use sealed::{SealedFileCache, SealedSegmentHandle, expect_header};
 use spares::Spares;
 use std::collections::BTreeMap;
 use std::io;
@@ -70,8 +70,8 @@ pub struct SegmentEngine {
     disk: Arc<dyn Disk>,
     segments_dir: PathBuf,
     segment_bytes: u64,
-    slots: RwLock<BTreeMap<SegmentId, Slot>>,
-    open_sealed: OpenSealed,
+    slots: RwLock<BTreeMap<SegmentId, SegmentSlot>>,
+    open_sealed: SealedFileCache,
     spares: Spares,
     journal: Journal,
     pool: Option<SyncPool>,
@@ -79,15 +79,15 @@ pub struct SegmentEngine {
 
 /// A segment that was created, recovered or opened.
 #[derive(Clone)]
-enum Slot {
-    Active(Arc<Active>),
-    Sealed(Sealed),
+enum SegmentSlot {
+    Active(Arc<ActiveSegmentWriter>),
+    Sealed(SealedSegmentHandle),
 }
 
 impl SegmentEngine {
     /// Opens the engine in a data directory. New segment files are `segment_bytes` long.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> io::Result<Self> {
-        Self::open_with(disk, dir, segment_bytes, Helpers::Threads)
+        Self::open_with(disk, dir, segment_bytes, HelperThreadMode::Threads)
     }
 
     /// Opens the engine in a data directory. `helpers` specifies whether background threads do the work that is off the
@@ -96,7 +96,7 @@ impl SegmentEngine {
         disk: Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
-        helpers: Helpers,
+        helpers: HelperThreadMode,
     ) -> io::Result<Self> {
         let segments_dir = dir.join("segments");
         disk.create_dir(&segments_dir)?;
@@ -107,13 +107,13 @@ impl SegmentEngine {
         disk.sync_dir(dir)?;
         // A killed process may have left the entries of group directories only in the page cache. See `recover`.
         disk.sync_dir(&segments_dir)?;
-        let pool = if helpers == Helpers::None { None } else { Some(SyncPool::start()?) };
+        let pool = if helpers == HelperThreadMode::None { None } else { Some(SyncPool::start()?) };
         Ok(Self {
             disk,
             segments_dir,
             segment_bytes,
             slots: RwLock::default(),
-            open_sealed: OpenSealed::new(),
+            open_sealed: SealedFileCache::new(),
             spares,
             journal,
             pool,
@@ -128,15 +128,15 @@ impl SegmentEngine {
         path(&self.segments_dir, id)
     }
 
-    fn slots(&self) -> RwLockReadGuard<'_, BTreeMap<SegmentId, Slot>> {
+    fn slots(&self) -> RwLockReadGuard<'_, BTreeMap<SegmentId, SegmentSlot>> {
         self.slots.read()
     }
 
-    fn slots_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<SegmentId, Slot>> {
+    fn slots_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<SegmentId, SegmentSlot>> {
         self.slots.write()
     }
 
-    fn slot(&self, id: SegmentId) -> io::Result<Slot> {
+    fn slot(&self, id: SegmentId) -> io::Result<SegmentSlot> {
         let slot = self.slots().get(&id).cloned();
         slot.ok_or_else(|| {
             let text = format!("{}: the segment is not open", self.path(id).display());
@@ -153,8 +153,8 @@ impl SegmentEngine {
 
     fn readable(&self, id: SegmentId) -> io::Result<Arc<SegmentFile>> {
         match self.slot(id)? {
-            Slot::Active(active) => Ok(Arc::clone(active.file())),
-            Slot::Sealed(sealed) => self.with_descriptors(|| {
+            SegmentSlot::Active(active) => Ok(Arc::clone(active.file())),
+            SegmentSlot::Sealed(sealed) => self.with_descriptors(|| {
                 self.open_sealed.get(&sealed, &*self.disk, self.next_first(id))
             }),
         }
@@ -181,24 +181,29 @@ impl SegmentEngine {
     }
 
     /// Makes a segment the group's active one and seals the one before it.
-    fn activate(&self, active: Active) {
+    fn activate(&self, active: ActiveSegmentWriter) {
         let id = active.file().id;
         let mut slots = self.slots_mut();
         for (_, slot) in slots.range_mut(SegmentId { group: id.group, first: Index::ZERO }..id) {
-            if let Slot::Active(before) = slot {
+            if let SegmentSlot::Active(before) = slot {
                 // Keep the file open. Its last writes may still need a barrier, which must observe their errors.
                 self.open_sealed.insert(Arc::clone(before.file()));
-                *slot = Slot::Sealed(Arc::clone(before).seal());
+                *slot = SegmentSlot::Sealed(Arc::clone(before).seal());
             }
         }
         self.open_sealed.forget(id);
-        slots.insert(id, Slot::Active(Arc::new(active)));
+        slots.insert(id, SegmentSlot::Active(Arc::new(active)));
     }
 
-    fn active(&self, header: FileHeader, file: Arc<dyn DiskFile>, extent: Extent) -> Active {
-        let (id, seed) = (header.id, Seed::of(header.salt));
+    fn active(
+        &self,
+        header: FileHeader,
+        file: Arc<dyn DiskFile>,
+        extent: Extent,
+    ) -> ActiveSegmentWriter {
+        let (id, seed) = (header.id, ChecksumSeed::of(header.salt));
         let file = SegmentFile::new(id, self.path(id), file, seed, extent);
-        Active::new(Arc::new(file), self.segment_bytes)
+        ActiveSegmentWriter::new(Arc::new(file), self.segment_bytes)
     }
 
     fn make_group_dir(&self, group: GroupId) -> io::Result<PathBuf> {
@@ -218,20 +223,24 @@ impl SegmentEngine {
         file: &dyn DiskFile,
     ) -> Result<FileHeader, RecoverError> {
         let beginning = match FileHeader::read(file)? {
-            Found::Header(header) if header.id == id && header.base_offset == known.base_offset => {
+            FileHeaderOutcome::Header(header)
+                if header.id == id && header.base_offset == known.base_offset =>
+            {
                 return Ok(header);
             }
-            Found::Header(header) => Beginning::Damaged(format!(
+            FileHeaderOutcome::Header(header) => HeaderlessContents::Damaged(format!(
                 "header: group {}, entry {}, base offset {} where base offset {} was expected",
                 header.id.group, header.id.first, header.base_offset, known.base_offset
             )),
-            Found::Nothing if header::is_blank(file)? => Beginning::Blank,
-            Found::Nothing => Beginning::Damaged("header at byte 0: zeros".into()),
-            Found::Damaged(why) => Beginning::Damaged(why),
+            FileHeaderOutcome::Nothing if header::is_blank(file)? => HeaderlessContents::Blank,
+            FileHeaderOutcome::Nothing => {
+                HeaderlessContents::Damaged("header at byte 0: zeros".into())
+            }
+            FileHeaderOutcome::Damaged(why) => HeaderlessContents::Damaged(why),
         };
         match beginning.decide(id.first, known.durable) {
-            Birth::Refuse { why } => Err(self.corrupt(id, why)),
-            Birth::Newborn => {
+            HeaderlessFileDecision::Refuse { why } => Err(self.corrupt(id, why)),
+            HeaderlessFileDecision::Newborn => {
                 let header = FileHeader::new(id, known.base_offset);
                 header.write(file)?;
                 file.sync_data()?;
@@ -270,10 +279,10 @@ impl SegmentEngine {
         let path = self.path(segment);
         self.disk.rename(spare, &path)?;
         // Readers that hold the old file continue to use it, but it is never opened again.
-        *slot = Slot::Sealed(match slot {
-            Slot::Sealed(sealed) => sealed.reborn(),
+        *slot = SegmentSlot::Sealed(match slot {
+            SegmentSlot::Sealed(sealed) => sealed.reborn(),
             // The log has sealed this segment, but has not created its successor yet.
-            Slot::Active(active) => Arc::clone(active).seal().reborn(),
+            SegmentSlot::Active(active) => Arc::clone(active).seal().reborn(),
         });
         drop(slots);
         self.open_sealed.forget(segment);
@@ -340,7 +349,7 @@ impl Engine for SegmentEngine {
         self.disk.sync_dir(&self.group_dir(segment.group))?;
         let header = self.header_or_newborn(segment, known, &*file)?;
         self.journal.recover(segment, &*file)?;
-        let seed = Seed::of(header.salt);
+        let seed = ChecksumSeed::of(header.salt);
         let scan = scan::scan(&*file, seed, segment.first, known)?;
         if file.len()? < self.segment_bytes {
             file.set_len(self.segment_bytes)?;
@@ -348,14 +357,14 @@ impl Engine for SegmentEngine {
         let end = scan.extent.end;
         let active = self.active(header, file, scan.extent);
         match scan.seen.decide() {
-            Verdict::Whole => {}
-            Verdict::Cut { after } => {
+            TailRecoveryDecision::Whole => {}
+            TailRecoveryDecision::Cut { after } => {
                 let (path, later) = (active.file().path.display(), scan.seen.later);
                 let stop = scan.seen.stop;
                 tracing::warn!(%path, byte = end, ?after, ?stop, later, "truncating a torn tail");
                 active.cut_beyond_extent()?;
             }
-            Verdict::Refuse { why } => {
+            TailRecoveryDecision::Refuse { why } => {
                 return Err(self.corrupt(segment, format!("frame at byte {end}: {why}")));
             }
         }
@@ -371,17 +380,17 @@ impl Engine for SegmentEngine {
         let known = Known { base_offset, durable: Some(segment.first) };
         let file = self.open_named(segment, known)?;
         self.header_or_newborn(segment, known, &*file)?;
-        let sealed = Sealed::new(segment, self.path(segment));
+        let sealed = SealedSegmentHandle::new(segment, self.path(segment));
         // If the log is being reopened, drop the file handle cached from before.
         self.open_sealed.forget(segment);
-        self.slots_mut().insert(segment, Slot::Sealed(sealed));
+        self.slots_mut().insert(segment, SegmentSlot::Sealed(sealed));
         Ok(())
     }
 
     fn write(&self, segment: SegmentId, frames: &[Frame]) -> io::Result<()> {
         match self.slot(segment)? {
-            Slot::Active(active) => active.write(frames),
-            Slot::Sealed(sealed) => {
+            SegmentSlot::Active(active) => active.write(frames),
+            SegmentSlot::Sealed(sealed) => {
                 let text = format!(
                     "{}: the segment is sealed and accepts no writes",
                     sealed.path.display()
@@ -412,9 +421,9 @@ impl Engine for SegmentEngine {
     fn cut(&self, segment: SegmentId, last: Option<Index>) -> io::Result<()> {
         self.journal.settle(&*self.readable(segment)?)?;
         match self.slot(segment)? {
-            Slot::Active(active) => active.cut(last),
-            Slot::Sealed(_) => {
-                let active = Active::new(self.readable(segment)?, self.segment_bytes);
+            SegmentSlot::Active(active) => active.cut(last),
+            SegmentSlot::Sealed(_) => {
+                let active = ActiveSegmentWriter::new(self.readable(segment)?, self.segment_bytes);
                 active.cut(last)?;
                 self.activate(active);
                 Ok(())
@@ -444,7 +453,7 @@ impl Engine for SegmentEngine {
         let open = self.open_sealed.forget(segment);
         let path = self.path(segment);
         let laid_aside = match (slot, open) {
-            (Some(Slot::Active(active)), _) => {
+            (Some(SegmentSlot::Active(active)), _) => {
                 let file = Arc::clone(active.file());
                 drop(active);
                 self.lay_aside(&path, file)
@@ -514,8 +523,8 @@ impl Engine for SegmentEngine {
         let sealed = self.open_sealed.index_bytes();
         let slots = self.slots();
         let active = slots.values().map(|slot| match slot {
-            Slot::Active(active) => active.file().index_bytes(),
-            Slot::Sealed(_) => 0,
+            SegmentSlot::Active(active) => active.file().index_bytes(),
+            SegmentSlot::Sealed(_) => 0,
         });
         let indexes = sealed + active.sum::<usize>();
         let others = slots.len() * SEGMENT_MEMORY_BYTES;
@@ -523,7 +532,7 @@ impl Engine for SegmentEngine {
     }
 
     fn open_files(&self) -> u64 {
-        let is_active = |slot: &&Slot| matches!(slot, Slot::Active(_));
+        let is_active = |slot: &&SegmentSlot| matches!(slot, SegmentSlot::Active(_));
         let active = self.slots().values().filter(is_active).count();
         let others = self.open_sealed.count() + self.spares.ready() + self.journal.open_files();
         u64::try_from(active + others).unwrap_or(u64::MAX)

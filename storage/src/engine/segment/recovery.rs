@@ -25,7 +25,7 @@ use crate::Index;
 
 /// The reason why a scan stopped: the contents of the first position without a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(super) enum ScanStopReason {
     /// The file ends here.
     End,
     /// The bytes are zero, so they were never written.
@@ -45,12 +45,12 @@ pub(super) enum Stop {
 
 /// The observations of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ScanObservations {
     /// The segment's first index.
     pub(super) first: Index,
     /// The index of the entry that was expected where the scan stopped.
     pub(super) missing: Index,
-    pub(super) stop: Stop,
+    pub(super) stop: ScanStopReason,
     /// Whether valid frame headers follow the position where the scan stopped.
     pub(super) later: bool,
     /// The highest claim.
@@ -59,7 +59,7 @@ pub(super) struct Seen {
 
 /// The recovery decision for a segment's tail.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum TailRecoveryDecision {
     /// The segment is intact: no current frame follows the last intact one.
     Whole,
     /// The segment must be truncated after this entry, or emptied if `None`.
@@ -68,30 +68,37 @@ pub(super) enum Verdict {
     Refuse { why: String },
 }
 
-impl Seen {
-    pub(super) fn decide(&self) -> Verdict {
+impl ScanObservations {
+    pub(super) fn decide(&self) -> TailRecoveryDecision {
         if let Some(claim) = self.claim.filter(|claim| *claim >= self.missing) {
             let (what, missing) = (self.stop.describe(), self.missing);
             let why = format!(
                 "{what} where entry {missing} was durable (entries up to {claim} were durable)"
             );
-            return Verdict::Refuse { why };
+            return TailRecoveryDecision::Refuse { why };
         }
         match self.stop {
-            Stop::Offset => {
+            ScanStopReason::Offset => {
                 let why = format!("{} at entry {}", self.stop.describe(), self.missing);
-                Verdict::Refuse { why }
+                TailRecoveryDecision::Refuse { why }
             }
-            Stop::End | Stop::Zero | Stop::Head if !self.later => Verdict::Whole,
-            Stop::End | Stop::Zero | Stop::Head | Stop::Payload | Stop::Length | Stop::Gap => {
+            ScanStopReason::End | ScanStopReason::Zero | ScanStopReason::Head if !self.later => {
+                TailRecoveryDecision::Whole
+            }
+            ScanStopReason::End
+            | ScanStopReason::Zero
+            | ScanStopReason::Head
+            | ScanStopReason::Payload
+            | ScanStopReason::Length
+            | ScanStopReason::Gap => {
                 let after = self.missing.previous().filter(|last| *last >= self.first);
-                Verdict::Cut { after }
+                TailRecoveryDecision::Cut { after }
             }
         }
     }
 }
 
-impl Stop {
+impl ScanStopReason {
     fn describe(self) -> &'static str {
         match self {
             Self::End => "the file ends",
@@ -107,7 +114,7 @@ impl Stop {
 
 /// The contents of a file that has no valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Beginning {
+pub(super) enum HeaderlessContents {
     /// The whole file is zeros.
     Blank,
     /// The header is invalid, for the given reason.
@@ -116,19 +123,19 @@ pub(super) enum Beginning {
 
 /// The recovery decision for a file that has no valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Birth {
+pub(super) enum HeaderlessFileDecision {
     /// The file is new, so its header must be written.
     Newborn,
     /// Durable data is corrupt.
     Refuse { why: String },
 }
 
-impl Beginning {
-    pub(super) fn decide(self, first: Index, claim: Option<Index>) -> Birth {
+impl HeaderlessContents {
+    pub(super) fn decide(self, first: Index, claim: Option<Index>) -> HeaderlessFileDecision {
         match (self, claim.filter(|claim| *claim >= first)) {
-            (Self::Damaged(why), _) => Birth::Refuse { why },
-            (Self::Blank, None) => Birth::Newborn,
-            (Self::Blank, Some(claim)) => Birth::Refuse {
+            (Self::Damaged(why), _) => HeaderlessFileDecision::Refuse { why },
+            (Self::Blank, None) => HeaderlessFileDecision::Newborn,
+            (Self::Blank, Some(claim)) => HeaderlessFileDecision::Refuse {
                 why: format!("empty where entries {first} to {claim} were durable"),
             },
         }
@@ -144,40 +151,49 @@ mod tests {
     }
 
     /// Returns the verdict for a segment that starts at index 10 and whose scan stopped at index 15.
-    fn seen(stop: Stop, later: bool, claim: Option<u64>) -> Verdict {
+    fn seen(stop: ScanStopReason, later: bool, claim: Option<u64>) -> TailRecoveryDecision {
         let claim = claim.map(index);
-        Seen { first: index(10), missing: index(15), stop, later, claim }.decide()
+        ScanObservations { first: index(10), missing: index(15), stop, later, claim }.decide()
     }
 
-    const NOTHING_HERE: [Stop; 3] = [Stop::End, Stop::Zero, Stop::Head];
-    const BAD_FRAME: [Stop; 3] = [Stop::Payload, Stop::Length, Stop::Gap];
+    const NOTHING_HERE: [ScanStopReason; 3] =
+        [ScanStopReason::End, ScanStopReason::Zero, ScanStopReason::Head];
+    const BAD_FRAME: [ScanStopReason; 3] =
+        [ScanStopReason::Payload, ScanStopReason::Length, ScanStopReason::Gap];
 
     #[test]
     fn nothing_after_the_last_frame_is_whole() {
         for stop in NOTHING_HERE {
-            assert_eq!(seen(stop, false, None), Verdict::Whole);
-            assert_eq!(seen(stop, false, Some(14)), Verdict::Whole);
+            assert_eq!(seen(stop, false, None), TailRecoveryDecision::Whole);
+            assert_eq!(seen(stop, false, Some(14)), TailRecoveryDecision::Whole);
         }
     }
 
     #[test]
     fn later_frames_behind_a_hole_are_cut() {
         for stop in NOTHING_HERE {
-            assert_eq!(seen(stop, true, Some(14)), Verdict::Cut { after: Some(index(14)) });
+            assert_eq!(
+                seen(stop, true, Some(14)),
+                TailRecoveryDecision::Cut { after: Some(index(14)) }
+            );
         }
     }
 
     #[test]
     fn a_torn_frame_is_cut() {
         for (stop, later) in BAD_FRAME.into_iter().flat_map(|stop| [(stop, false), (stop, true)]) {
-            assert_eq!(seen(stop, later, None), Verdict::Cut { after: Some(index(14)) });
+            assert_eq!(
+                seen(stop, later, None),
+                TailRecoveryDecision::Cut { after: Some(index(14)) }
+            );
         }
     }
 
     #[test]
     fn a_frame_of_another_base_offset_is_refused_whatever_is_claimed() {
         for (later, claim) in [(false, None), (true, None), (false, Some(14)), (true, Some(99))] {
-            let Verdict::Refuse { why } = seen(Stop::Offset, later, claim) else {
+            let TailRecoveryDecision::Refuse { why } = seen(ScanStopReason::Offset, later, claim)
+            else {
                 panic!("{later} {claim:?} was not rejected")
             };
             assert!(why.contains("base offset") && why.contains("entry 15"), "{why}");
@@ -186,16 +202,17 @@ mod tests {
 
     #[test]
     fn a_torn_first_frame_leaves_an_empty_segment() {
-        let (first, stop) = (index(10), Stop::Payload);
-        let seen = Seen { first, missing: first, stop, later: false, claim: Some(index(9)) };
-        assert_eq!(seen.decide(), Verdict::Cut { after: None });
+        let (first, stop) = (index(10), ScanStopReason::Payload);
+        let seen =
+            ScanObservations { first, missing: first, stop, later: false, claim: Some(index(9)) };
+        assert_eq!(seen.decide(), TailRecoveryDecision::Cut { after: None });
     }
 
     #[test]
     fn whatever_is_bad_at_or_below_a_claim_is_refused() {
         for stop in NOTHING_HERE.into_iter().chain(BAD_FRAME) {
             for (later, claim) in [(false, 15), (true, 15), (false, 99), (true, 99)] {
-                let Verdict::Refuse { why } = seen(stop, later, Some(claim)) else {
+                let TailRecoveryDecision::Refuse { why } = seen(stop, later, Some(claim)) else {
                     panic!("{stop:?} {later} {claim} was not rejected")
                 };
                 assert!(why.contains("entry 15"), "{why}");
@@ -205,19 +222,25 @@ mod tests {
 
     #[test]
     fn a_blank_file_without_a_claim_is_a_newborn() {
-        assert_eq!(Beginning::Blank.decide(index(10), None), Birth::Newborn);
-        assert_eq!(Beginning::Blank.decide(index(10), Some(index(9))), Birth::Newborn);
+        assert_eq!(
+            HeaderlessContents::Blank.decide(index(10), None),
+            HeaderlessFileDecision::Newborn
+        );
+        assert_eq!(
+            HeaderlessContents::Blank.decide(index(10), Some(index(9))),
+            HeaderlessFileDecision::Newborn
+        );
     }
 
     #[test]
     fn a_blank_file_that_held_durable_entries_is_refused() {
-        let birth = Beginning::Blank.decide(index(10), Some(index(10)));
-        assert!(matches!(birth, Birth::Refuse { why } if why.contains("10")));
+        let birth = HeaderlessContents::Blank.decide(index(10), Some(index(10)));
+        assert!(matches!(birth, HeaderlessFileDecision::Refuse { why } if why.contains("10")));
     }
 
     #[test]
     fn a_damaged_header_is_refused() {
-        let birth = Beginning::Damaged("crc".into()).decide(index(10), None);
-        assert_eq!(birth, Birth::Refuse { why: "crc".into() });
+        let birth = HeaderlessContents::Damaged("crc".into()).decide(index(10), None);
+        assert_eq!(birth, HeaderlessFileDecision::Refuse { why: "crc".into() });
     }
 }

@@ -8,7 +8,7 @@
 //! The file is only as long as its frames, so that the space of removed records returns to the file system. For the
 //! same reason, it is never recycled. A crash before the rename leaves a spare file, which the next start removes.
 
-use super::frame::{Run, Seed};
+use super::frame::{ChecksumSeed, FrameWriteBatch};
 use super::header::{FileHeader, HEADER_BYTES};
 use super::spares::Spare;
 use crate::Index;
@@ -19,7 +19,7 @@ use std::io;
 pub(super) struct Replacement<'a> {
     spare: &'a Spare,
     segment: SegmentId,
-    seed: Seed,
+    seed: ChecksumSeed,
     end: u64,
     next: Index,
 }
@@ -28,7 +28,7 @@ impl<'a> Replacement<'a> {
     /// Starts the replacement by writing its file header.
     pub(super) fn begin(spare: &'a Spare, header: FileHeader) -> io::Result<Self> {
         header.write(&*spare.file)?;
-        let (segment, seed) = (header.id, Seed::of(header.salt));
+        let (segment, seed) = (header.id, ChecksumSeed::of(header.salt));
         Ok(Self { spare, segment, seed, end: HEADER_BYTES, next: segment.first })
     }
 
@@ -45,7 +45,7 @@ impl<'a> Replacement<'a> {
                 }
                 self.next = self.next.next();
             }
-            let run = Run::lay_out(&some, self.seed)?;
+            let run = FrameWriteBatch::lay_out(&some, self.seed)?;
             self.spare.file.write_all_at(self.end, &mut run.slices())?;
             let bytes = some.iter().map(|frame| super::frame_bytes(frame.header.payload_len));
             self.end += bytes.sum::<u64>();

@@ -2,9 +2,11 @@
 //! the result.
 
 use super::extent::Extent;
-use super::frame::{ALIGN_BYTES, BadHead, HEAD_BYTES, Head, Seed, in_memory, length};
-use super::recovery::{Seen, Stop};
-use super::window::Window;
+use super::frame::{
+    ALIGN_BYTES, ChecksumSeed, FrameHeader, FrameHeaderError, HEAD_BYTES, in_memory, length,
+};
+use super::recovery::{ScanObservations, ScanStopReason};
+use super::window::ReadAheadBuffer;
 use crate::disk::DiskFile;
 use crate::engine::Known;
 use crate::{Header, Index, planted};
@@ -19,24 +21,26 @@ pub(super) struct Scan {
     pub(super) extent: Extent,
     /// The position of the first frame that no durability claim covers.
     pub(super) unclaimed_at: u64,
-    pub(super) seen: Seen,
+    pub(super) seen: ScanObservations,
 }
 
 /// Scans a file whose first entry is `first`. `known` supplies the base offset and the caller's durability claim.
 pub(super) fn scan(
     file: &dyn DiskFile,
-    seed: Seed,
+    seed: ChecksumSeed,
     first: Index,
     known: Known,
 ) -> io::Result<Scan> {
-    let (mut window, file_bytes) = (Window::new(file, SCAN_BYTES), file.len()?);
+    let (mut window, file_bytes) = (ReadAheadBuffer::new(file, SCAN_BYTES), file.len()?);
     let (mut headers, mut ends) = (Vec::new(), Vec::new());
     let mut extent = Extent::empty(first);
     let mut claim = known.durable;
     let mut next_offset = known.base_offset;
     let (stop, stopped_head) = loop {
         match next_frame(&mut window, seed, (&extent, file_bytes))? {
-            Ok(head) if head.header.base_offset != next_offset => break (Stop::Offset, Some(head)),
+            Ok(head) if head.header.base_offset != next_offset => {
+                break (ScanStopReason::Offset, Some(head));
+            }
             Ok(head) => {
                 claim = claim.max(head.durable);
                 next_offset = head.header.next_offset();
@@ -55,54 +59,59 @@ pub(super) fn scan(
         None => Extent::empty(first).end,
         Some(last) => ends.get(last).copied().unwrap_or(extent.end),
     };
-    let observed = Seen { first, missing: extent.next, stop, later: later.is_some(), claim };
+    let observed =
+        ScanObservations { first, missing: extent.next, stop, later: later.is_some(), claim };
     Ok(Scan { headers, extent, unclaimed_at, seen: observed })
 }
 
 /// Reads the frame at the end of the extent. If there is no valid frame, returns the reason, with the frame header if
 /// that is valid.
 fn next_frame(
-    window: &mut Window<'_>,
-    seed: Seed,
+    window: &mut ReadAheadBuffer<'_>,
+    seed: ChecksumSeed,
     (extent, file_bytes): (&Extent, u64),
-) -> io::Result<Result<Head, (Stop, Option<Head>)>> {
+) -> io::Result<Result<FrameHeader, (ScanStopReason, Option<FrameHeader>)>> {
     let at = extent.end;
     let bytes = window.bytes(at, HEAD_BYTES)?;
     if bytes.len() < HEAD_BYTES {
-        return Ok(Err((Stop::End, None)));
+        return Ok(Err((ScanStopReason::End, None)));
     }
-    let head = match Head::decode(bytes, seed) {
+    let head = match FrameHeader::decode(bytes, seed) {
         Ok(head) => head,
-        Err(BadHead::Zero) => return Ok(Err((Stop::Zero, None))),
-        Err(BadHead::Crc) => return Ok(Err((Stop::Head, None))),
+        Err(FrameHeaderError::Zero) => return Ok(Err((ScanStopReason::Zero, None))),
+        Err(FrameHeaderError::Crc) => return Ok(Err((ScanStopReason::Head, None))),
     };
     if head.header.position.index != extent.next {
-        return Ok(Err((Stop::Gap, Some(head))));
+        return Ok(Err((ScanStopReason::Gap, Some(head))));
     }
     let len = in_memory(head.frame_bytes());
     // A header can declare up to 4 GiB, so never allocate for bytes that the file does not contain.
     let is_there = at + length(len) <= file_bytes;
     let frame = if is_there { window.bytes(at, len)? } else { &[] };
     if frame.len() < len {
-        return Ok(Err((Stop::Length, Some(head))));
+        return Ok(Err((ScanStopReason::Length, Some(head))));
     }
     let payload_len = in_memory(u64::from(head.header.payload_len));
     let payload = frame.get(HEAD_BYTES..HEAD_BYTES + payload_len).unwrap_or_default();
     if !planted!(ChecksumUnchecked) && seed.checksum(payload) != head.payload_crc {
-        return Ok(Err((Stop::Payload, Some(head))));
+        return Ok(Err((ScanStopReason::Payload, Some(head))));
     }
     Ok(Ok(head))
 }
 
 /// Evidence of valid frame headers after the position where the scan stopped, with their highest claim.
 #[derive(Clone, Copy)]
-struct Later {
+struct FramesAfterStop {
     claim: Option<Index>,
 }
 
 /// Searches every aligned position from `from` to the end of the file for valid frame headers, skipping holes.
-fn search(file: &dyn DiskFile, seed: Seed, from: u64) -> io::Result<Option<Later>> {
-    let mut later: Option<Later> = None;
+fn search(
+    file: &dyn DiskFile,
+    seed: ChecksumSeed,
+    from: u64,
+) -> io::Result<Option<FramesAfterStop>> {
+    let mut later: Option<FramesAfterStop> = None;
     let mut buffer = vec![0; SCAN_BYTES];
     let mut at = from;
     while let Some(data) = file.next_data(at)? {
@@ -112,11 +121,11 @@ fn search(file: &dyn DiskFile, seed: Seed, from: u64) -> io::Result<Option<Later
         let bytes = buffer.get(..read).unwrap_or_default();
         let mut start = 0;
         while let Some(place) = bytes.get(start..start + HEAD_BYTES) {
-            if Head::plausible(place)
-                && let Ok(head) = Head::decode(place, seed)
+            if FrameHeader::plausible(place)
+                && let Ok(head) = FrameHeader::decode(place, seed)
             {
                 let claim = later.and_then(|later| later.claim).max(head.durable);
-                later = Some(Later { claim });
+                later = Some(FramesAfterStop { claim });
             }
             start += in_memory(ALIGN_BYTES);
         }
@@ -174,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_frame_that_is_longer_than_its_file_takes_no_room() {
-        let (seed, first) = (Seed::of(1), Index::ZERO);
+        let (seed, first) = (ChecksumSeed::of(1), Index::ZERO);
         let header = Header {
             position: Position::new(Term::new(1), first),
             kind: EntryKind::Command,
@@ -183,13 +192,13 @@ mod tests {
             max_timestamp: -1,
             payload_len: u32::MAX,
         };
-        let head = Head { header, durable: None, payload_crc: 0 }.encode(seed);
+        let head = FrameHeader { header, durable: None, payload_crc: 0 }.encode(seed);
         let file = FaultyDisk::new(0).create(Path::new("/segment")).unwrap();
         file.write_all_at(Extent::empty(first).end, &mut [IoSlice::new(&head)]).unwrap();
         let file = Watched { file, most: AtomicUsize::new(0) };
         let known = Known { base_offset: Offset::ZERO, durable: None };
         let stopped = scan(&file, seed, first, known).unwrap().seen;
-        assert_eq!((stopped.stop, stopped.missing), (Stop::Length, first));
+        assert_eq!((stopped.stop, stopped.missing), (ScanStopReason::Length, first));
         assert!(file.most.into_inner() <= SCAN_BYTES);
     }
 }

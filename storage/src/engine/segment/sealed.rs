@@ -5,8 +5,8 @@
 //! segment's contents increments its generation (`life`), and files of earlier generations are never returned.
 
 use super::file::{SegmentFile, hop};
-use super::frame::Seed;
-use super::header::{FileHeader, Found};
+use super::frame::ChecksumSeed;
+use super::header::{FileHeader, FileHeaderOutcome};
 use crate::Index;
 use crate::disk::Disk;
 use crate::engine::SegmentId;
@@ -25,14 +25,14 @@ const DESCRIPTORS_PART: u64 = 8;
 
 /// A sealed segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sealed {
+pub(super) struct SealedSegmentHandle {
     pub(super) id: SegmentId,
     pub(super) path: PathBuf,
     /// The generation: the number of times that the contents were replaced since the engine was opened.
     pub(super) life: u64,
 }
 
-impl Sealed {
+impl SealedSegmentHandle {
     pub(super) fn new(id: SegmentId, path: PathBuf) -> Self {
         Self { id, path, life: 0 }
     }
@@ -46,7 +46,7 @@ impl Sealed {
     fn open(&self, disk: &dyn Disk, next: Option<Index>) -> io::Result<SegmentFile> {
         let file = disk.open(&self.path)?;
         let header = expect_header(&FileHeader::read(&*file)?, self.id, &self.path)?;
-        let seed = Seed::of(header.salt);
+        let seed = ChecksumSeed::of(header.salt);
         let extent = hop(&*file, seed, self.id.first)?;
         let (end, has) = (extent.end, extent.next);
         let segment = SegmentFile::new(self.id, self.path.clone(), file, seed, extent);
@@ -58,37 +58,41 @@ impl Sealed {
 }
 
 /// Returns the file header if it is valid and belongs to segment `id`. Otherwise fails with `InvalidData`.
-pub(super) fn expect_header(found: &Found, id: SegmentId, path: &Path) -> io::Result<FileHeader> {
+pub(super) fn expect_header(
+    found: &FileHeaderOutcome,
+    id: SegmentId,
+    path: &Path,
+) -> io::Result<FileHeader> {
     let why = match found {
-        Found::Header(header) if header.id == id => return Ok(*header),
-        Found::Header(header) => {
+        FileHeaderOutcome::Header(header) if header.id == id => return Ok(*header),
+        FileHeaderOutcome::Header(header) => {
             format!("header at byte 16: group {} entry {}", header.id.group, header.id.first)
         }
-        Found::Nothing => "header at byte 0: zeros".into(),
-        Found::Damaged(why) => why.clone(),
+        FileHeaderOutcome::Nothing => "header at byte 0: zeros".into(),
+        FileHeaderOutcome::Damaged(why) => why.clone(),
     };
     Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display())))
 }
 
 /// An LRU cache of the open files of sealed segments.
-pub(super) struct OpenSealed {
-    open: Mutex<Recent>,
+pub(super) struct SealedFileCache {
+    open: Mutex<SealedFileCacheState>,
 }
 
-struct Recent {
-    files: HashMap<SegmentId, Open>,
+struct SealedFileCacheState {
+    files: HashMap<SegmentId, CachedSegmentFile>,
     clock: u64,
     /// The maximum number of open files.
     most: usize,
 }
 
-struct Open {
+struct CachedSegmentFile {
     file: Arc<SegmentFile>,
     life: u64,
     used: u64,
 }
 
-impl Open {
+impl CachedSegmentFile {
     /// Returns whether the file can be closed. A file with unsynced writes cannot: a descriptor that is opened later might
     /// not see their writeback error. Logs sync a segment before they seal it, so such files do not accumulate.
     fn is_idle(&self) -> bool {
@@ -96,13 +100,13 @@ impl Open {
     }
 }
 
-impl OpenSealed {
+impl SealedFileCache {
     /// Creates an empty cache whose capacity depends on the process's file descriptor limit.
     pub(super) fn new() -> Self {
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let part = usize::try_from(descriptors / DESCRIPTORS_PART).unwrap_or(usize::MAX);
         let most = SEALED_OPEN_MAX.min(part.max(1));
-        Self { open: Mutex::new(Recent { files: HashMap::new(), clock: 0, most }) }
+        Self { open: Mutex::new(SealedFileCacheState { files: HashMap::new(), clock: 0, most }) }
     }
 
     /// Returns the number of open files.
@@ -126,7 +130,7 @@ impl OpenSealed {
     /// Returns the open file of a sealed segment, opening it if necessary.
     pub(super) fn get(
         &self,
-        sealed: &Sealed,
+        sealed: &SealedSegmentHandle,
         disk: &dyn Disk,
         next: Option<Index>,
     ) -> io::Result<Arc<SegmentFile>> {
@@ -142,7 +146,7 @@ impl OpenSealed {
     pub(super) fn insert(&self, file: Arc<SegmentFile>) {
         let mut recent = self.lock();
         let used = recent.tick();
-        recent.files.insert(file.id, Open { file, life: 0, used });
+        recent.files.insert(file.id, CachedSegmentFile { file, life: 0, used });
         recent.close_oldest();
     }
 
@@ -153,7 +157,7 @@ impl OpenSealed {
         let open = recent.files.get(&file.id).filter(|open| open.life >= life);
         let kept = open.map_or(file, |open| Arc::clone(&open.file));
         let life = open.map_or(life, |open| open.life);
-        recent.files.insert(kept.id, Open { file: Arc::clone(&kept), life, used });
+        recent.files.insert(kept.id, CachedSegmentFile { file: Arc::clone(&kept), life, used });
         recent.close_oldest();
         kept
     }
@@ -162,7 +166,7 @@ impl OpenSealed {
         self.lock().files.remove(&id).map(|open| open.file)
     }
 
-    fn touch(&self, sealed: &Sealed) -> Option<Arc<SegmentFile>> {
+    fn touch(&self, sealed: &SealedSegmentHandle) -> Option<Arc<SegmentFile>> {
         let mut recent = self.lock();
         let used = recent.tick();
         let open = recent.files.get_mut(&sealed.id).filter(|open| open.life >= sealed.life)?;
@@ -170,12 +174,12 @@ impl OpenSealed {
         Some(Arc::clone(&open.file))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Recent> {
+    fn lock(&self) -> MutexGuard<'_, SealedFileCacheState> {
         self.open.lock()
     }
 }
 
-impl Recent {
+impl SealedFileCacheState {
     fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock

@@ -37,7 +37,7 @@ const FREE_PART_MIN: u64 = 5;
 
 /// Specifies which threads create spare files, empty the trash and run parallel syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Helpers {
+pub(crate) enum HelperThreadMode {
     /// The engine's own background threads do the work.
     Threads,
     /// The calling thread does the work synchronously, so nothing runs in the background.
@@ -53,11 +53,11 @@ pub(super) struct Spare {
 /// The spare pool and the trash, with a helper thread that fills the pool and empties the trash. Without the thread,
 /// this work runs synchronously.
 pub(super) struct Spares {
-    shared: Arc<Shared>,
+    shared: Arc<SparesShared>,
     helper: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct SparesShared {
     disk: Arc<dyn Disk>,
     spare_dir: PathBuf,
     trash_dir: PathBuf,
@@ -67,7 +67,7 @@ struct Shared {
     short_at: AtomicU64,
     pool: Mutex<Pool>,
     wake: Condvar,
-    helpers: Helpers,
+    helpers: HelperThreadMode,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Spares {
         disk: Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
-        helpers: Helpers,
+        helpers: HelperThreadMode,
     ) -> io::Result<Self> {
         let (spare_dir, trash_dir) = (dir.join("spare"), dir.join("trash"));
         disk.create_dir(&spare_dir)?;
@@ -98,7 +98,7 @@ impl Spares {
             disk.remove(&left)?;
         }
         let serial = disk.list(&trash_dir)?.iter().filter_map(|path| serial_of(path)).max();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SparesShared {
             disk,
             spare_dir,
             trash_dir,
@@ -112,12 +112,12 @@ impl Spares {
         shared.ask(Job::MakeSpares);
         shared.ask(Job::EmptyTrash);
         let helper = match helpers {
-            Helpers::Threads => {
+            HelperThreadMode::Threads => {
                 let of_helper = Arc::clone(&shared);
                 let named = Builder::new().name("segment-spares".into());
                 Some(named.spawn(move || of_helper.help())?)
             }
-            Helpers::None => None,
+            HelperThreadMode::None => None,
         };
         Ok(Self { shared, helper })
     }
@@ -223,18 +223,18 @@ impl Drop for Spares {
     }
 }
 
-impl Shared {
+impl SparesShared {
     fn lock(&self) -> MutexGuard<'_, Pool> {
         self.pool.lock()
     }
 
     fn ask(&self, job: Job) {
         match self.helpers {
-            Helpers::Threads => {
+            HelperThreadMode::Threads => {
                 self.lock().wanted.insert(job);
                 self.wake.notify_one();
             }
-            Helpers::None => self.perform(job),
+            HelperThreadMode::None => self.perform(job),
         }
     }
 
@@ -290,7 +290,7 @@ impl Shared {
 
     fn empty_trash(&self) -> io::Result<()> {
         for path in self.disk.list(&self.trash_dir)? {
-            if self.helpers == Helpers::Threads {
+            if self.helpers == HelperThreadMode::Threads {
                 for file in self.disk.list(&path).unwrap_or_else(|_| vec![path.clone()]) {
                     // Ignore errors: the removal below frees whatever remains in one step.
                     drop(self.free_slowly(&file));
@@ -343,7 +343,8 @@ mod tests {
     fn the_trash_is_emptied_and_what_a_hard_link_keeps_stays_whole() {
         let dir = tempfile::tempdir().unwrap();
         let (content, path) = (vec![7; 3 << 20], |name| dir.path().join(name));
-        let spares = Spares::start(Arc::new(RealDisk), dir.path(), 3 << 20, Helpers::Threads);
+        let spares =
+            Spares::start(Arc::new(RealDisk), dir.path(), 3 << 20, HelperThreadMode::Threads);
         let spares = spares.unwrap();
         fs::write(path("alone"), &content).unwrap();
         fs::write(path("linked"), &content).unwrap();

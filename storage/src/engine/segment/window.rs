@@ -8,7 +8,7 @@ use std::io;
 /// The read size when a request skips past the end of the buffer.
 const SKIPPING_BYTES: usize = 4 << 10;
 
-pub(super) struct Window<'a> {
+pub(super) struct ReadAheadBuffer<'a> {
     file: &'a dyn DiskFile,
     /// The read-ahead size for sequential requests.
     ahead: usize,
@@ -16,7 +16,7 @@ pub(super) struct Window<'a> {
     bytes: Vec<u8>,
 }
 
-impl<'a> Window<'a> {
+impl<'a> ReadAheadBuffer<'a> {
     pub(super) fn new(file: &'a dyn DiskFile, ahead: usize) -> Self {
         Self { file, ahead, at: 0, bytes: Vec::new() }
     }

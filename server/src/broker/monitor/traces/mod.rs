@@ -7,7 +7,7 @@ mod otlp;
 use super::slow::RequestView;
 use crate::config::LiveConfig;
 use crate::security::tls::client_for;
-use crate::stages::{Part, Stages, Trace};
+use crate::stages::{StageInterval, Stages, Trace};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use raft::{FollowerObserver, GroupId, NodeId, StoredBy};
@@ -34,7 +34,7 @@ const TELL_EVERY: Duration = Duration::from_mins(1);
 
 /// An entry of the export queue.
 #[derive(Debug)]
-enum Traced {
+enum TraceExportItem {
     Request(Box<TracedRequest>),
     Follower(TracedFollower),
 }
@@ -47,7 +47,7 @@ struct TracedRequest {
     /// When the request ended, in nanoseconds since the Unix epoch.
     ended_ns: u64,
     took: Duration,
-    parts: Vec<Part>,
+    parts: Vec<StageInterval>,
 }
 
 /// A follower's write of a traced request's records, which may finish long after the response.
@@ -65,20 +65,20 @@ struct TracedFollower {
 
 /// Queues a span for each follower that stores the records of a request.
 #[derive(Debug)]
-struct Followers {
+struct FollowerSpanRecorder {
     trace: u128,
     parent: u64,
-    queue: mpsc::Sender<Traced>,
+    queue: mpsc::Sender<TraceExportItem>,
 }
 
-impl FollowerObserver for Followers {
+impl FollowerObserver for FollowerSpanRecorder {
     fn stored(&self, group: GroupId, stored: StoredBy) {
         let StoredBy { follower, began, took } = stored;
         let ended_ns = now_ns().saturating_sub(nanoseconds((began + took).elapsed()));
         let Self { trace, parent, .. } = *self;
         let traced = TracedFollower { trace, parent, group, follower, ended_ns, took };
         // The span is dropped if the queue is full.
-        self.queue.try_send(Traced::Follower(traced)).ok();
+        self.queue.try_send(TraceExportItem::Follower(traced)).ok();
     }
 }
 
@@ -87,8 +87,8 @@ impl FollowerObserver for Followers {
 pub(super) struct Traces {
     node: NodeId,
     live: LiveConfig,
-    queue: mpsc::Sender<Traced>,
-    waiting: Mutex<Option<mpsc::Receiver<Traced>>>,
+    queue: mpsc::Sender<TraceExportItem>,
+    waiting: Mutex<Option<mpsc::Receiver<TraceExportItem>>>,
     sent: AtomicU64,
     dropped: AtomicU64,
     /// The last export failure, until it is reported as an event.
@@ -127,7 +127,7 @@ impl Traces {
 
     fn with_followers(&self, trace: Trace) -> Trace {
         let queue = self.queue.clone();
-        let followers = Followers { trace: trace.id, parent: trace.span, queue };
+        let followers = FollowerSpanRecorder { trace: trace.id, parent: trace.span, queue };
         Trace { followers: Some(Arc::new(followers)), ..trace }
     }
 
@@ -138,7 +138,7 @@ impl Traces {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        place.send(Traced::Request(Box::new(TracedRequest {
+        place.send(TraceExportItem::Request(Box::new(TracedRequest {
             trace: trace.clone(),
             view: describe(),
             ended_ns: now_ns(),
@@ -177,7 +177,7 @@ impl Traces {
 
     async fn send_all(
         &self,
-        mut waiting: mpsc::Receiver<Traced>,
+        mut waiting: mpsc::Receiver<TraceExportItem>,
         stopping: &CancellationToken,
         name_of: impl Fn(GroupId) -> String,
     ) {
@@ -186,7 +186,8 @@ impl Traces {
             let to = self.live.now().trace_url.clone();
             // Tracing was disabled in the meantime.
             let Some(address) = to.address() else { continue };
-            let requests = together.iter().filter(|traced| matches!(traced, Traced::Request(_)));
+            let requests =
+                together.iter().filter(|traced| matches!(traced, TraceExportItem::Request(_)));
             let count = u64::try_from(requests.count()).unwrap_or(u64::MAX);
             let body = otlp::request(self.node, &together, &name_of);
             // The client is created lazily, because loading the system's root certificates is slow.
@@ -218,9 +219,9 @@ impl Traces {
 
 /// Returns the next batch to export, or `None` once the node is stopping and the queue is empty.
 async fn gather(
-    waiting: &mut mpsc::Receiver<Traced>,
+    waiting: &mut mpsc::Receiver<TraceExportItem>,
     stopping: &CancellationToken,
-) -> Option<Vec<Traced>> {
+) -> Option<Vec<TraceExportItem>> {
     let mut together = Vec::with_capacity(TOGETHER_MAX);
     let gathering = async {
         waiting.recv_many(&mut together, 1).await;

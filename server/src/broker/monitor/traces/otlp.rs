@@ -7,8 +7,8 @@
 //!                       below the leader's span, a `store` (kind 1) for each follower
 //! ```
 
-use super::{Traced, TracedFollower, TracedRequest, nanoseconds};
-use crate::stages::{Part, Stage, new_span};
+use super::{TraceExportItem, TracedFollower, TracedRequest, nanoseconds};
+use crate::stages::{Stage, StageInterval, new_span};
 use raft::{GroupId, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -26,14 +26,14 @@ const ERROR: u8 = 2;
 /// Encodes the spans that `node` has collected as the body of an export request.
 pub(super) fn request(
     node: NodeId,
-    traced: &[Traced],
+    traced: &[TraceExportItem],
     name_of: &impl Fn(GroupId) -> String,
 ) -> Vec<u8> {
     let mut spans: BTreeMap<NodeId, Vec<Value>> = BTreeMap::new();
     for traced in traced {
         match traced {
-            Traced::Request(request) => add(node, request, name_of, &mut spans),
-            Traced::Follower(stored) => {
+            TraceExportItem::Request(request) => add(node, request, name_of, &mut spans),
+            TraceExportItem::Follower(stored) => {
                 spans.entry(stored.follower).or_default().push(store(stored, name_of));
             }
         }
@@ -118,7 +118,7 @@ fn add(
 
 /// Returns whether the span of `part` is a child of that of `other`. A remote node's work is nested under the call to
 /// that node.
-fn is_below(part: &Part, other: &Part) -> bool {
+fn is_below(part: &StageInterval, other: &StageInterval) -> bool {
     let is_outer = match other.stage {
         Stage::Forward => part.stage == Stage::Serve && other.group == part.group,
         Stage::Serve => part.stage != Stage::Serve && other.node == part.node,
@@ -175,7 +175,7 @@ mod tests {
         let part = |stage, node, began, took| {
             let (began, took) = (Duration::from_nanos(began), Duration::from_nanos(took));
             let (group, span) = (Some(GroupId::new(7)), (stage == Stage::Serve).then_some(12));
-            Part { stage, group, node, peer: None, span, began, took }
+            StageInterval { stage, group, node, peer: None, span, began, took }
         };
         let there = Some(NodeId(2));
         let request = TracedRequest {
@@ -206,7 +206,8 @@ mod tests {
             ended_ns: 960,
             took: Duration::from_nanos(30),
         };
-        let traced = [Traced::Request(Box::new(request)), Traced::Follower(stored)];
+        let traced =
+            [TraceExportItem::Request(Box::new(request)), TraceExportItem::Follower(stored)];
         let body = super::request(NodeId(1), &traced, &|_| "orders-3".to_owned());
         let body: Value = serde_json::from_slice(&body).unwrap();
         let of = |at: usize| &body["resourceSpans"][at]["scopeSpans"][0]["spans"];

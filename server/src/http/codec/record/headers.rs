@@ -47,17 +47,17 @@ impl<'a> Headers<'a> {
 
 /// A JSON string, borrowed from the input if it has no escapes.
 #[derive(serde::Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Header<'a> {
     #[serde(borrow, default)]
-    name: Option<Text<'a>>,
+    name: Option<JsonString<'a>>,
     #[serde(borrow, default)]
-    key: Option<Text<'a>>,
+    key: Option<JsonString<'a>>,
     #[serde(borrow, default)]
-    value: Option<Text<'a>>,
+    value: Option<JsonString<'a>>,
     #[serde(default)]
     encoding: Option<Encoding>,
 }
@@ -86,16 +86,16 @@ impl<'de> Visitor<'de> for HeadersVisitor {
         while let Some(Header { name, key, value, encoding }) = seq.next_element()? {
             check_count::<A::Error>(&headers)?;
             let (name, usual) = match (name, key) {
-                (Some(Text(name)), None) => (name, Encoding::Utf8),
-                (None, Some(Text(key))) => (key, Encoding::Base64),
+                (Some(JsonString(name)), None) => (name, Encoding::Utf8),
+                (None, Some(JsonString(key))) => (key, Encoding::Base64),
                 (None, None) | (Some(_), Some(_)) => {
                     return Err(A::Error::custom("a header must have either `name` or `key`"));
                 }
             };
             let value = match (value, encoding.unwrap_or(usual)) {
                 (None, _) => None,
-                (Some(Text(text)), Encoding::Utf8) => Some(bytes(text)),
-                (Some(Text(text)), Encoding::Base64) => {
+                (Some(JsonString(text)), Encoding::Utf8) => Some(bytes(text)),
+                (Some(JsonString(text)), Encoding::Base64) => {
                     let decoded = BASE64.decode(text.as_bytes()).map_err(|error| {
                         A::Error::custom(format_args!("header {name:?} is not base64: {error}"))
                     })?;
@@ -109,9 +109,11 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut headers = Headers::new();
-        while let Some((Text(name), value)) = map.next_entry::<Text<'de>, Option<Text<'de>>>()? {
+        while let Some((JsonString(name), value)) =
+            map.next_entry::<JsonString<'de>, Option<JsonString<'de>>>()?
+        {
             check_count::<A::Error>(&headers)?;
-            headers.push(name, value.map(|Text(text)| bytes(text)));
+            headers.push(name, value.map(|JsonString(text)| bytes(text)));
         }
         Ok(headers)
     }

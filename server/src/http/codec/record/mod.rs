@@ -21,12 +21,12 @@ pub(in crate::http) mod shape;
 mod write;
 
 pub(in crate::http) use headers::{HEADERS_MAX, Headers};
-pub(in crate::http) use read::{Incoming, Reader, json_bytes};
+pub(in crate::http) use read::{IncomingRecord, Reader, json_bytes};
 pub(in crate::http) use write::{native, native_of, v2};
 
 /// The JSON representation of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::http) enum Form {
+pub(in crate::http) enum JsonRecordFormat {
     /// The format of the native API.
     Native,
     /// `application/vnd.kafka.json.v2+json`.
@@ -37,7 +37,7 @@ pub(in crate::http) enum Form {
     V2Text,
 }
 
-impl Form {
+impl JsonRecordFormat {
     /// Returns the record format of a media type.
     pub(in crate::http) const fn of(media: Media) -> Self {
         match media {

@@ -2,10 +2,10 @@
 //! needs no allocation unless it has escapes, base64 or headers.
 
 use super::headers::Encoding;
-use super::{BASE64, Form, Headers};
+use super::{BASE64, Headers, JsonRecordFormat};
 use crate::broker::{Append, NewRecord};
 use crate::error::{Error, ErrorKind};
-use crate::http::codec::strict_json::{self, Objects};
+use crate::http::codec::strict_json::{self, StrictObjects};
 use base64::Engine;
 use protocol::{canonical, timestamp};
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use std::fmt;
 
 /// A record parsed from a request.
 #[derive(Debug)]
-pub(in crate::http) struct Incoming<'a> {
+pub(in crate::http) struct IncomingRecord<'a> {
     /// The partition that the record specifies, if any.
     pub(in crate::http) partition: Option<u32>,
     /// The timestamp that the record specifies, in milliseconds.
@@ -28,7 +28,7 @@ pub(in crate::http) struct Incoming<'a> {
     pub(in crate::http) headers: &'a Headers<'a>,
 }
 
-impl Incoming<'_> {
+impl IncomingRecord<'_> {
     /// Adds the record to a request's append.
     pub(in crate::http) fn push_into(&self, append: &mut Append<'_>) -> Result<(), Error> {
         let Self { partition, timestamp, key, value, headers } = *self;
@@ -38,7 +38,7 @@ impl Incoming<'_> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Raw<'a> {
+struct RawJsonRecord<'a> {
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
     #[serde(borrow, default)]
@@ -62,7 +62,7 @@ struct Raw<'a> {
 
 /// How a JSON key or value is converted to bytes.
 #[derive(Clone, Copy)]
-enum Meaning {
+enum JsonConversion {
     /// A string is stored as UTF-8, and other JSON as its source text.
     Text,
     /// A string is stored as UTF-8, and other JSON is rejected.
@@ -75,7 +75,7 @@ enum Meaning {
 
 /// A parser that reads records in one format and passes each to a callback.
 pub(in crate::http) struct Reader<F> {
-    form: Form,
+    form: JsonRecordFormat,
     depth_max: usize,
     take: F,
     count: usize,
@@ -85,17 +85,17 @@ pub(in crate::http) struct Reader<F> {
     refused: Option<Error>,
 }
 
-impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
+impl<F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Reader<F> {
     /// Creates a reader of `form` that passes each record to `take`.
-    pub(in crate::http) const fn new(form: Form, depth_max: usize, take: F) -> Self {
+    pub(in crate::http) const fn new(form: JsonRecordFormat, depth_max: usize, take: F) -> Self {
         Self { form, depth_max, take, count: 0, key: Vec::new(), value: Vec::new(), refused: None }
     }
 
     /// Parses a `{"records": […]}` document and returns the number of records.
     pub(in crate::http) fn document(mut self, body: &[u8]) -> Result<usize, Error> {
         let mut json = serde_json::Deserializer::from_slice(body);
-        let document = Document { reader: &mut self };
-        let read = document.deserialize(Objects(&mut json)).and_then(|()| json.end());
+        let document = RecordsBodyVisitor { reader: &mut self };
+        let read = document.deserialize(StrictObjects(&mut json)).and_then(|()| json.end());
         match (self.refused, read) {
             (Some(refused), _) => Err(refused),
             (None, Err(error)) => Err(Error::new(ErrorKind::MalformedJson, error.to_string())),
@@ -109,7 +109,7 @@ impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let raw: Raw<'_> = strict_json::from_slice(line).map_err(|error| {
+            let raw: RawJsonRecord<'_> = strict_json::from_slice(line).map_err(|error| {
                 // The parser sees each line as a separate document, so replace its line number with the real one.
                 let text = error.to_string();
                 let why = text.rsplit_once(" at line ").map_or(text.as_str(), |(why, _)| why);
@@ -122,14 +122,16 @@ impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
         Ok(self.count)
     }
 
-    fn record(&mut self, raw: &Raw<'_>) -> Result<(), Error> {
+    fn record(&mut self, raw: &RawJsonRecord<'_>) -> Result<(), Error> {
         let number = self.count;
         self.count += 1;
         let meaning = |encoding: Option<Encoding>| match (encoding, self.form) {
-            (Some(Encoding::Utf8), _) | (None, Form::Native) => Meaning::Text,
-            (Some(Encoding::Base64), _) | (None, Form::V2Binary) => Meaning::Base64,
-            (None, Form::V2Json) => Meaning::Json,
-            (None, Form::V2Text) => Meaning::TextOnly,
+            (Some(Encoding::Utf8), _) | (None, JsonRecordFormat::Native) => JsonConversion::Text,
+            (Some(Encoding::Base64), _) | (None, JsonRecordFormat::V2Binary) => {
+                JsonConversion::Base64
+            }
+            (None, JsonRecordFormat::V2Json) => JsonConversion::Json,
+            (None, JsonRecordFormat::V2Text) => JsonConversion::TextOnly,
         };
         let (key_means, value_means) = (meaning(raw.key_encoding), meaning(raw.value_encoding));
         let refuse = |error: Error| Error {
@@ -141,20 +143,25 @@ impl<F: FnMut(Incoming<'_>) -> Result<(), Error>> Reader<F> {
             .map_err(|error| refuse(error.of("key")))?;
         let value = bytes(raw.value, value_means, self.depth_max, &mut self.value)
             .map_err(|error| refuse(error.of("value")))?;
-        let incoming =
-            Incoming { partition: raw.partition, timestamp, key, value, headers: &raw.headers };
+        let incoming = IncomingRecord {
+            partition: raw.partition,
+            timestamp,
+            key,
+            value,
+            headers: &raw.headers,
+        };
         (self.take)(incoming).map_err(refuse)
     }
 }
 
 /// The reason why a key or value is rejected.
-enum Unfit {
+enum KeyValueError {
     NotBase64(String),
     NotText(String),
     TooDeep(usize),
 }
 
-impl Unfit {
+impl KeyValueError {
     fn of(self, what: &str) -> Error {
         match self {
             Self::NotBase64(why) => {
@@ -174,38 +181,44 @@ impl Unfit {
 /// Converts a key or value to bytes, borrowing from the input where possible and otherwise writing to `scratch`.
 fn bytes<'a>(
     raw: Option<&'a RawValue>,
-    meaning: Meaning,
+    meaning: JsonConversion,
     depth_max: usize,
     scratch: &'a mut Vec<u8>,
-) -> Result<Option<&'a [u8]>, Unfit> {
+) -> Result<Option<&'a [u8]>, KeyValueError> {
     let Some(raw) = raw else { return Ok(None) };
     let text = raw.get();
     let string = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
     match (meaning, string) {
-        (Meaning::Text | Meaning::TextOnly, Some(inner)) => {
+        (JsonConversion::Text | JsonConversion::TextOnly, Some(inner)) => {
             if !inner.contains('\\') {
                 return Ok(Some(inner.as_bytes()));
             }
-            let unescaped: String =
-                serde_json::from_str(text).map_err(|error| Unfit::NotText(error.to_string()))?;
+            let unescaped: String = serde_json::from_str(text)
+                .map_err(|error| KeyValueError::NotText(error.to_string()))?;
             *scratch = unescaped.into_bytes();
             Ok(Some(scratch))
         }
-        (Meaning::Base64, Some(inner)) => {
+        (JsonConversion::Base64, Some(inner)) => {
             scratch.clear();
             let decoded = if inner.contains('\\') {
                 let unescaped: String = serde_json::from_str(text)
-                    .map_err(|error| Unfit::NotText(error.to_string()))?;
+                    .map_err(|error| KeyValueError::NotText(error.to_string()))?;
                 BASE64.decode_vec(&unescaped, scratch)
             } else {
                 BASE64.decode_vec(inner, scratch)
             };
-            decoded.map_err(|error| Unfit::NotBase64(error.to_string()))?;
+            decoded.map_err(|error| KeyValueError::NotBase64(error.to_string()))?;
             Ok(Some(scratch))
         }
-        (Meaning::Base64, None) => Err(Unfit::NotBase64("it is not a string".to_owned())),
-        (Meaning::TextOnly, None) => Err(Unfit::NotText("it is not a string".to_owned())),
-        (Meaning::Json, _) | (Meaning::Text, None) => own_text(text, depth_max, scratch).map(Some),
+        (JsonConversion::Base64, None) => {
+            Err(KeyValueError::NotBase64("it is not a string".to_owned()))
+        }
+        (JsonConversion::TextOnly, None) => {
+            Err(KeyValueError::NotText("it is not a string".to_owned()))
+        }
+        (JsonConversion::Json, _) | (JsonConversion::Text, None) => {
+            own_text(text, depth_max, scratch).map(Some)
+        }
     }
 }
 
@@ -214,16 +227,16 @@ fn own_text<'a>(
     json: &'a str,
     depth_max: usize,
     scratch: &'a mut Vec<u8>,
-) -> Result<&'a [u8], Unfit> {
+) -> Result<&'a [u8], KeyValueError> {
     let canonical::Look { depth, is_loose } = canonical::look(json);
     if depth > depth_max {
-        return Err(Unfit::TooDeep(depth_max));
+        return Err(KeyValueError::TooDeep(depth_max));
     }
     if !is_loose {
         return Ok(json.as_bytes());
     }
     scratch.clear();
-    canonical::write(json, scratch).map_err(|error| Unfit::NotText(error.to_string()))?;
+    canonical::write(json, scratch).map_err(|error| KeyValueError::NotText(error.to_string()))?;
     Ok(scratch)
 }
 
@@ -243,11 +256,13 @@ fn time(json: &str) -> Result<i64, Error> {
 }
 
 /// A visitor for `{"records": […]}`. It also accepts the schema fields of v2 clients and the fields of a fetched page.
-struct Document<'r, F> {
+struct RecordsBodyVisitor<'r, F> {
     reader: &'r mut Reader<F>,
 }
 
-impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for Document<'_, F> {
+impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> DeserializeSeed<'de>
+    for RecordsBodyVisitor<'_, F>
+{
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -255,7 +270,9 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for 
     }
 }
 
-impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for Document<'_, F> {
+impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
+    for RecordsBodyVisitor<'_, F>
+{
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -270,7 +287,7 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for Document
                 if std::mem::replace(&mut found, true) {
                     return Err(A::Error::duplicate_field("records"));
                 }
-                map.next_value_seed(List { reader: &mut *self.reader })?;
+                map.next_value_seed(RecordListVisitor { reader: &mut *self.reader })?;
             } else if is_passed_over(self.reader.form, &field) {
                 map.next_value::<IgnoredAny>()?;
             } else {
@@ -282,7 +299,7 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for Document
 }
 
 /// Returns whether a top-level field other than `records` is ignored.
-fn is_passed_over(form: Form, field: &str) -> bool {
+fn is_passed_over(form: JsonRecordFormat, field: &str) -> bool {
     const OF_PAGES: [&str; 6] = [
         "next_offset",
         "high_watermark",
@@ -293,14 +310,20 @@ fn is_passed_over(form: Form, field: &str) -> bool {
     ];
     const OF_SCHEMAS: [&str; 4] =
         ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
-    if form == Form::Native { OF_PAGES.contains(&field) } else { OF_SCHEMAS.contains(&field) }
+    if form == JsonRecordFormat::Native {
+        OF_PAGES.contains(&field)
+    } else {
+        OF_SCHEMAS.contains(&field)
+    }
 }
 
-struct List<'r, F> {
+struct RecordListVisitor<'r, F> {
     reader: &'r mut Reader<F>,
 }
 
-impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for List<'_, F> {
+impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> DeserializeSeed<'de>
+    for RecordListVisitor<'_, F>
+{
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -308,7 +331,9 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> DeserializeSeed<'de> for 
     }
 }
 
-impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for List<'_, F> {
+impl<'de, F: FnMut(IncomingRecord<'_>) -> Result<(), Error>> Visitor<'de>
+    for RecordListVisitor<'_, F>
+{
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -316,7 +341,7 @@ impl<'de, F: FnMut(Incoming<'_>) -> Result<(), Error>> Visitor<'de> for List<'_,
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
-        while let Some(raw) = seq.next_element::<Raw<'de>>()? {
+        while let Some(raw) = seq.next_element::<RawJsonRecord<'de>>()? {
             if let Err(error) = self.reader.record(&raw) {
                 self.reader.refused = Some(error);
                 return Err(serde::de::Error::custom("a record was rejected"));
@@ -333,9 +358,9 @@ mod tests {
 
     type Seen = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-    fn read(form: Form, body: &str) -> Result<Vec<Seen>, Error> {
+    fn read(form: JsonRecordFormat, body: &str) -> Result<Vec<Seen>, Error> {
         let mut seen = Vec::new();
-        Reader::new(form, 8, |record: Incoming<'_>| {
+        Reader::new(form, 8, |record: IncomingRecord<'_>| {
             seen.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
             Ok(())
         })
@@ -343,7 +368,7 @@ mod tests {
         Ok(seen)
     }
 
-    fn one(form: Form, value: &str) -> Result<Option<Vec<u8>>, Error> {
+    fn one(form: JsonRecordFormat, value: &str) -> Result<Option<Vec<u8>>, Error> {
         read(form, &format!(r#"{{"records":[{{"value":{value}}}]}}"#)).map(|mut seen| {
             assert_eq!(seen.len(), 1);
             seen.remove(0).1
@@ -352,26 +377,26 @@ mod tests {
 
     #[test]
     fn each_form_reads_each_value() {
-        let rows: &[(Form, &str, Option<&[u8]>)] = &[
-            (Form::Native, "null", None),
-            (Form::Native, r#""text""#, Some(b"text")),
-            (Form::Native, r#""""#, Some(b"")),
-            (Form::Native, r#""a\"b\n\u00e9""#, Some("a\"b\né".as_bytes())),
-            (Form::Native, r#"{"a": [1, 2]}"#, Some(br#"{"a":[1,2]}"#)),
-            (Form::Native, "17", Some(b"17")),
-            (Form::V2Json, r#""text""#, Some(br#""text""#)),
-            (Form::V2Json, r#""\u00e9""#, Some("\"é\"".as_bytes())),
-            (Form::V2Json, r#""é""#, Some("\"é\"".as_bytes())),
-            (Form::V2Json, r#"{"a":1}"#, Some(br#"{"a":1}"#)),
-            (Form::V2Json, r#"{"a": 1}"#, Some(br#"{"a":1}"#)),
-            (Form::V2Json, "null", None),
-            (Form::V2Binary, r#""Zm9v""#, Some(b"foo")),
-            (Form::V2Binary, r#""Zm9vYg==""#, Some(b"foob")),
-            (Form::V2Binary, r#""Zm9vYg""#, Some(b"foob")),
-            (Form::V2Binary, r#""Zm9\u0076""#, Some(b"foo")),
-            (Form::V2Binary, "null", None),
-            (Form::V2Text, r#""\u00e9""#, Some("é".as_bytes())),
-            (Form::V2Text, "null", None),
+        let rows: &[(JsonRecordFormat, &str, Option<&[u8]>)] = &[
+            (JsonRecordFormat::Native, "null", None),
+            (JsonRecordFormat::Native, r#""text""#, Some(b"text")),
+            (JsonRecordFormat::Native, r#""""#, Some(b"")),
+            (JsonRecordFormat::Native, r#""a\"b\n\u00e9""#, Some("a\"b\né".as_bytes())),
+            (JsonRecordFormat::Native, r#"{"a": [1, 2]}"#, Some(br#"{"a":[1,2]}"#)),
+            (JsonRecordFormat::Native, "17", Some(b"17")),
+            (JsonRecordFormat::V2Json, r#""text""#, Some(br#""text""#)),
+            (JsonRecordFormat::V2Json, r#""\u00e9""#, Some("\"é\"".as_bytes())),
+            (JsonRecordFormat::V2Json, r#""é""#, Some("\"é\"".as_bytes())),
+            (JsonRecordFormat::V2Json, r#"{"a":1}"#, Some(br#"{"a":1}"#)),
+            (JsonRecordFormat::V2Json, r#"{"a": 1}"#, Some(br#"{"a":1}"#)),
+            (JsonRecordFormat::V2Json, "null", None),
+            (JsonRecordFormat::V2Binary, r#""Zm9v""#, Some(b"foo")),
+            (JsonRecordFormat::V2Binary, r#""Zm9vYg==""#, Some(b"foob")),
+            (JsonRecordFormat::V2Binary, r#""Zm9vYg""#, Some(b"foob")),
+            (JsonRecordFormat::V2Binary, r#""Zm9\u0076""#, Some(b"foo")),
+            (JsonRecordFormat::V2Binary, "null", None),
+            (JsonRecordFormat::V2Text, r#""\u00e9""#, Some("é".as_bytes())),
+            (JsonRecordFormat::V2Text, "null", None),
         ];
         for (form, value, expected) in rows {
             assert_eq!(one(*form, value).unwrap().as_deref(), *expected, "{form:?} {value}");
@@ -381,53 +406,88 @@ mod tests {
     #[test]
     fn what_cannot_be_read_is_refused_by_record_and_place() {
         let rows = [
-            (Form::Native, "", ErrorKind::MalformedJson, "EOF"),
-            (Form::Native, "[]", ErrorKind::MalformedJson, "an object with a field `records`"),
-            (Form::Native, "{}", ErrorKind::MalformedJson, "missing field `records`"),
-            (Form::Native, r#"{"records":[]} x"#, ErrorKind::MalformedJson, "trailing characters"),
-            (Form::Native, r#"{"records":[["k","v"]]}"#, ErrorKind::MalformedJson, "sequence"),
-            (Form::V2Json, r#"{"records":[[null,1]]}"#, ErrorKind::MalformedJson, "sequence"),
-            (Form::Native, r#"{"records":{"value":1}}"#, ErrorKind::MalformedJson, "an array of"),
+            (JsonRecordFormat::Native, "", ErrorKind::MalformedJson, "EOF"),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
+                "[]",
+                ErrorKind::MalformedJson,
+                "an object with a field `records`",
+            ),
+            (JsonRecordFormat::Native, "{}", ErrorKind::MalformedJson, "missing field `records`"),
+            (
+                JsonRecordFormat::Native,
+                r#"{"records":[]} x"#,
+                ErrorKind::MalformedJson,
+                "trailing characters",
+            ),
+            (
+                JsonRecordFormat::Native,
+                r#"{"records":[["k","v"]]}"#,
+                ErrorKind::MalformedJson,
+                "sequence",
+            ),
+            (
+                JsonRecordFormat::V2Json,
+                r#"{"records":[[null,1]]}"#,
+                ErrorKind::MalformedJson,
+                "sequence",
+            ),
+            (
+                JsonRecordFormat::Native,
+                r#"{"records":{"value":1}}"#,
+                ErrorKind::MalformedJson,
+                "an array of",
+            ),
+            (
+                JsonRecordFormat::Native,
                 r#"{"records":[{"headers":[["a","b"]]}]}"#,
                 ErrorKind::MalformedJson,
                 "sequence",
             ),
-            (Form::Native, r#"{"record":[]}"#, ErrorKind::MalformedJson, "unknown field `record`"),
-            (Form::Native, r#"{"records":[{"vlaue":1}]}"#, ErrorKind::MalformedJson, "`vlaue`"),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
+                r#"{"record":[]}"#,
+                ErrorKind::MalformedJson,
+                "unknown field `record`",
+            ),
+            (
+                JsonRecordFormat::Native,
+                r#"{"records":[{"vlaue":1}]}"#,
+                ErrorKind::MalformedJson,
+                "`vlaue`",
+            ),
+            (
+                JsonRecordFormat::Native,
                 "{\"records\":[\n{\"value\":}]}",
                 ErrorKind::MalformedJson,
                 "line 2 column 10",
             ),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"records":[{"value":1},{"value":"\ud800"}]}"#,
                 ErrorKind::NotConvertible,
                 "record 1: value",
             ),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"records":[{"value":[[[[[[[[[0]]]]]]]]]}]}"#,
                 ErrorKind::MalformedJson,
                 "deeper than 8",
             ),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"records":[{"value":"?","value_encoding":"base64"}]}"#,
                 ErrorKind::NotConvertible,
                 "record 0: value is not base64",
             ),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"records":[{"timestamp":"noon"}]}"#,
                 ErrorKind::InvalidRequest,
                 "timestamp \"noon\"",
             ),
             (
-                Form::V2Binary,
+                JsonRecordFormat::V2Binary,
                 r#"{"records":[{"key":1}]}"#,
                 ErrorKind::NotConvertible,
                 "record 0: key is not base64",
@@ -438,7 +498,7 @@ mod tests {
         }
     }
 
-    fn refused(form: Form, body: &str, kind: ErrorKind, part: &str) {
+    fn refused(form: JsonRecordFormat, body: &str, kind: ErrorKind, part: &str) {
         let error = read(form, body).unwrap_err();
         assert_eq!(error.kind, kind, "{body}: {error}");
         assert!(error.message.contains(part), "{body}: {error}");
@@ -448,25 +508,25 @@ mod tests {
     fn what_is_no_text_and_no_header_is_refused() {
         let rows = [
             (
-                Form::V2Text,
+                JsonRecordFormat::V2Text,
                 r#"{"records":[{"value":{}}]}"#,
                 ErrorKind::NotConvertible,
                 "record 0: value is not text",
             ),
             (
-                Form::V2Json,
+                JsonRecordFormat::V2Json,
                 r#"{"records":[{"value":["\ud800"]}]}"#,
                 ErrorKind::NotConvertible,
                 "record 0: value is not text",
             ),
             (
-                Form::V2Json,
+                JsonRecordFormat::V2Json,
                 r#"{"records":[{"headers":[{"key":"a","value":"?"}]}]}"#,
                 ErrorKind::MalformedJson,
                 "header \"a\" is not base64",
             ),
             (
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"records":[{"headers":[{"key":"a","name":"a"}]}]}"#,
                 ErrorKind::MalformedJson,
                 "either `name` or `key`",
@@ -480,8 +540,11 @@ mod tests {
     #[test]
     fn schemas_are_passed_over_in_v2_only() {
         let body = r#"{"key_schema_id":null,"value_schema":"x","records":[{"value":1}]}"#;
-        assert_eq!(read(Form::V2Json, body).unwrap().len(), 1);
-        assert_eq!(read(Form::Native, body).unwrap_err().kind, ErrorKind::MalformedJson);
+        assert_eq!(read(JsonRecordFormat::V2Json, body).unwrap().len(), 1);
+        assert_eq!(
+            read(JsonRecordFormat::Native, body).unwrap_err().kind,
+            ErrorKind::MalformedJson
+        );
     }
 
     #[test]
@@ -490,7 +553,7 @@ mod tests {
             {"name":"b","value":"Zm9v","encoding":"base64"}]},{"headers":{"x":"y","z":null}},
             {"headers":[{"key":"c","value":"Zm9v"},{"key":"d","value":null}]}]}"#;
         let mut seen: Vec<Vec<(String, Option<Vec<u8>>)>> = Vec::new();
-        let count = Reader::new(Form::Native, 8, |record: Incoming<'_>| {
+        let count = Reader::new(JsonRecordFormat::Native, 8, |record: IncomingRecord<'_>| {
             let owned =
                 |(name, value): (&str, Option<&[u8]>)| (name.to_owned(), value.map(<[u8]>::to_vec));
             seen.push(record.headers.iter().map(owned).collect());
@@ -516,17 +579,20 @@ mod tests {
     #[test]
     fn lines_are_records_and_name_themselves() {
         let mut values = Vec::new();
-        let mut take = |record: Incoming<'_>| {
+        let mut take = |record: IncomingRecord<'_>| {
             values.push(record.value.map(<[u8]>::to_vec));
             Ok(())
         };
         let body = b"{\"value\":\"a\"}\r\n\n  \n{\"value\":\"b\",\"partition\":3}";
-        assert_eq!(Reader::new(Form::Native, 8, &mut take).lines(body), Ok(2));
-        let error = Reader::new(Form::Native, 8, &mut take).lines(b"{}\n{\"value\"}").unwrap_err();
+        assert_eq!(Reader::new(JsonRecordFormat::Native, 8, &mut take).lines(body), Ok(2));
+        let error = Reader::new(JsonRecordFormat::Native, 8, &mut take)
+            .lines(b"{}\n{\"value\"}")
+            .unwrap_err();
         assert_eq!(error.kind, ErrorKind::MalformedJson);
         assert!(error.message.starts_with("line 2 of the body, column 9: "), "{error}");
         for body in [&b"[{\"value\":\"a\"}]"[..], b"[null,\"a\"]", b"\"a\"", b"1", b"null"] {
-            let error = Reader::new(Form::Native, 8, &mut take).lines(body).unwrap_err();
+            let error =
+                Reader::new(JsonRecordFormat::Native, 8, &mut take).lines(body).unwrap_err();
             assert_eq!(error.kind, ErrorKind::MalformedJson, "{body:?}");
         }
         assert_eq!(values, [Some(b"a".to_vec()), Some(b"b".to_vec()), None]);
@@ -538,11 +604,11 @@ mod tests {
             {"timestamp":"1790000000000"},{"timestamp":"2026-09-21T16:13:20\u002B02:00"},
             {"timestamp":"9999-12-31T23:59:59Z"},{"timestamp":null},{}]}"#;
         let mut seen = Vec::new();
-        let take = |record: Incoming<'_>| {
+        let take = |record: IncomingRecord<'_>| {
             seen.push(record.timestamp);
             Ok(())
         };
-        assert_eq!(Reader::new(Form::Native, 8, take).document(body.as_bytes()), Ok(7));
+        assert_eq!(Reader::new(JsonRecordFormat::Native, 8, take).document(body.as_bytes()), Ok(7));
         let ms = Some(1_790_000_000_000);
         assert_eq!(seen, [ms, ms, ms, ms, Some(253_402_300_799_000), None, None]);
     }
@@ -550,24 +616,24 @@ mod tests {
     proptest! {
         #[test]
         fn no_body_panics(body in prop::collection::vec(any::<u8>(), 0..200)) {
-            for form in [Form::Native, Form::V2Json, Form::V2Binary, Form::V2Text] {
-                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).document(&body);
-                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).lines(&body);
+            for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
+                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(&body);
+                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).lines(&body);
             }
         }
 
         #[test]
         fn no_near_miss_panics(body in r#"\{"records":\[\{("(key|value|headers|timestamp|partition)":["\\\[\]{}:,0-9a-z]{0,12},?){0,4}\}?\]?\}?"#) {
-            for form in [Form::Native, Form::V2Json, Form::V2Binary, Form::V2Text] {
-                let _either = Reader::new(form, 8, |_: Incoming<'_>| Ok(())).document(body.as_bytes());
+            for form in [JsonRecordFormat::Native, JsonRecordFormat::V2Json, JsonRecordFormat::V2Binary, JsonRecordFormat::V2Text] {
+                let _either = Reader::new(form, 8, |_: IncomingRecord<'_>| Ok(())).document(body.as_bytes());
             }
         }
 
         #[test]
         fn text_comes_out_as_it_went_in(text in ".{0,60}") {
             let json = serde_json::to_string(&text).unwrap();
-            prop_assert_eq!(one(Form::Native, &json).unwrap(), Some(text.into_bytes()));
-            prop_assert_eq!(one(Form::V2Json, &json).unwrap(), Some(json.into_bytes()));
+            prop_assert_eq!(one(JsonRecordFormat::Native, &json).unwrap(), Some(text.into_bytes()));
+            prop_assert_eq!(one(JsonRecordFormat::V2Json, &json).unwrap(), Some(json.into_bytes()));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Rendering of records as JSON, directly into the response buffer.
 
-use super::{BASE64, Form};
+use super::{BASE64, JsonRecordFormat};
 use base64::Engine;
 use bytes::{BufMut, BytesMut};
 use protocol::batch::RecordRef;
@@ -38,7 +38,7 @@ fn native_from_partition(to: &mut BytesMut, partition: u32, record: &RecordRef<'
 /// Writes `{"topic":"t","key":…,"value":…,"partition":0,"offset":5,"timestamp":1,"headers":[…]}`.
 pub(in crate::http) fn v2(
     to: &mut BytesMut,
-    form: Form,
+    form: JsonRecordFormat,
     topic: &str,
     partition: u32,
     record: &RecordRef<'_>,
@@ -47,12 +47,14 @@ pub(in crate::http) fn v2(
     json(to, topic);
     for (name, bytes) in [("key", record.key), ("value", record.value)] {
         match (form, bytes) {
-            (Form::V2Json, Some(bytes)) => json_field(to, name, bytes),
-            (Form::V2Binary, Some(bytes)) => {
+            (JsonRecordFormat::V2Json, Some(bytes)) => json_field(to, name, bytes),
+            (JsonRecordFormat::V2Binary, Some(bytes)) => {
                 field(to, name);
                 base64_string(to, bytes);
             }
-            (Form::V2Text | Form::Native, _) | (_, None) => text_field(to, name, bytes),
+            (JsonRecordFormat::V2Text | JsonRecordFormat::Native, _) | (_, None) => {
+                text_field(to, name, bytes)
+            }
         }
     }
     to.put_slice(b",\"partition\":");
@@ -177,15 +179,17 @@ mod tests {
 
     type Fields<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, &'a [(&'a str, Option<&'a [u8]>)]);
 
-    fn written((key, value, headers): Fields<'_>, form: Form) -> String {
+    fn written((key, value, headers): Fields<'_>, form: JsonRecordFormat) -> String {
         let mut builder = BatchBuilder::new();
         builder.push(17, key, value, headers.iter().copied());
         let records = builder.finish(Compression::None).decode(1000).unwrap();
         let record = records.iter().next().unwrap().unwrap();
         let mut to = BytesMut::new();
         match form {
-            Form::Native => native(&mut to, 3, &record),
-            Form::V2Json | Form::V2Binary | Form::V2Text => v2(&mut to, form, "t", 3, &record),
+            JsonRecordFormat::Native => native(&mut to, 3, &record),
+            JsonRecordFormat::V2Json | JsonRecordFormat::V2Binary | JsonRecordFormat::V2Text => {
+                v2(&mut to, form, "t", 3, &record)
+            }
         }
         String::from_utf8(to.to_vec()).unwrap()
     }
@@ -197,38 +201,38 @@ mod tests {
         let rows = [
             (
                 plain,
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"partition":3,"offset":0,"timestamp":17,"key":"k","value":"\"v\"\n"}"#,
             ),
             (
                 binary,
-                Form::Native,
+                JsonRecordFormat::Native,
                 r#"{"partition":3,"offset":0,"timestamp":17,"key":null,"value":"/w==","value_encoding":"base64","headers":[{"name":"h","value":"x"},{"name":"i","value":null}]}"#,
             ),
             (
                 plain,
-                Form::V2Json,
+                JsonRecordFormat::V2Json,
                 "{\"topic\":\"t\",\"key\":\"k\",\"key_encoding\":\"utf8\",\"value\":\"v\"\n,\"partition\":3,\"offset\":0,\"timestamp\":17}",
             ),
             (
                 binary,
-                Form::V2Json,
+                JsonRecordFormat::V2Json,
                 r#"{"topic":"t","key":null,"value":"/w==","value_encoding":"base64","partition":3,"offset":0,"timestamp":17,"headers":[{"key":"h","value":"eA=="},{"key":"i","value":null}]}"#,
             ),
             // The text foo, and the JSON "foo".
             (
                 (Some(b"foo"), Some(b"\"foo\""), &[]),
-                Form::V2Json,
+                JsonRecordFormat::V2Json,
                 r#"{"topic":"t","key":"foo","key_encoding":"utf8","value":"foo","partition":3,"offset":0,"timestamp":17}"#,
             ),
             (
                 plain,
-                Form::V2Text,
+                JsonRecordFormat::V2Text,
                 r#"{"topic":"t","key":"k","value":"\"v\"\n","partition":3,"offset":0,"timestamp":17}"#,
             ),
             (
                 plain,
-                Form::V2Binary,
+                JsonRecordFormat::V2Binary,
                 r#"{"topic":"t","key":"aw==","value":"InYiCg==","partition":3,"offset":0,"timestamp":17}"#,
             ),
         ];

@@ -1,8 +1,8 @@
 //! `GET /v1/groups`, `GET` and `DELETE /v1/groups/{group}`, `GET /v1/groups/{group}/lag`.
 
 use crate::error::Error;
-use crate::http::auth::Who;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::auth::RequestPrincipal;
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::state::HttpState;
 use crate::security::ResourceKind;
@@ -44,7 +44,10 @@ pub(super) struct LagHistory {
     get, path = "/v1/groups", tag = "groups",
     responses((status = 200, description = "The groups", body = Groups))
 )]
-pub(super) async fn list(State(state): State<HttpState>, who: Who) -> Result<Json<Groups>, Error> {
+pub(super) async fn list(
+    State(state): State<HttpState>,
+    who: RequestPrincipal,
+) -> Result<Json<Groups>, Error> {
     let mut groups = state.broker.groups().list().await?;
     groups.retain(|group| who.sees(ResourceKind::Group, &group.group));
     Ok(Json(Groups { groups }))
@@ -58,8 +61,8 @@ pub(super) async fn list(State(state): State<HttpState>, who: Who) -> Result<Jso
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<GroupView>, Error> {
     who.group(&state, &group).await.map(Json)
 }
@@ -72,7 +75,7 @@ pub(super) async fn describe(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<TimeParams>,
 ) -> Result<StatusCode, Error> {
     state.broker.groups().delete(&group, state.deadline(asks.timeout_ms)?).await?;
@@ -87,8 +90,8 @@ pub(super) async fn delete(
 )]
 pub(super) async fn lag(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<Lag>, Error> {
     let GroupView { group, lag, offsets, .. } = who.group(&state, &group).await?;
     Ok(Json(Lag { group, lag, partitions: offsets }))
@@ -102,8 +105,8 @@ pub(super) async fn lag(
 )]
 pub(super) async fn lag_history(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
 ) -> Result<Json<LagHistory>, Error> {
     let mut samples = state.broker.monitor().lag_history(group.as_str()).await;
     // A sample is a sum over all topics of the group, from which a hidden one cannot be subtracted.

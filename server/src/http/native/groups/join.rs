@@ -5,9 +5,9 @@ use crate::coordinator::{
     Delivery, GroupName, InstanceId, MemberAssignment, MemberId, Partitions, Subscription,
 };
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
@@ -199,9 +199,9 @@ impl NewMember {
 )]
 pub(super) async fn join(
     State(state): State<HttpState>,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<TimeParams>,
-    who: Who,
+    who: RequestPrincipal,
     Document(wanted): Document<NewMember>,
 ) -> Result<(StatusCode, HeaderMap, Json<Member>), Error> {
     let deadline = state.deadline(asks.timeout_ms)?;

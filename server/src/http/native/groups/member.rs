@@ -3,9 +3,9 @@
 use super::join::Share;
 use crate::broker::Heartbeat;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtMember, QueryParams};
+use crate::http::extract::{MemberPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{except, subscription};
 use crate::http::state::HttpState;
@@ -71,8 +71,8 @@ pub(super) struct LeaveParams {
 )]
 pub(super) async fn describe(
     State(state): State<HttpState>,
-    who: Who,
-    AtMember(group, member): AtMember,
+    who: RequestPrincipal,
+    MemberPath(group, member): MemberPath,
 ) -> Result<Json<MemberView>, Error> {
     Ok(Json(who.visible(state.broker.groups().member(&group, &member).await?)))
 }
@@ -90,9 +90,9 @@ pub(super) async fn describe(
 )]
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
-    AtMember(group, member): AtMember,
+    MemberPath(group, member): MemberPath,
     QueryParams(asks): QueryParams<TimeParams>,
-    who: Who,
+    who: RequestPrincipal,
     Document(wish): Document<OtherWish>,
 ) -> Result<Json<MemberView>, Error> {
     let OtherWish { topics, topic_pattern, exclude_pattern, partitions } = wish;
@@ -119,7 +119,7 @@ pub(super) async fn subscribe(
 )]
 pub(super) async fn leave(
     State(state): State<HttpState>,
-    AtMember(group, member): AtMember,
+    MemberPath(group, member): MemberPath,
     QueryParams(asks): QueryParams<LeaveParams>,
 ) -> Result<StatusCode, Error> {
     let (groups, deadline) = (state.broker.groups(), state.deadline(asks.timeout_ms)?);
@@ -144,7 +144,7 @@ pub(super) async fn leave(
 )]
 pub(super) async fn heartbeat(
     State(state): State<HttpState>,
-    AtMember(group, member): AtMember,
+    MemberPath(group, member): MemberPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Beat { generation, wait_ms }): Document<Beat>,
 ) -> Result<Json<Share>, Error> {

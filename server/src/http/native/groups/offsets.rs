@@ -4,9 +4,9 @@
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::{Committer, GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtGroup, AtMember, QueryParams};
+use crate::http::extract::{GroupPath, MemberPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{place_at, query_places};
 use crate::http::state::HttpState;
@@ -30,7 +30,7 @@ pub(super) struct Committed {
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct WhichParams {
+pub(super) struct PartitionFilterParams {
     /// The partitions, as `topic:partition,…`. Defaults to all partitions with a committed offset.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
@@ -97,7 +97,7 @@ impl CommitIn {
     }
 }
 
-fn read_all(who: &Who, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
+fn read_all(who: &RequestPrincipal, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> {
     if offsets.is_empty() {
         let message = "no offsets: at least one is needed";
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -110,7 +110,7 @@ fn read_all(who: &Who, offsets: Vec<CommitIn>) -> Result<Vec<NewOffset>, Error> 
 /// Returns the partitions in which a group has committed offsets, of the topics that the caller may describe.
 pub(super) async fn visible_partitions(
     state: &HttpState,
-    who: &Who,
+    who: &RequestPrincipal,
     group: &GroupName,
 ) -> Result<Vec<TopicPartition>, Error> {
     let rows = state.broker.groups().committed_offsets(group, None).await?;
@@ -121,15 +121,15 @@ pub(super) async fn visible_partitions(
 /// Returns a group's committed offsets.
 #[utoipa::path(
     get, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group"), WhichParams),
+    params(("group" = String, Path, description = "The group"), PartitionFilterParams),
     responses((status = 200, description = "The committed offsets; null for requested partitions that have none",
         body = Committed))
 )]
 pub(super) async fn committed(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
-    QueryParams(asks): QueryParams<WhichParams>,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
+    QueryParams(asks): QueryParams<PartitionFilterParams>,
 ) -> Result<Json<Committed>, Error> {
     let which = asks.partitions.as_deref().map(query_places).transpose()?;
     who.check_partitions(Operation::Describe, which.iter().flatten())?;
@@ -147,8 +147,8 @@ pub(super) async fn committed(
 )]
 pub(super) async fn commit(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Commit { offsets, member_id, generation }): Document<Commit>,
 ) -> Result<StatusCode, Error> {
@@ -164,14 +164,14 @@ pub(super) async fn commit(
 /// Deletes the committed offsets of partitions that are not assigned to a member.
 #[utoipa::path(
     delete, path = "/v1/groups/{group}/offsets", tag = "groups",
-    params(("group" = String, Path, description = "The group"), WhichParams),
+    params(("group" = String, Path, description = "The group"), PartitionFilterParams),
     responses((status = 204, description = "The offsets were deleted"))
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
-    QueryParams(asks): QueryParams<WhichParams>,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
+    QueryParams(asks): QueryParams<PartitionFilterParams>,
 ) -> Result<StatusCode, Error> {
     let deadline = state.deadline(asks.timeout_ms)?;
     let which = if let Some(named) = asks.partitions.as_deref() {
@@ -197,8 +197,8 @@ pub(super) async fn delete(
 )]
 pub(super) async fn commit_as_member(
     State(state): State<HttpState>,
-    who: Who,
-    AtMember(group, member): AtMember,
+    who: RequestPrincipal,
+    MemberPath(group, member): MemberPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(MemberCommit { offsets, generation }): Document<MemberCommit>,
 ) -> Result<StatusCode, Error> {

@@ -2,9 +2,9 @@
 
 use crate::broker::{FetchFrom, SeekTo};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::offset;
-use crate::http::extract::AtMember;
+use crate::http::extract::MemberPath;
 use crate::http::extract::document::Document;
 use crate::http::records::{few, place_at};
 use crate::http::state::HttpState;
@@ -94,8 +94,8 @@ impl Place {
 )]
 pub(super) async fn list(
     State(state): State<HttpState>,
-    who: Who,
-    AtMember(group, member): AtMember,
+    who: RequestPrincipal,
+    MemberPath(group, member): MemberPath,
 ) -> Result<Json<Positions>, Error> {
     let mut positions = state.broker.groups().positions(&group, &member).await?;
     positions.retain(|(at, _)| who.sees(ResourceKind::Topic, at.topic.as_str()));
@@ -119,8 +119,8 @@ pub(super) async fn list(
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
-    who: Who,
-    AtMember(group, member): AtMember,
+    who: RequestPrincipal,
+    MemberPath(group, member): MemberPath,
     Document(Seek { positions }): Document<Seek>,
 ) -> Result<StatusCode, Error> {
     few(positions.len())?;

@@ -5,16 +5,16 @@ use super::join::Share;
 use crate::broker::{
     CommitOffsets, Freshness, LogEnds, NewOffset, Poll, Polled, PolledPartition, SeekTo,
 };
-use crate::callers::{Answer, Budget, Place};
+use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::coordinator::{Committer, GroupName, MemberAssignment, MemberId};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::record::native_of;
-use crate::http::connection::delivery::Wire;
-use crate::http::native::framing::{Ending, Framing};
-use crate::http::native::seen::{Seen, Spot};
+use crate::http::connection::delivery::DeliveryTracker;
+use crate::http::native::framing::{Framing, StreamEndReason};
+use crate::http::native::seen::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
-use crate::http::records::{Bounds, End, fill};
+use crate::http::records::{PageBounds, PageEnd, fill};
 use crate::http::state::HttpState;
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
@@ -39,16 +39,16 @@ const ID_BYTES_MAX: usize = 16 * 1024;
 pub(super) struct Reader {
     pub(super) state: HttpState,
     /// The caller, whose permissions are checked for each page.
-    pub(super) who: Who,
+    pub(super) who: RequestPrincipal,
     pub(super) framing: Framing,
     pub(super) group: GroupName,
     pub(super) member: MemberId,
     /// The assignment last reported to the client.
     pub(super) told: Option<MemberAssignment>,
     /// The positions delivered on this connection, for the partitions currently assigned.
-    pub(super) seen: Seen<Spot>,
+    pub(super) seen: StreamPosition<EventIdPartition>,
     /// The positions from the client's last event id, for partitions that have not been assigned to the member since.
-    pub(super) resumed: Seen<Spot>,
+    pub(super) resumed: StreamPosition<EventIdPartition>,
     /// The auto-commit state, or `None` if auto-commit is off.
     pub(super) commits: Option<Commits>,
     /// The number of the last delivery that the stream accepted.
@@ -63,28 +63,28 @@ pub(super) struct Reader {
     /// The memory budget that the stream's pages are charged to.
     pub(super) budget: Budget,
     /// The connection that the stream is written to.
-    pub(super) wire: Wire,
+    pub(super) wire: DeliveryTracker,
     /// Keeps the member alive until the reader is dropped.
     pub(super) _held: DropGuard,
-    pub(super) _place: Place,
+    pub(super) _place: ConcurrencyPermit,
 }
 
 /// The auto-commit progress of a stream.
 #[derive(Debug)]
 pub(super) struct Commits {
-    done: BTreeMap<Spot, u64>,
+    done: BTreeMap<EventIdPartition, u64>,
     last: Instant,
     /// The connection's flush count when pages were handed to it, and the positions after those pages, which may not be
     /// written yet.
-    unwritten: Option<(u64, Seen<Spot>)>,
+    unwritten: Option<(u64, StreamPosition<EventIdPartition>)>,
     /// The positions after the pages that are known to be written.
-    written: Seen<Spot>,
+    written: StreamPosition<EventIdPartition>,
 }
 
 /// A rendered page of records that has not been sent yet.
 struct Page {
-    to: Answer,
-    seen: Seen<Spot>,
+    to: ResponseBuffer,
+    seen: StreamPosition<EventIdPartition>,
     records: u64,
     assignment: MemberAssignment,
     coordinator_term: u64,
@@ -94,7 +94,7 @@ impl Commits {
     /// Creates the state for a stream that has not delivered anything.
     pub(super) fn new() -> Self {
         let (done, last) = (BTreeMap::new(), Instant::now());
-        Self { done, last, unwritten: None, written: Seen::default() }
+        Self { done, last, unwritten: None, written: StreamPosition::default() }
     }
 }
 
@@ -116,11 +116,11 @@ impl Reader {
             return None;
         }
         if self.left == 0 {
-            return self.end(Ending::Full);
+            return self.end(StreamEndReason::Full);
         }
         let stopping = self.state.stopping.clone();
         let Some(next) = stopping.run_until_cancelled(self.next()).await else {
-            return self.end(Ending::ShuttingDown);
+            return self.end(StreamEndReason::ShuttingDown);
         };
         let chunk = match next {
             Ok(chunk) => {
@@ -133,7 +133,7 @@ impl Reader {
         Some((chunk, self))
     }
 
-    fn end(mut self, ending: Ending) -> Option<(Bytes, Self)> {
+    fn end(mut self, ending: StreamEndReason) -> Option<(Bytes, Self)> {
         self.retry = StreamRetry::Ended;
         self.framing.ended(ending).map(|last| (last, self))
     }
@@ -187,7 +187,7 @@ impl Reader {
     fn page(&self, polled: &Polled) -> Result<(Page, Vec<u64>), Error> {
         self.who.check_polled(&self.state, polled)?;
         let mut page = Page {
-            to: Answer::new(&self.budget),
+            to: ResponseBuffer::new(&self.budget),
             seen: self.seen.clone(),
             records: 0,
             assignment: polled.assignment.clone(),
@@ -195,7 +195,7 @@ impl Reader {
         };
         let mut ends = Vec::with_capacity(polled.partitions.len());
         for PolledPartition { at, found } in &polled.partitions {
-            let spot = Spot(at.clone());
+            let spot = EventIdPartition(at.clone());
             let mut found = found.clone();
             if let Some(next) = self.resumed.0.get(&spot).filter(|next| is_of(**next, &found.tail))
             {
@@ -212,7 +212,7 @@ impl Reader {
             }
             let is_full = page.to.len() >= self.bytes_max;
             let left = if is_full { 0 } else { self.left.saturating_sub(page.records) };
-            let bounds = Bounds {
+            let bounds = PageBounds {
                 records_max: left,
                 page_bytes_max: self.bytes_max.saturating_sub(page.to.len()),
                 inflated_bytes_max: self.state.limits.inflated_bytes_max,
@@ -222,7 +222,7 @@ impl Reader {
                 let id = format_args!("{before}{}{after}", record.offset);
                 self.framing.record(to, id, |to| native_of(to, topic, partition, record));
             });
-            let end = End::unless_busy(filled, found.from, page.records)?;
+            let end = PageEnd::unless_busy(filled, found.from, page.records)?;
             if end.records > 0 {
                 page.seen.0.insert(spot, end.next);
                 page.records += end.records;
@@ -313,7 +313,8 @@ impl Reader {
         }
         let written = commits.written.0.iter();
         let news = written.filter(|(spot, next)| commits.done.get(spot) != Some(next));
-        let news: BTreeMap<Spot, u64> = news.map(|(spot, next)| (spot.clone(), *next)).collect();
+        let news: BTreeMap<EventIdPartition, u64> =
+            news.map(|(spot, next)| (spot.clone(), *next)).collect();
         if news.is_empty() {
             return Ok(commits.unwritten.is_some());
         }

@@ -5,13 +5,13 @@
 
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::Media;
 use crate::http::codec::record::shape::{TopicRecord, V2Fetched};
-use crate::http::extract::{AtMember, QueryParams};
-use crate::http::records::{Bounds, GroupPage, PageLimits, PartitionPosition, next_of};
+use crate::http::extract::{MemberPath, QueryParams};
+use crate::http::records::{GroupPage, PageBounds, PageLimits, PartitionPosition, next_of};
 use crate::http::response::typed;
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
@@ -100,10 +100,10 @@ impl PollParams {
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
-    who: Who,
-    AtMember(group, member): AtMember,
+    who: RequestPrincipal,
+    MemberPath(group, member): MemberPath,
     QueryParams(asks): QueryParams<PollParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let media = Media::accepted(&headers, OFFERED)?;
@@ -118,7 +118,7 @@ pub(super) async fn poll(
         bytes_max: PollParams::bytes_max(asks.max_bytes, &state)?,
         delivered: asks.delivery,
     };
-    let bounds = Bounds {
+    let bounds = PageBounds {
         records_max: asks.max_records.unwrap_or(u64::MAX),
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,

@@ -3,9 +3,9 @@
 use super::offsets::visible_partitions;
 use crate::broker::{ResetOffsets, ResetTo};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::topic::TimeParams;
 use crate::http::records::{few, places};
 use crate::http::state::HttpState;
@@ -116,8 +116,8 @@ fn duration(text: &str) -> Option<Duration> {
 )]
 pub(super) async fn reset(
     State(state): State<HttpState>,
-    who: Who,
-    AtGroup(group): AtGroup,
+    who: RequestPrincipal,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<TimeParams>,
     Document(Reset { to, topics, partitions, dry_run }): Document<Reset>,
 ) -> Result<Json<ResetDone>, Error> {

@@ -17,15 +17,15 @@ use crate::broker::{JoinGroup, Joined, OffsetReset};
 use crate::callers::Budget;
 use crate::coordinator::{Delivery, GroupName, InstanceId};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::Media;
-use crate::http::connection::delivery::Wire;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::connection::delivery::DeliveryTracker;
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::native::framing::Framing;
-use crate::http::native::seen::{Seen, Spot};
+use crate::http::native::seen::{EventIdPartition, StreamPosition};
 use crate::http::native::stream_retry::StreamRetry;
 use crate::http::records::{except, subscription};
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::{Extension, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -78,17 +78,17 @@ pub(super) struct StreamParams {
 }
 
 /// The connection that carries a stream, the memory budget for its pages, and the caller.
-pub(super) struct Carrier(Wire, Budget, Who);
+pub(super) struct StreamConnection(DeliveryTracker, Budget, RequestPrincipal);
 
-impl FromRequestParts<HttpState> for Carrier {
+impl FromRequestParts<HttpState> for StreamConnection {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &HttpState) -> Result<Self, Error> {
-        let Answers(budget) = Answers::from_request_parts(parts, state).await?;
-        let wire = Extension::<Wire>::from_request_parts(parts, state).await;
+        let ResponseBudget(budget) = ResponseBudget::from_request_parts(parts, state).await?;
+        let wire = Extension::<DeliveryTracker>::from_request_parts(parts, state).await;
         let Extension(wire) =
             wire.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-        Ok(Self(wire, budget, Who::from_request_parts(parts, state).await?))
+        Ok(Self(wire, budget, RequestPrincipal::from_request_parts(parts, state).await?))
     }
 }
 
@@ -114,14 +114,15 @@ impl FromRequestParts<HttpState> for Carrier {
 )]
 pub(super) async fn stream(
     State(state): State<HttpState>,
-    AtGroup(group): AtGroup,
+    GroupPath(group): GroupPath,
     QueryParams(asks): QueryParams<StreamParams>,
-    Carrier(wire, budget, who): Carrier,
+    StreamConnection(wire, budget, who): StreamConnection,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let framing = Framing::of(Media::accepted(&headers, OFFERED)?)
         .expect("every offered type is a stream format");
-    let resumed = Seen::<Spot>::of(&headers, asks.last_event_id.as_deref())?.unwrap_or_default();
+    let resumed = StreamPosition::<EventIdPartition>::of(&headers, asks.last_event_id.as_deref())?
+        .unwrap_or_default();
     let bytes_max = PollParams::bytes_max(asks.max_bytes, &state)?;
     let records_max = asks.max_records.unwrap_or(u64::MAX);
     if records_max == 0 {
@@ -142,7 +143,7 @@ pub(super) async fn stream(
         framing,
         group,
         told: None,
-        seen: Seen::default(),
+        seen: StreamPosition::default(),
         resumed,
         commits,
         delivery: None,

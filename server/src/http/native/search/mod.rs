@@ -10,12 +10,12 @@ use super::fetch_topic::places;
 use super::framing::Framing;
 use super::stream_retry::StreamRetry;
 use crate::broker::{Fetch, FetchFrom, Fetched, Freshness};
-use crate::callers::{Answer, Budget, Place};
+use crate::callers::{Budget, ConcurrencyPermit, ResponseBuffer};
 use crate::error::{Error, ErrorKind};
 use crate::http::codec::record::native;
-use crate::http::extract::{AtTopic, QueryParams};
-use crate::http::records::{Bounds, fill};
-use crate::http::state::{Answers, HttpState};
+use crate::http::extract::{QueryParams, TopicPath};
+use crate::http::records::{PageBounds, fill};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::response::Response;
 use bytes::{BufMut, Bytes};
@@ -55,7 +55,7 @@ struct Progress {
 }
 
 /// The scan state of one partition.
-struct Lane {
+struct PartitionScan {
     fetch: Fetch,
     next: u64,
     /// The offset at which the scan stops.
@@ -67,12 +67,12 @@ struct Search {
     state: HttpState,
     filter: RecordFilter,
     /// The partitions, in round-robin order.
-    lanes: Vec<Lane>,
+    lanes: Vec<PartitionScan>,
     found_max: u64,
     progress: Progress,
     retry: StreamRetry,
     budget: Budget,
-    _place: Place,
+    _place: ConcurrencyPermit,
 }
 
 /// Searches a topic for records.
@@ -90,9 +90,9 @@ struct Search {
 )]
 pub(super) async fn search(
     State(state): State<HttpState>,
-    AtTopic(topic): AtTopic,
+    TopicPath(topic): TopicPath,
     QueryParams(asks): QueryParams<SearchParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
 ) -> Result<Response, Error> {
     let filter = RecordFilter::new(&asks)?;
     let found_max = asks.max_found.unwrap_or(FOUND_DEFAULT);
@@ -113,7 +113,8 @@ pub(super) async fn search(
         wait: Duration::ZERO,
         freshness: Freshness::Leader,
     };
-    let opening = places.into_iter().map(|place| Lane::open(&state, fetch(place), filter.until));
+    let opening =
+        places.into_iter().map(|place| PartitionScan::open(&state, fetch(place), filter.until));
     let lanes = futures::future::try_join_all(opening).await?;
     let search = Search {
         state: state.clone(),
@@ -128,7 +129,7 @@ pub(super) async fn search(
     Ok(Framing::Lines.answer(stream::unfold(search, Search::step)))
 }
 
-impl Lane {
+impl PartitionScan {
     async fn open(state: &HttpState, fetch: Fetch, until: Option<i64>) -> Result<Self, Error> {
         let look = |from| Fetch { from, bytes_max: 1, ..fetch.clone() };
         let opened = state.broker.replicas().fetch(look(fetch.from)).await?;
@@ -190,7 +191,7 @@ impl Search {
 
     fn look_at(&mut self, at: usize, fetched: &Fetched) -> Result<Bytes, Error> {
         let lane = self.lanes.get_mut(at).expect("the caller passes a valid index");
-        let bounds = Bounds {
+        let bounds = PageBounds {
             records_max: u64::MAX,
             page_bytes_max: self.state.limits.page_bytes_max,
             inflated_bytes_max: self.state.limits.inflated_bytes_max,
@@ -200,7 +201,7 @@ impl Search {
         // The first match beyond `max_found`. A follow-up search resumes there.
         let mut left_out = None;
         let mut scanned = 0;
-        let mut to = Answer::new(&self.budget);
+        let mut to = ResponseBuffer::new(&self.budget);
         let filled = fill(&mut to, fetched, bounds, |to, record, _| {
             let offset = u64::try_from(record.offset).unwrap_or(u64::MAX);
             if left_out.is_some() || offset >= lane.end {

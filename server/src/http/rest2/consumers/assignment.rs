@@ -1,10 +1,10 @@
 //! `POST` and `GET …/assignments`: manual assignment of partitions to a consumer instance.
 
-use super::{AtInstance, answer, as_v2};
+use super::{InstancePath, answer, as_v2};
 use crate::broker::Heartbeat;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
 use crate::http::records::subscription;
 use crate::http::state::HttpState;
@@ -46,8 +46,8 @@ pub(super) struct Places {
 )]
 pub(super) async fn assign(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
-    who: Who,
+    InstancePath { group, member }: InstancePath,
+    who: RequestPrincipal,
     Document(Places { partitions }): Document<Places>,
 ) -> Result<StatusCode, Error> {
     let wants = subscription(None, None, Some(&partitions))?;
@@ -106,8 +106,8 @@ async fn settle(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
-    who: Who,
+    InstancePath { group, member }: InstancePath,
+    who: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let MemberView { assigned, .. } =

@@ -1,12 +1,12 @@
 //! `POST /consumers/{group}` and `DELETE /consumers/{group}/instances/{instance}`.
 
-use super::{AtInstance, answer, as_v2};
+use super::{InstancePath, answer, as_v2};
 use crate::broker::{JoinGroup, OffsetReset};
 use crate::coordinator::{Delivery, MemberId, Subscription};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
-use crate::http::extract::{AtGroup, QueryParams};
+use crate::http::extract::{GroupPath, QueryParams};
 use crate::http::origin::Origin;
 use crate::http::state::HttpState;
 use axum::extract::State;
@@ -130,7 +130,7 @@ fn auto_commit(old: Option<Word>, new: Option<Word>) -> Result<bool, Error> {
 }
 
 impl NewInstance {
-    fn join(self, AtGroup(group): AtGroup) -> Result<JoinGroup, Error> {
+    fn join(self, GroupPath(group): GroupPath) -> Result<JoinGroup, Error> {
         let name = self.id.or(self.name);
         let name = name.unwrap_or_else(|| format!("rest-consumer-{}", Uuid::new_v4()));
         let lower = |text: Option<String>| text.map(|text| text.to_ascii_lowercase());
@@ -201,8 +201,8 @@ impl NewInstance {
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn create(
     State(state): State<HttpState>,
-    who: Who,
-    at: AtGroup,
+    who: RequestPrincipal,
+    at: GroupPath,
     Origin(origin): Origin,
     headers: HeaderMap,
     Document(wanted): Document<NewInstance>,
@@ -228,7 +228,7 @@ pub(super) async fn create(
 )]
 pub(super) async fn delete(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
+    InstancePath { group, member }: InstancePath,
     QueryParams(options): QueryParams<DeleteParams>,
 ) -> Result<StatusCode, Error> {
     let (groups, deadline) = (state.broker.groups(), state.deadline(None)?);

@@ -20,7 +20,7 @@ use super::answer;
 use crate::coordinator::{GroupName, MemberId};
 use crate::error::{Error, ErrorKind};
 use crate::http::boxed::routes;
-use crate::http::extract::Named;
+use crate::http::extract::NamedPathParams;
 use crate::http::state::HttpState;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -41,18 +41,18 @@ pub(super) fn routes() -> OpenApiRouter<HttpState> {
 }
 
 /// The consumer instance in the request path.
-pub(super) struct AtInstance {
+pub(super) struct InstancePath {
     /// The group that the consumer is in.
     pub(super) group: GroupName,
     /// The group member that represents the instance.
     pub(super) member: MemberId,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for AtInstance {
+impl<S: Send + Sync> FromRequestParts<S> for InstancePath {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let named = Named::from_request_parts(parts, state).await?;
+        let named = NamedPathParams::from_request_parts(parts, state).await?;
         let member = MemberId::new(named.get("instance")?)?;
         Ok(Self { group: named.group()?, member })
     }

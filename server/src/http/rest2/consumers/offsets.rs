@@ -1,11 +1,11 @@
 //! `POST` and `GET …/offsets`: the committed offsets of an instance's group.
 
 use super::instance::{COMMITS, NEXT};
-use super::{AtInstance, answer, as_v2};
+use super::{InstancePath, answer, as_v2};
 use crate::broker::{CommitOffsets, NewOffset};
 use crate::coordinator::Committer;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::QueryParams;
 use crate::http::extract::document::Document;
 use crate::http::records::{place_at, places, query_places};
@@ -58,7 +58,7 @@ pub(super) struct Which {
 /// The partitions as a query parameter, for clients that cannot send a body with `GET`.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct WhichParams {
+pub(super) struct PartitionsParams {
     /// The partitions, as `topic:partition,…`.
     #[param(example = "orders:0,orders:1")]
     partitions: Option<String>,
@@ -67,7 +67,7 @@ pub(super) struct WhichParams {
 /// The query parameters of a commit.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(super) struct AsyncParams {
+pub(super) struct CommitParams {
     /// Accepted but has no effect: the response is always sent after the commit completes.
     #[serde(rename = "async")]
     #[param(rename = "async")]
@@ -118,7 +118,7 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
-        AsyncParams
+        CommitParams
     ),
     request_body(description = "The offsets to commit", content(
         (Commit = "application/vnd.kafka.v2+json"), (Commit = "application/json"),
@@ -134,9 +134,9 @@ fn rows(named: Vec<OffsetIn>, plus: u64) -> Result<Vec<NewOffset>, Error> {
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn commit(
     State(state): State<HttpState>,
-    who: Who,
-    AtInstance { group, member }: AtInstance,
-    _async: QueryParams<AsyncParams>,
+    who: RequestPrincipal,
+    InstancePath { group, member }: InstancePath,
+    _async: QueryParams<CommitParams>,
     headers: HeaderMap,
     Document(Commit { offsets, partitions }): Document<Commit>,
 ) -> Result<Response, Error> {
@@ -175,7 +175,7 @@ pub(super) async fn commit(
     params(
         ("group" = String, Path, description = "The group"),
         ("instance" = String, Path, description = "The instance"),
-        WhichParams
+        PartitionsParams
     ),
     request_body(description = "The partitions to query", content(
         (Which = "application/vnd.kafka.v2+json"), (Which = "application/json"),
@@ -187,9 +187,9 @@ pub(super) async fn commit(
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn committed(
     State(state): State<HttpState>,
-    who: Who,
-    AtInstance { group, member }: AtInstance,
-    QueryParams(asks): QueryParams<WhichParams>,
+    who: RequestPrincipal,
+    InstancePath { group, member }: InstancePath,
+    QueryParams(asks): QueryParams<PartitionsParams>,
     headers: HeaderMap,
     Document(which): Document<Which>,
 ) -> Result<Response, Error> {

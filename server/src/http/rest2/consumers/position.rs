@@ -1,10 +1,10 @@
 //! `POST …/positions`, `…/positions/beginning` and `…/positions/end`: seeking a consumer instance.
 
 use super::assignment::Places;
-use super::{AtInstance, as_v2};
+use super::{InstancePath, as_v2};
 use crate::broker::SeekTo;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
 use crate::http::records::{few, place_at, places};
 use crate::http::state::HttpState;
@@ -79,11 +79,11 @@ impl Seek {
 
 async fn go(
     state: &HttpState,
-    who: &Who,
-    at: AtInstance,
+    who: &RequestPrincipal,
+    at: InstancePath,
     to: Vec<(TopicPartition, SeekTo)>,
 ) -> Result<StatusCode, Error> {
-    let AtInstance { group, member } = at;
+    let InstancePath { group, member } = at;
     who.check_partitions(Operation::Read, to.iter().map(|(at, _)| at))?;
     state.broker.groups().seek(&group, &member, to).await.map_err(as_v2)?;
     Ok(StatusCode::NO_CONTENT)
@@ -107,8 +107,8 @@ fn all_to(named: &Places, to: SeekTo) -> Result<Vec<(TopicPartition, SeekTo)>, E
 )]
 pub(super) async fn seek(
     State(state): State<HttpState>,
-    who: Who,
-    at: AtInstance,
+    who: RequestPrincipal,
+    at: InstancePath,
     Document(seek): Document<Seek>,
 ) -> Result<StatusCode, Error> {
     let to = seek.read()?;
@@ -129,8 +129,8 @@ pub(super) async fn seek(
 )]
 pub(super) async fn to_beginning(
     State(state): State<HttpState>,
-    who: Who,
-    at: AtInstance,
+    who: RequestPrincipal,
+    at: InstancePath,
     Document(named): Document<Places>,
 ) -> Result<StatusCode, Error> {
     let to = all_to(&named, SeekTo::Beginning)?;
@@ -151,8 +151,8 @@ pub(super) async fn to_beginning(
 )]
 pub(super) async fn to_end(
     State(state): State<HttpState>,
-    who: Who,
-    at: AtInstance,
+    who: RequestPrincipal,
+    at: InstancePath,
     Document(named): Document<Places>,
 ) -> Result<StatusCode, Error> {
     let to = all_to(&named, SeekTo::End)?;

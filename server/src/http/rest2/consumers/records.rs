@@ -1,17 +1,17 @@
 //! `GET …/records`: polling for an instance's records, in its embedded format.
 
 use super::instance::{FORMAT, REQUEST_TIMEOUT};
-use super::{AtInstance, as_v2};
+use super::{InstancePath, as_v2};
 use crate::broker::{Delivered, Poll};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::codec::media::{self, Media};
 use crate::http::codec::record::shape::V2Fetched;
 use crate::http::extract::QueryParams;
-use crate::http::records::{Bounds, PageLimits, next_of};
+use crate::http::records::{PageBounds, PageLimits, next_of};
 use crate::http::response::typed;
 use crate::http::rest2::fetch_limits;
-use crate::http::state::{Answers, HttpState};
+use crate::http::state::{HttpState, ResponseBudget};
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
@@ -50,10 +50,10 @@ pub(super) struct PollParams {
 #[expect(clippy::too_many_arguments, reason = "each is extracted from the request")]
 pub(super) async fn poll(
     State(state): State<HttpState>,
-    who: Who,
-    AtInstance { group, member }: AtInstance,
+    who: RequestPrincipal,
+    InstancePath { group, member }: InstancePath,
     QueryParams(asks): QueryParams<PollParams>,
-    Answers(budget): Answers,
+    ResponseBudget(budget): ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let view = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
@@ -72,7 +72,7 @@ pub(super) async fn poll(
         bytes_max: fetch_limits::bytes_max(&state, asks.max_bytes),
         delivered: None,
     };
-    let bounds = Bounds {
+    let bounds = PageBounds {
         records_max: u64::MAX,
         page_bytes_max: state.limits.page_bytes_max,
         inflated_bytes_max: state.limits.inflated_bytes_max,

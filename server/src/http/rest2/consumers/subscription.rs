@@ -1,9 +1,9 @@
 //! `POST`, `GET` and `DELETE …/subscription`: subscriptions to topics whose partitions the group's instances share.
 
-use super::{AtInstance, answer, as_v2};
+use super::{InstancePath, answer, as_v2};
 use crate::coordinator::Subscription;
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::Who;
+use crate::http::auth::RequestPrincipal;
 use crate::http::extract::document::Document;
 use crate::http::records::subscription;
 use crate::http::state::HttpState;
@@ -49,8 +49,8 @@ pub(super) struct Subscribed {
 )]
 pub(super) async fn subscribe(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
-    who: Who,
+    InstancePath { group, member }: InstancePath,
+    who: RequestPrincipal,
     Document(Wish { topics, topic_pattern }): Document<Wish>,
 ) -> Result<StatusCode, Error> {
     let wants = subscription(topics.as_deref(), topic_pattern.as_deref(), None)?;
@@ -84,8 +84,8 @@ pub(super) async fn subscribe(
 )]
 pub(super) async fn show(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
-    who: Who,
+    InstancePath { group, member }: InstancePath,
+    who: RequestPrincipal,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
     let now = state.broker.groups().member(&group, &member).await.map_err(as_v2)?;
@@ -112,7 +112,7 @@ fn topics(view: MemberView) -> Vec<String> {
 )]
 pub(super) async fn unsubscribe(
     State(state): State<HttpState>,
-    AtInstance { group, member }: AtInstance,
+    InstancePath { group, member }: InstancePath,
 ) -> Result<StatusCode, Error> {
     let (nothing, deadline) = (Subscription::nothing(), state.deadline(None)?);
     state.broker.groups().subscribe(&group, &member, nothing, deadline).await.map_err(as_v2)?;

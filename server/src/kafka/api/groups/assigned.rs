@@ -38,7 +38,7 @@ const LEAVES: i32 = -1;
 const PAUSES: i32 = -2;
 
 /// The error code and message of a rejected heartbeat.
-type Refused = (ErrorCode, String);
+type HeartbeatError = (ErrorCode, String);
 
 /// Handles a `ConsumerGroupHeartbeat` request.
 pub(in crate::kafka) async fn heartbeat(
@@ -57,7 +57,7 @@ pub(in crate::kafka) async fn heartbeat(
     }
 }
 
-async fn beat(client: &Client, version: i16, request: Request) -> Result<Response, Refused> {
+async fn beat(client: &Client, version: i16, request: Request) -> Result<Response, HeartbeatError> {
     let group = client.group(&request.group_id, Operation::Read).map_err(|error| {
         (error, format!("invalid or unauthorized group {:?}", request.group_id))
     })?;
@@ -129,7 +129,7 @@ async fn pause(client: &Client, group: &GroupName, id: &MemberId) {
 }
 
 /// Validates the required fields of a heartbeat.
-fn check(request: &Request) -> Result<(), Refused> {
+fn check(request: &Request) -> Result<(), HeartbeatError> {
     let missing = match request.member_epoch {
         ..PAUSES => "the member epoch must be at least -2",
         0 if request.rebalance_timeout_ms < 0 => "a joining member must set a rebalance timeout",
@@ -172,7 +172,7 @@ async fn join(
     group: &GroupName,
     id: &MemberId,
     request: &Request,
-) -> Result<MemberAssignment, Refused> {
+) -> Result<MemberAssignment, HeartbeatError> {
     let groups = client.broker().groups();
     let deadline = Instant::now() + PATIENCE;
     let instance = request.instance_id.as_deref().map(InstanceId::new).transpose();
@@ -222,13 +222,13 @@ async fn said(
     member: &MemberId,
     generation: Option<u32>,
     wait: Duration,
-) -> Result<MemberAssignment, Refused> {
+) -> Result<MemberAssignment, HeartbeatError> {
     let beat = Heartbeat { group: group.clone(), member: member.clone(), generation, wait };
     let answer = client.broker().groups().heartbeat(beat, Instant::now() + PATIENCE).await;
     answer.map_err(|error| refused(&error))
 }
 
-fn refused(error: &Error) -> Refused {
+fn refused(error: &Error) -> HeartbeatError {
     let code = if error.kind == ErrorKind::StaleGeneration {
         ErrorCode::FENCED_MEMBER_EPOCH
     } else if error.kind == ErrorKind::GroupNotEmpty {
@@ -241,7 +241,7 @@ fn refused(error: &Error) -> Refused {
 }
 
 /// Returns the assignor for the name of a Kafka server-side assignor.
-fn assignor(name: &str) -> Result<Assignor, Refused> {
+fn assignor(name: &str) -> Result<Assignor, HeartbeatError> {
     match name {
         "uniform" => Ok(Assignor::Sticky),
         name => name.parse().map_err(|_unknown| {
@@ -256,7 +256,7 @@ fn subscription(
     client: &Client,
     group: &GroupName,
     request: &Request,
-) -> Result<Option<Subscription>, Refused> {
+) -> Result<Option<Subscription>, HeartbeatError> {
     let names = request.subscribed_topic_names.as_deref();
     let pattern = request.subscribed_topic_regex.as_deref();
     if names.is_none() && pattern.is_none() {

@@ -23,14 +23,14 @@ use tokio::time::Instant;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A group's state and type, with the names that Kafka clients expect.
-struct Shown {
+struct GroupStateAndType {
     state: &'static str,
     /// Whether the group uses the classic protocol.
     is_classic: bool,
     protocol_type: String,
 }
 
-fn shown(group: &GroupNow) -> Shown {
+fn shown(group: &GroupNow) -> GroupStateAndType {
     match group {
         GroupNow::Classic { state, group } => {
             let state = match state {
@@ -39,15 +39,19 @@ fn shown(group: &GroupNow) -> Shown {
                 ClassicState::CompletingRebalance => "CompletingRebalance",
                 ClassicState::Stable => "Stable",
             };
-            Shown { state, is_classic: true, protocol_type: group.protocol_type.clone() }
+            GroupStateAndType {
+                state,
+                is_classic: true,
+                protocol_type: group.protocol_type.clone(),
+            }
         }
         // A group that only has committed offsets has no protocol yet. Clients expect it as an empty classic group.
         GroupNow::Native(group) if !group.was_joined() => {
-            Shown { state: "Empty", is_classic: true, protocol_type: String::new() }
+            GroupStateAndType { state: "Empty", is_classic: true, protocol_type: String::new() }
         }
         GroupNow::Native(group) => {
             let state = native_state(group.state());
-            Shown { state, is_classic: false, protocol_type: CONSUMER.to_owned() }
+            GroupStateAndType { state, is_classic: false, protocol_type: CONSUMER.to_owned() }
         }
     }
 }
@@ -82,7 +86,7 @@ pub(in crate::kafka) async fn list(
             // The group was deleted in the meantime, or another node coordinates it now.
             Err(_) => continue,
         };
-        let Shown { state, is_classic, protocol_type } = shown(&group);
+        let GroupStateAndType { state, is_classic, protocol_type } = shown(&group);
         let kind = if is_classic { "classic" } else { CONSUMER };
         let has = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))

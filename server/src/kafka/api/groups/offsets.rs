@@ -119,7 +119,7 @@ async fn new_offset(
 }
 
 /// The part of an `OffsetFetch` request that concerns one group.
-struct Asked {
+struct OffsetFetchGroupQuery {
     group: String,
     /// The requesting member and its epoch, for a group with server-side assignment.
     member: Option<(String, u32)>,
@@ -128,7 +128,7 @@ struct Asked {
 }
 
 /// One topic of an `OffsetFetch` response.
-struct Told {
+struct OffsetFetchTopicResult {
     name: String,
     partitions: Vec<offset_fetch::ResponsePartitions>,
 }
@@ -148,7 +148,7 @@ pub(in crate::kafka) async fn fetch(
             });
             let epoch = u32::try_from(group.member_epoch).ok();
             let member = group.member_id.zip(epoch);
-            let asked = Asked { group: group.group_id, member, topics };
+            let asked = OffsetFetchGroupQuery { group: group.group_id, member, topics };
             let (topics, error) = stored(client, &asked).await;
             let topics = topics
                 .into_iter()
@@ -165,7 +165,7 @@ pub(in crate::kafka) async fn fetch(
     let topics = request
         .topics
         .map(|topics| topics.into_iter().map(|it| (it.name, it.partition_indexes)).collect());
-    let asked = Asked { group: request.group_id, member: None, topics };
+    let asked = OffsetFetchGroupQuery { group: request.group_id, member: None, topics };
     let (topics, error) = stored(client, &asked).await;
     let partition = |row: offset_fetch::ResponsePartitions| ResponsePartition {
         partition_index: row.partition_index,
@@ -182,7 +182,10 @@ pub(in crate::kafka) async fn fetch(
     Response { topics: topics.collect(), error_code: error.0, ..Response::default() }
 }
 
-async fn stored(client: &Client, asked: &Asked) -> (Vec<Told>, ErrorCode) {
+async fn stored(
+    client: &Client,
+    asked: &OffsetFetchGroupQuery,
+) -> (Vec<OffsetFetchTopicResult>, ErrorCode) {
     let found = async {
         let name = client.group(&asked.group, Operation::Describe)?;
         if let Some((id, epoch)) = &asked.member {
@@ -210,7 +213,7 @@ async fn stored(client: &Client, asked: &Asked) -> (Vec<Told>, ErrorCode) {
                     let row = partition(*number, rows.remove(&at));
                     offset_fetch::ResponsePartitions { error_code: error.0, ..row }
                 });
-                Told { name: name.clone(), partitions: partitions.collect() }
+                OffsetFetchTopicResult { name: name.clone(), partitions: partitions.collect() }
             });
             each.collect()
         }
@@ -240,13 +243,13 @@ async fn check_member(
     }
 }
 
-fn all(rows: BTreeMap<(String, u32), CommittedOffset>) -> Vec<Told> {
-    let mut topics: Vec<Told> = Vec::new();
+fn all(rows: BTreeMap<(String, u32), CommittedOffset>) -> Vec<OffsetFetchTopicResult> {
+    let mut topics: Vec<OffsetFetchTopicResult> = Vec::new();
     for ((name, number), row) in rows.into_iter().filter(|(_, row)| row.offset.is_some()) {
         let row = partition(i32::try_from(number).unwrap_or(i32::MAX), Some(row));
         match topics.last_mut().filter(|topic| topic.name == name) {
             Some(topic) => topic.partitions.push(row),
-            None => topics.push(Told { name, partitions: vec![row] }),
+            None => topics.push(OffsetFetchTopicResult { name, partitions: vec![row] }),
         }
     }
     topics

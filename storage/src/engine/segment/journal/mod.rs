@@ -18,14 +18,15 @@
 mod record;
 
 use super::file::SegmentFile;
-use super::frame::Seed;
-use super::header::{FileHeader, Found};
+use super::frame::ChecksumSeed;
+use super::header::{FileHeader, FileHeaderOutcome};
 use crate::disk::{Disk, DiskFile};
 use crate::engine::SegmentId;
 use crate::{Fault, fault, planted};
 use parking_lot::Mutex;
 use record::{
-    Draft, Head, PAGE_BYTES, Piece, RECORDS_AT, What, damaged, read_records, record_bytes,
+    JournalEntryKind, JournalHeader, JournalRecordBuilder, JournalSegmentEntry, PAGE_BYTES,
+    RECORDS_AT, damaged, read_records, record_bytes,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -104,7 +105,7 @@ impl Journal {
     ) -> io::Result<()> {
         let content = content(&*file)?;
         let mut state = self.state.lock();
-        if let Some(head) = Head::read(&content)? {
+        if let Some(head) = JournalHeader::read(&content)? {
             state.lap = head.lap;
             let segments =
                 if planted!(JournalIgnored) { BTreeMap::new() } else { left(&content, head)? };
@@ -233,12 +234,17 @@ impl Journal {
         self.write_settled(&mut state, file.id, file.seed)
     }
 
-    fn write_settled(&self, state: &mut State, segment: SegmentId, seed: Seed) -> io::Result<()> {
+    fn write_settled(
+        &self,
+        state: &mut State,
+        segment: SegmentId,
+        seed: ChecksumSeed,
+    ) -> io::Result<()> {
         if state.at + PAGE_BYTES > self.bytes {
             return Err(self.named(&damaged("it is full, and a file in it cannot be synced")));
         }
-        let piece = Piece { segment, seed, what: What::Settled };
-        let draft = Draft::new(state.lap, state.number, state.after, &[piece]);
+        let piece = JournalSegmentEntry { segment, seed, what: JournalEntryKind::Settled };
+        let draft = JournalRecordBuilder::new(state.lap, state.number, state.after, &[piece]);
         state.write(draft).map_err(|error| self.named(&error))?;
         state.held.remove(&segment);
         Ok(())
@@ -251,12 +257,14 @@ impl Journal {
         let (true, Some(journal)) = (state.held.contains_key(&segment), state.file.clone()) else {
             return Ok(());
         };
-        let head = Head { lap: state.lap, salt: state.salt };
+        let head = JournalHeader { lap: state.lap, salt: state.salt };
         let pieces = left(&content(&*journal)?, head)?.remove(&segment).unwrap_or_default();
         restore(file, segment, &pieces)?;
         match FileHeader::read(file)? {
-            Found::Header(header) => self.write_settled(&mut state, segment, Seed::of(header.salt)),
-            Found::Nothing | Found::Damaged(_) => Ok(()),
+            FileHeaderOutcome::Header(header) => {
+                self.write_settled(&mut state, segment, ChecksumSeed::of(header.salt))
+            }
+            FileHeaderOutcome::Nothing | FileHeaderOutcome::Damaged(_) => Ok(()),
         }
     }
 
@@ -276,9 +284,9 @@ impl State {
     fn next_lap(&mut self) -> io::Result<()> {
         let (salt, _) = uuid::Uuid::new_v4().as_u64_pair();
         let salt = if planted!(JournalOldLap) { 0 } else { salt };
-        let head = Head { lap: self.lap + 1, salt };
+        let head = JournalHeader { lap: self.lap + 1, salt };
         let file = self.file.as_ref().expect("the journal file exists");
-        file.write_all_at(Head::place(head.lap), &mut [IoSlice::new(&head.encode())])?;
+        file.write_all_at(JournalHeader::place(head.lap), &mut [IoSlice::new(&head.encode())])?;
         file.sync_data()?;
         (self.lap, self.salt) = (head.lap, head.salt);
         (self.at, self.number, self.after) = (RECORDS_AT, 0, 0);
@@ -289,18 +297,18 @@ impl State {
     /// Copies the given byte range of each file into one journal record.
     fn write_spans(&mut self, spans: &[(&Arc<SegmentFile>, Range<u64>)]) -> io::Result<()> {
         let piece = |(file, span): &(&Arc<SegmentFile>, Range<u64>)| {
-            let what = What::Bytes { at: span.start, len: span.end - span.start };
-            Piece { segment: file.id, seed: file.seed, what }
+            let what = JournalEntryKind::Bytes { at: span.start, len: span.end - span.start };
+            JournalSegmentEntry { segment: file.id, seed: file.seed, what }
         };
-        let pieces: Vec<Piece> = spans.iter().map(piece).collect();
-        let mut draft = Draft::new(self.lap, self.number, self.after, &pieces);
+        let pieces: Vec<JournalSegmentEntry> = spans.iter().map(piece).collect();
+        let mut draft = JournalRecordBuilder::new(self.lap, self.number, self.after, &pieces);
         for (file, span) in spans {
             draft.add(span.end - span.start, |to| file.read_back(span.start, to))?;
         }
         self.write(draft)
     }
 
-    fn write(&mut self, draft: Draft) -> io::Result<()> {
+    fn write(&mut self, draft: JournalRecordBuilder) -> io::Result<()> {
         let record = draft.finish(self.salt);
         let file = self.file.as_ref().expect("the journal file exists");
         let (at, number) = (self.at, self.number);
@@ -315,18 +323,20 @@ impl State {
 }
 
 /// The journaled writes of one segment, each as the file's seed, a file position and the bytes.
-type Pieces = Vec<(Seed, u64, Vec<u8>)>;
+type JournaledWrites = Vec<(ChecksumSeed, u64, Vec<u8>)>;
 
 /// Returns the journaled writes that have not been settled, grouped by segment.
-fn left(content: &[u8], head: Head) -> io::Result<BTreeMap<SegmentId, Pieces>> {
-    let mut segments: BTreeMap<SegmentId, Pieces> = BTreeMap::new();
+fn left(content: &[u8], head: JournalHeader) -> io::Result<BTreeMap<SegmentId, JournaledWrites>> {
+    let mut segments: BTreeMap<SegmentId, JournaledWrites> = BTreeMap::new();
     let records = read_records(content, head)?;
-    for (Piece { segment, seed, what }, data) in
+    for (JournalSegmentEntry { segment, seed, what }, data) in
         records.into_iter().flat_map(|record| record.pieces)
     {
         match what {
-            What::Bytes { at, .. } => segments.entry(segment).or_default().push((seed, at, data)),
-            What::Settled => {
+            JournalEntryKind::Bytes { at, .. } => {
+                segments.entry(segment).or_default().push((seed, at, data))
+            }
+            JournalEntryKind::Settled => {
                 segments.entry(segment).or_default().retain(|(of, ..)| *of != seed);
             }
         }
@@ -337,9 +347,9 @@ fn left(content: &[u8], head: Head) -> io::Result<BTreeMap<SegmentId, Pieces>> {
 
 /// Writes `pieces` to `file` and syncs it. Skips pieces that belong to a different segment or to a previous use of the
 /// file.
-fn restore(file: &dyn DiskFile, segment: SegmentId, pieces: &Pieces) -> io::Result<()> {
-    let Found::Header(header) = FileHeader::read(file)? else { return Ok(()) };
-    let seed = Seed::of(header.salt);
+fn restore(file: &dyn DiskFile, segment: SegmentId, pieces: &JournaledWrites) -> io::Result<()> {
+    let FileHeaderOutcome::Header(header) = FileHeader::read(file)? else { return Ok(()) };
+    let seed = ChecksumSeed::of(header.salt);
     let own = pieces.iter().filter(|(of, ..)| header.id == segment && *of == seed);
     let mut is_changed = false;
     for (_, at, data) in own {

@@ -12,7 +12,7 @@
 //! durable, plus one. A missing record that a later record refers to in this way indicates corruption, whereas a record
 //! whose sync failed may be missing.
 
-use super::super::frame::{Seed, in_memory, length};
+use super::super::frame::{ChecksumSeed, in_memory, length};
 use crate::engine::SegmentId;
 use crate::{GroupId, Index, planted};
 use std::io;
@@ -31,22 +31,22 @@ const PIECE_BYTES: usize = 40;
 
 /// A journal header: the lap number and the salt of the lap's checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct JournalHeader {
     pub(super) lap: u64,
     pub(super) salt: u64,
 }
 
 /// The part of a record that concerns one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct JournalSegmentEntry {
     pub(super) segment: SegmentId,
     /// The seed of the segment's file, which distinguishes it from other files that had the same name.
-    pub(super) seed: Seed,
-    pub(super) what: What,
+    pub(super) seed: ChecksumSeed,
+    pub(super) what: JournalEntryKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum JournalEntryKind {
     /// The next `len` bytes of the record's data belong at position `at` of the file.
     Bytes { at: u64, len: u64 },
     /// The file durably contains all its earlier pieces, so they must not be replayed.
@@ -54,7 +54,7 @@ pub(super) enum What {
 }
 
 /// A journal record that is being built.
-pub(super) struct Draft {
+pub(super) struct JournalRecordBuilder {
     bytes: Vec<u8>,
 }
 
@@ -63,10 +63,10 @@ pub(super) struct Draft {
 pub(super) struct Record {
     number: u64,
     after: u64,
-    pub(super) pieces: Vec<(Piece, Vec<u8>)>,
+    pub(super) pieces: Vec<(JournalSegmentEntry, Vec<u8>)>,
 }
 
-impl Head {
+impl JournalHeader {
     /// Returns the file position of the header for `lap`.
     pub(super) fn place(lap: u64) -> u64 {
         (lap % 2) * PAGE_BYTES
@@ -108,7 +108,7 @@ impl Head {
         if u32::from_le_bytes(*crc) != crc32c::crc32c(head) || !head.starts_with(MAGIC) {
             return Ok(None);
         }
-        let mut fields = Fields(head.get(MAGIC.len()..).unwrap_or_default());
+        let mut fields = FieldReader(head.get(MAGIC.len()..).unwrap_or_default());
         let (format, _) = (fields.u32(), fields.u32());
         if format != FORMAT {
             return Err(damaged(&format!("it has format {format}; only {FORMAT} is known")));
@@ -117,9 +117,9 @@ impl Head {
     }
 }
 
-impl Draft {
+impl JournalRecordBuilder {
     /// Starts a record of `pieces`. Their data must then be added in the same order.
-    pub(super) fn new(lap: u64, number: u64, after: u64, pieces: &[Piece]) -> Self {
+    pub(super) fn new(lap: u64, number: u64, after: u64, pieces: &[JournalSegmentEntry]) -> Self {
         let mut bytes = vec![0; 8];
         for field in [lap, number, after] {
             bytes.extend_from_slice(&field.to_le_bytes());
@@ -127,10 +127,10 @@ impl Draft {
         let count = u32::try_from(pieces.len()).expect("the piece count fits in a u32");
         bytes.extend_from_slice(&count.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
-        for Piece { segment, seed, what } in pieces {
+        for JournalSegmentEntry { segment, seed, what } in pieces {
             let (kind, at, len) = match *what {
-                What::Bytes { at, len } => (0_u32, at, len),
-                What::Settled => (1, 0, 0),
+                JournalEntryKind::Bytes { at, len } => (0_u32, at, len),
+                JournalEntryKind::Settled => (1, 0, 0),
             };
             for field in [segment.group.get(), segment.first.get(), at, len] {
                 bytes.extend_from_slice(&field.to_le_bytes());
@@ -159,7 +159,7 @@ impl Draft {
         let begun = "a draft begins with the checksum and the length";
         let (crc, rest) = self.bytes.split_first_chunk_mut::<4>().expect(begun);
         *rest.first_chunk_mut::<4>().expect(begun) = len.to_le_bytes();
-        *crc = Seed::of(salt).checksum(rest).to_le_bytes();
+        *crc = ChecksumSeed::of(salt).checksum(rest).to_le_bytes();
         let pages = length(self.bytes.len()).next_multiple_of(PAGE_BYTES);
         self.bytes.resize(in_memory(pages), 0);
         self.bytes
@@ -173,7 +173,7 @@ pub(super) fn record_bytes(pieces: usize, data: u64) -> u64 {
 
 /// Returns all records of a lap, in order. Fails if a record is missing although a later record shows that it was
 /// durable.
-pub(super) fn read_records(journal: &[u8], head: Head) -> io::Result<Vec<Record>> {
+pub(super) fn read_records(journal: &[u8], head: JournalHeader) -> io::Result<Vec<Record>> {
     let mut records: Vec<Record> = Vec::new();
     let mut at = RECORDS_AT;
     while let Some(rest) = journal.get(in_memory(at)..).filter(|rest| !rest.is_empty()) {
@@ -192,13 +192,13 @@ pub(super) fn read_records(journal: &[u8], head: Head) -> io::Result<Vec<Record>
 }
 
 impl Record {
-    fn read(bytes: &[u8], head: Head) -> Option<(u64, Self)> {
-        let mut fields = Fields(bytes.get(..RECORD_BYTES)?);
+    fn read(bytes: &[u8], head: JournalHeader) -> Option<(u64, Self)> {
+        let mut fields = FieldReader(bytes.get(..RECORD_BYTES)?);
         let (crc, len) = (fields.u32(), fields.u32());
         let whole = bytes.get(..in_memory(u64::from(len))).filter(|it| it.len() >= RECORD_BYTES)?;
         let (lap, number, after) = (fields.u64(), fields.u64(), fields.u64());
         let is_stale = lap != head.lap && !planted!(JournalOldLap);
-        if is_stale || Seed::of(head.salt).checksum(whole.get(4..)?) != crc {
+        if is_stale || ChecksumSeed::of(head.salt).checksum(whole.get(4..)?) != crc {
             return None;
         }
         let count = in_memory(u64::from(fields.u32()));
@@ -206,13 +206,21 @@ impl Record {
             whole.get(RECORD_BYTES..)?.split_at_checked(count.checked_mul(PIECE_BYTES)?)?;
         let mut pieces = Vec::with_capacity(count);
         for row in table.chunks(PIECE_BYTES) {
-            let mut fields = Fields(row);
+            let mut fields = FieldReader(row);
             let (group, first) = (GroupId::new(fields.u64()), Index::new(fields.u64()));
-            let (at, len, seed) = (fields.u64(), fields.u64(), Seed::from_raw(fields.u32()));
-            let what = if fields.u32() == 0 { What::Bytes { at, len } } else { What::Settled };
+            let (at, len, seed) =
+                (fields.u64(), fields.u64(), ChecksumSeed::from_raw(fields.u32()));
+            let what = if fields.u32() == 0 {
+                JournalEntryKind::Bytes { at, len }
+            } else {
+                JournalEntryKind::Settled
+            };
             let (own, rest) = data.split_at_checked(in_memory(len))?;
             data = rest;
-            pieces.push((Piece { segment: SegmentId { group, first }, seed, what }, own.to_vec()));
+            pieces.push((
+                JournalSegmentEntry { segment: SegmentId { group, first }, seed, what },
+                own.to_vec(),
+            ));
         }
         Some((u64::from(len), Self { number, after, pieces }))
     }
@@ -223,9 +231,9 @@ pub(super) fn damaged(why: &str) -> io::Error {
 }
 
 /// A reader of consecutive integer fields that returns zeros past the end of the input.
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     fn take<const N: usize>(&mut self) -> [u8; N] {
         let Some((field, rest)) = self.0.split_first_chunk() else { return [0; N] };
         self.0 = rest;
@@ -246,16 +254,21 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const HEAD: Head = Head { lap: 7, salt: 99 };
+    const HEAD: JournalHeader = JournalHeader { lap: 7, salt: 99 };
 
-    fn piece(group: u64, len: u64) -> Piece {
+    fn piece(group: u64, len: u64) -> JournalSegmentEntry {
         let segment = SegmentId { group: GroupId::new(group), first: Index::new(3) };
-        Piece { segment, seed: Seed::of(group), what: What::Bytes { at: 4096, len } }
+        JournalSegmentEntry {
+            segment,
+            seed: ChecksumSeed::of(group),
+            what: JournalEntryKind::Bytes { at: 4096, len },
+        }
     }
 
     fn record(number: u64, after: u64, groups: &[u64]) -> Vec<u8> {
-        let pieces: Vec<Piece> = groups.iter().map(|group| piece(*group, 5000)).collect();
-        let mut draft = Draft::new(HEAD.lap, number, after, &pieces);
+        let pieces: Vec<JournalSegmentEntry> =
+            groups.iter().map(|group| piece(*group, 5000)).collect();
+        let mut draft = JournalRecordBuilder::new(HEAD.lap, number, after, &pieces);
         for _ in &pieces {
             let fill = |to: &mut [u8]| {
                 to.fill(7);
@@ -278,8 +291,12 @@ mod tests {
         let read = read_records(&journal(&written), HEAD).unwrap();
         assert_eq!(read.iter().map(|record| record.pieces.len()).collect::<Vec<_>>(), [2, 1, 0]);
         assert_eq!(read[0].pieces[1], (piece(2, 5000), vec![7; 5000]));
-        assert!(read_records(&journal(&written), Head { lap: 8, ..HEAD }).unwrap().is_empty());
-        assert!(read_records(&journal(&written), Head { salt: 1, ..HEAD }).unwrap().is_empty());
+        assert!(
+            read_records(&journal(&written), JournalHeader { lap: 8, ..HEAD }).unwrap().is_empty()
+        );
+        assert!(
+            read_records(&journal(&written), JournalHeader { salt: 1, ..HEAD }).unwrap().is_empty()
+        );
     }
 
     #[test]
@@ -300,22 +317,22 @@ mod tests {
 
     #[test]
     fn the_later_head_counts_and_a_torn_one_leaves_the_other() {
-        let (old, new) = (Head { lap: 4, salt: 1 }, Head { lap: 5, salt: 2 });
+        let (old, new) = (JournalHeader { lap: 4, salt: 1 }, JournalHeader { lap: 5, salt: 2 });
         let mut both = [old.encode(), new.encode()].concat();
-        assert_eq!(Head::read(&both).unwrap(), Some(new));
+        assert_eq!(JournalHeader::read(&both).unwrap(), Some(new));
         both[4096 + 20] ^= 1;
-        assert_eq!(Head::read(&both).unwrap(), Some(old));
+        assert_eq!(JournalHeader::read(&both).unwrap(), Some(old));
         both[20] ^= 1;
-        assert!(Head::read(&both).is_err());
-        assert_eq!(Head::read(&[0; 8192]).unwrap(), None);
-        assert_eq!(Head::read(&[]).unwrap(), None);
+        assert!(JournalHeader::read(&both).is_err());
+        assert_eq!(JournalHeader::read(&[0; 8192]).unwrap(), None);
+        assert_eq!(JournalHeader::read(&[]).unwrap(), None);
     }
 
     proptest! {
         #[test]
         fn no_bytes_break_the_reader(bytes in prop::collection::vec(any::<u8>(), 0..20_000), flip in any::<prop::sample::Index>()) {
             drop(read_records(&bytes, HEAD));
-            drop(Head::read(&bytes));
+            drop(JournalHeader::read(&bytes));
             let mut whole = journal(&[record(0, 0, &[1])]);
             let at = flip.index(whole.len());
             whole[at] ^= 1;
